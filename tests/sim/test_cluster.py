@@ -182,7 +182,7 @@ def test_groups_that_share_their_nodes() -> None:
     group.clock.run(2 * SECOND)
     group.crash(group.nodes[1], SECOND)
     group.run()
-    assert group.checker.coverage["groups found at rest"] > 5
+    assert group.checker.coverage["groups found quiesced"] > 5
     for node in group.nodes.values():
         assert node.groups is not None
         assert sorted(node.groups) == [1, 2, 3]

@@ -38,7 +38,7 @@ MUST_REACH = {
     "lost nodes replaced",
     "members with witnesses",
     "groups with flexible quorums",
-    "groups found at rest",
+    "groups found quiesced",
     "disks hung",
 }
 

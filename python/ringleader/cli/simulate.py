@@ -30,8 +30,9 @@ if TYPE_CHECKING:
     from rich.console import Console
 
 EXIT_BROKEN = 1
-#: Seconds between two progress lines where there is no bar.
+#: The seconds between two progress lines, if no progress bar is shown.
 PLAIN_PROGRESS_S = 10.0
+#: The events before a failure are cut to this number of characters.
 STORY_WIDTH = 200
 #: The first seed is run again with each of these values of PYTHONHASHSEED.
 HASH_SEEDS = (1, 2)
@@ -47,11 +48,13 @@ _UNITS_US = {
 
 
 class _Time(click.ParamType[int]):
-    """Virtual time: `12.5s`, `300ms`, `2m`; a bare number is seconds.  In microseconds."""
+    """An option type for a virtual time, such as `12.5s`, `300ms` or `2m`. A bare number is
+    seconds."""
 
     name = "time"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Parse a time and return it in microseconds, or fail with a usage error."""
         if isinstance(value, int):
             return value
         match = re.fullmatch(r"(\d+(?:\.\d*)?|\.\d+)(us|ms|s|m|h|)", str(value).strip())
@@ -64,13 +67,14 @@ class _Time(click.ParamType[int]):
 
 
 class _Numbers(click.ParamType[tuple[int, ...]]):
-    """Numbers of faults: `3,17,40`, or `none`."""
+    """An option type for a list of fault numbers, such as `3,17,40`, or `none`."""
 
     name = "numbers"
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> tuple[int, ...]:
+        """Parse a list of fault numbers, or fail with a usage error."""
         if isinstance(value, tuple):
             return value
         if value == "none":
@@ -178,8 +182,8 @@ def simulate(
 ) -> None:
     """Test consensus in virtual time, with crashes, partitions, bad disks and drifting clocks.
 
-    Each seed is one run of a whole group with clients.  Every step is checked.  At the end, all
-    faults stop, and the group must recover.  The same seed always gives exactly the same run.  At
+    Each seed is one run of a whole group with clients. Every step is checked. At the end, all
+    faults stop, and the group must recover. The same seed always gives exactly the same run. At
     the first failure, the command shows it and exits with code 1.
 
     If all of --seeds pass, the first one runs again in two processes with different hash seeds.
@@ -232,7 +236,7 @@ def simulate(
         compared = HashSeedComparison(unchecked="a run failed")
     elif seed is not None:
         compared = HashSeedComparison(
-            unchecked=f"--seed makes one run.  Use --first {seed} --seeds 1."
+            unchecked=f"--seed makes one run. Use --first {seed} --seeds 1."
         )
     else:
         with working("comparing hash seeds"):
@@ -275,6 +279,7 @@ def simulate(
 
 
 def _scenario(machine: str) -> Subject | None:
+    """Import and return the scenario that `--machine` names, or None for the default map."""
     if machine == "map":
         return None
     if machine == "cell":
@@ -291,11 +296,13 @@ def _scenario(machine: str) -> Subject | None:
 
 
 def _show_total(out: Console, total: Total, wall_s: float, is_one: bool) -> None:
+    """Print the number of runs, and how fast they were simulated."""
     what = "1 run" if is_one else f"{total.runs:,} runs"
     out.print(f"{what}: {_rates(total, wall_s)}")
 
 
 def _rates(total: Total, wall_s: float) -> str:
+    """Return the simulated time and messages, and their rates in real time, as text."""
     wall_s = max(wall_s, 1e-9)
     hours = total.virtual_us / 3.6e9
     busy_s = max(total.wall_s, 1e-9)
@@ -307,6 +314,7 @@ def _rates(total: Total, wall_s: float) -> str:
 
 
 def _show_coverage(out: Console, total: Total, states: tuple[str, ...]) -> None:
+    """Print a table of how often, and in how many runs, each state was reached."""
     from rich.box import SIMPLE_HEAD
     from rich.table import Table
 
@@ -343,7 +351,8 @@ def _show_difference(
 def _show_failure(
     out: Console, failed: Report, shrinks: bool, scenario: Subject | None, machine: str
 ) -> dict[str, Any]:
-    """Print a failure, and return the same for JSON."""
+    """Print a failed run with the command that reproduces it, and return the same for JSON. If
+    `shrinks` is set, first search for a smaller run that also fails."""
     assert failed.failure is not None
     out.print(f"seed {failed.settings.seed}: {failed.failure.text}", style="bold red")
     smallest = failed

@@ -1,4 +1,4 @@
-"""Starts Python processes that import the same ringleader as this one."""
+"""Builds the environment for child processes that must import the same ringleader as this one."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from ringleader import limits
 
 
 def environment() -> dict[str, str]:
-    """This process's environment, with a PYTHONPATH on which a child finds this ringleader."""
+    """Return this process's environment, with this ringleader's folder first in PYTHONPATH."""
     root = str(Path(limits.__file__).resolve().parents[1])
     paths = [root, *os.environ.get("PYTHONPATH", "").split(os.pathsep)]
     distinct = dict.fromkeys(path for path in paths if path)

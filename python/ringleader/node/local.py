@@ -1,4 +1,4 @@
-"""A whole cluster on this machine: one process per node, and all data in one directory.
+"""Runs a whole cluster on this machine, with one process per node and all data in one directory.
 
 DIR/cluster.toml    written at the first start, read at later ones
 DIR/data/NODE/      the node's data
@@ -52,7 +52,8 @@ KILL_SECONDS = 5.0
 
 @dataclass(frozen=True, kw_only=True)
 class Options:
-    """The wanted cluster.  None: keep the existing value, or use the default in a new cluster.
+    """The options of `ringleader up` that describe a local cluster. None keeps the value of an
+    existing cluster, and gives a new cluster the default.
 
     Attributes:
         dcs: names of the datacenters.
@@ -60,7 +61,7 @@ class Options:
         replicas: "3", or "eu=2,us=1".
         shards, consensus: as in the cluster file.
         leaders: preferred datacenters for leaders.
-        base_port: port of the first node.  The other nodes follow; peer ports are 100 higher, HTTP
+        base_port: port of the first node. The other nodes follow; peer ports are 100 higher, HTTP
             ports 200 higher, those of the lock service 300 higher.
         wan: "default", or round trips such as "eu-us=80,us-ap=150,eu-ap=180".
     """
@@ -76,7 +77,8 @@ class Options:
 
 
 def prepare(directory: Path, options: Options) -> ClusterConfig:
-    """The cluster in this directory: the existing one, or a new one with these options.
+    """Return the configuration of the cluster in `directory`. If there is none yet, write a cluster
+    file for these options first.
 
     Raises:
         LocalClusterError: the existing cluster contradicts the options.
@@ -95,24 +97,28 @@ def prepare(directory: Path, options: Options) -> ClusterConfig:
 
 
 def plan_config(directory: Path, options: Options) -> ClusterConfig:
-    """The new cluster that these options describe.  Writes nothing, and raises as `prepare`."""
+    """Return the configuration of a new cluster with these options, without writing anything.
+
+    Raises:
+        LocalClusterError, ClusterFileError: the options are invalid.
+    """
     return parse_config(tomllib.loads(cluster_file_text(options)), path=str(directory / FILE_NAME))
 
 
 def log_path(directory: Path, name: str) -> Path:
-    """The file with a node's output."""
+    """Return the path of the file that holds the output of the node `name`."""
     return directory / "logs" / f"{name}.log"
 
 
 def tighten(directory: Path) -> list[str]:
-    """Make the files of `up` accessible only to their owner; see `durable.tighten`.  The directory
-    itself and other files in it keep their permissions."""
+    """Make the files of `ringleader up` accessible only to their owner, and return the messages of
+    `durable.tighten`. The directory itself and other files in it keep their permissions."""
     files = (directory / name for name in (FILE_NAME, "up.json", LOCK_NAME))
     return durable.tighten((*files, *durable.everything(directory / "logs")))
 
 
 def cluster_file_text(options: Options) -> str:
-    """The cluster file for these options.
+    """Return the TOML text of the cluster file for these options.
 
     Raises:
         LocalClusterError: an option is invalid.
@@ -122,7 +128,7 @@ def cluster_file_text(options: Options) -> str:
     base = options.base_port or BASE_PORT
     replicas = Replicas.parse(options.replicas or str(min(REPLICAS, len(dcs) * per_dc)))
     count = replicas.total if replicas.by_dc is None else dict(replicas.by_dc)
-    apart = 100 * -(-len(dcs) * per_dc // 100)
+    port_step = 100 * -(-len(dcs) * per_dc // 100)
     lines = [
         "# Written by `ringleader up`, which reads it at every later start.",
         'name = "local"',
@@ -146,16 +152,17 @@ def cluster_file_text(options: Options) -> str:
             f"zone = {toml(f'{dc}-{(number - 1) % 3 + 1}')}",
             f"host = {toml(HOST)}",
             f"port = {base + at}",
-            f"peer_port = {base + apart + at}",
-            f"http_port = {base + 2 * apart + at}",
-            f"locks_port = {base + 3 * apart + at}",
-            f"second_port = {base + 4 * apart + at}",
+            f"peer_port = {base + port_step + at}",
+            f"http_port = {base + 2 * port_step + at}",
+            f"locks_port = {base + 3 * port_step + at}",
+            f"second_port = {base + 4 * port_step + at}",
         ]
     return "\n".join(lines) + "\n"
 
 
 def parse_wan(text: str, dcs: Sequence[str]) -> dict[frozenset[str], float]:
-    """Round trips between datacenters from "default" or "eu-us=80,us-ap=150".
+    """Parse `--wan`, which is "default" or such as "eu-us=80,us-ap=150". Return the round trip in
+    milliseconds for each pair of datacenters.
 
     Raises:
         LocalClusterError: the text is invalid, or names an unknown pair.
@@ -184,9 +191,9 @@ def parse_wan(text: str, dcs: Sequence[str]) -> dict[frozenset[str], float]:
 
 
 def _check_same(config: ClusterConfig, options: Options, directory: Path) -> None:
-    """Refuse options that contradict the file."""
+    """Raise `LocalClusterError` if an option contradicts the existing cluster's file."""
     file = directory / FILE_NAME
-    there = {
+    existing = {
         "dcs": ",".join(config.dcs),
         "nodes-per-dc": str(max(sum(n.dc == dc for n in config.nodes) for dc in config.dcs)),
         "replicas": _replicas_text(config.replicas),
@@ -199,7 +206,8 @@ def _check_same(config: ClusterConfig, options: Options, directory: Path) -> Non
     asked = {
         "dcs": None if options.dcs is None else ",".join(options.dcs),
         "nodes-per-dc": _text(options.nodes_per_dc),
-        "replicas": options.replicas and _replicas_text(_count(Replicas.parse(options.replicas))),
+        "replicas": options.replicas
+        and _replicas_text(_replica_counts(Replicas.parse(options.replicas))),
         "shards": _text(options.shards),
         "consensus": options.consensus,
         "leaders": None if options.leaders is None else ",".join(options.leaders),
@@ -208,10 +216,10 @@ def _check_same(config: ClusterConfig, options: Options, directory: Path) -> Non
     }
     may_change = {"leaders", "base-port", "wan"}
     for option, wanted in asked.items():
-        if wanted is None or wanted == there[option]:
+        if wanted is None or wanted == existing[option]:
             continue
         raise LocalClusterError(
-            f"{directory}: the existing cluster has {option} {there[option] or '(none)'}, not "
+            f"{directory}: the existing cluster has {option} {existing[option] or '(none)'}, not "
             f"{wanted}: leave out --{option}, "
             + (f"change it in {file}" if option in may_change else "choose another --dir")
             + (", or remove the directory with all its data")
@@ -222,7 +230,8 @@ def _text(value: int | None) -> str | None:
     return None if value is None else str(value)
 
 
-def _count(policy: Replicas) -> int | Mapping[str, int]:
+def _replica_counts(policy: Replicas) -> int | Mapping[str, int]:
+    """Return a policy's number of replicas, or its number for each datacenter."""
     return policy.total if policy.by_dc is None else policy.by_dc
 
 
@@ -240,11 +249,11 @@ def _wan_text(wan: Mapping[frozenset[str], float]) -> str:
 
 
 class LocalCluster:
-    """The processes of a cluster on this machine.
+    """Starts, watches and stops the node processes of a cluster on this machine.
 
     Args:
         config: the cluster; all its nodes run on this machine.
-        directory: see the module docstring.
+        directory: the folder with the cluster file, the nodes' data and their logs.
         names: the nodes to run, if some have joined or left since the file was written.
 
     Raises:
@@ -263,10 +272,11 @@ class LocalCluster:
     # --- starting -------------------------------------------------------------------------------
 
     def check_ports(self, *, is_new: bool = False) -> None:
-        """Check that all ports are free.  Only a cluster that `is_new` can take --base-port.
+        """Check that the ports of all nodes are free. The error suggests `--base-port` only if the
+        cluster `is_new`.
 
         Raises:
-            LocalClusterError: some are in use.  The message names them and the remedy.
+            LocalClusterError: some are in use. The message names them and the remedy.
         """
         taken = []
         for node in self.config.nodes:
@@ -292,7 +302,7 @@ class LocalCluster:
         raise LocalClusterError(f"{'; '.join(taken)}: {advice}")
 
     def start(self, *, is_new: bool = False) -> None:
-        """Start all nodes.
+        """Start a process for each node, without waiting until the nodes are ready.
 
         Raises:
             LocalClusterError: a port is in use; nothing was started.
@@ -303,17 +313,18 @@ class LocalCluster:
             self.start_node(name)
 
     def start_node(self, name: str) -> None:
-        """Start or restart one node."""
+        """Start the process of one node. Raise `LocalClusterError` if it is running already."""
         self._run(name, self.arguments(name))
 
     def arguments(self, name: str) -> list[str]:
-        """The arguments of `ringleader` that start a node."""
+        """Return the arguments of the `ringleader` command that starts the node `name`."""
         if name in self.names and all(node.name != name for node in self.config.nodes):
             return ["serve", "--dir", str(self.config.directory(name))]
         return ["serve", "--config", self.config.path, "--node", self.config.node(name).name]
 
     def join(self, name: str, secret: str) -> None:
-        """Start a node that `cluster add` has invited, on the next ports.  Does not wait.
+        """Start a node that `cluster add` has invited, on the next ports. This does not wait until
+        the node has joined.
 
         Raises:
             LocalClusterError: no node of the cluster file runs.
@@ -332,6 +343,7 @@ class LocalCluster:
         self.names = list(dict.fromkeys([*self.names, name]))
 
     def _run(self, name: str, arguments: Sequence[str], **environment: str) -> None:
+        """Start `ringleader` with these arguments as the process of a node, and log its output."""
         old = self.processes.get(name)
         if old is not None and old.poll() is None:
             raise LocalClusterError(f"node {name!r} is already running, as process {old.pid}")
@@ -353,26 +365,29 @@ class LocalCluster:
         self._save_pids()
 
     def _save_pids(self) -> None:
+        """Write the ids of this process and of the nodes' processes to up.json."""
         state = {"pid": os.getpid(), "nodes": self.pids()}
         durable.replace(self.directory / "up.json", json.dumps(state).encode() + b"\n")
 
     # --- while they run -------------------------------------------------------------------------
 
     def pids(self) -> dict[str, int]:
-        """The last process of each node."""
+        """Return the id of the latest process of each node, even if that process has ended."""
         return {name: process.pid for name, process in self.processes.items()}
 
     def ended(self) -> dict[str, int]:
-        """The nodes that have ended, and their exit codes (negative: the signal)."""
+        """Return the exit code of each node whose process has ended. A negative code is a
+        signal."""
         codes = {name: process.poll() for name, process in self.processes.items()}
         return {name: code for name, code in codes.items() if code is not None}
 
     def log(self, name: str) -> Path:
-        """The file with a node's output."""
+        """Return the path of the file that holds the output of the node `name`."""
         return log_path(self.directory, name)
 
     def tail(self, name: str, *, only_problems: bool = False) -> list[str]:
-        """The last lines of its output since its last start; see `logtail.tail`."""
+        """Return the last lines that a node has logged since its latest start, formatted for
+        people. `only_problems` leaves out the levels debug and info."""
         start = self._log_starts.get(name, 0)
         return logtail.tail(self.log(name), start, only_problems=only_problems)
 
@@ -385,7 +400,8 @@ class LocalCluster:
     # --- stopping -------------------------------------------------------------------------------
 
     def stop(self, seconds: float = STOP_SECONDS) -> list[str]:
-        """Stop all nodes.  Those that take too long are killed; returns their names.
+        """Stop all nodes with SIGTERM, and kill those that take longer than `seconds`. Return the
+        names of the killed nodes.
 
         A second call does nothing.
         """
@@ -409,6 +425,7 @@ class LocalCluster:
         return slow
 
     def _release(self) -> None:
+        """Delete up.json, and release the lock on the cluster's directory."""
         if self._lock is not None:
             with contextlib.suppress(FileNotFoundError):
                 (self.directory / "up.json").unlink()
@@ -423,7 +440,11 @@ class LocalCluster:
 
 
 def lock(directory: Path) -> IO[str]:
-    """The lock on a cluster, held until it is closed.  Raises LocalClusterError if it is taken."""
+    """Lock the cluster in `directory`, and return the open file that holds the lock.
+
+    Raises:
+        LocalClusterError: another process holds the lock.
+    """
     path = directory / LOCK_NAME
     durable.make_directory(path.parent)
     file = open(path, "a", encoding="utf-8", opener=durable.private)  # noqa: SIM115  held as long as the cluster runs
@@ -441,7 +462,8 @@ def lock(directory: Path) -> IO[str]:
 
 
 def read_state(directory: Path) -> dict[str, object]:
-    """The content of up.json, or {}."""
+    """Return the content of up.json, which lists a cluster's processes, or {} if it is
+    unreadable."""
     try:
         with open(directory / "up.json", "rb") as file:
             state = json.loads(file.read(limits.CLUSTER_FILE_BYTES_MAX))
@@ -451,7 +473,7 @@ def read_state(directory: Path) -> dict[str, object]:
 
 
 def running_pids(directory: Path) -> dict[str, int]:
-    """The nodes in up.json whose processes are running."""
+    """Return the process id of each node in up.json whose process is still running."""
     nodes = read_state(directory).get("nodes")
     if not isinstance(nodes, dict):
         return {}
@@ -459,7 +481,8 @@ def running_pids(directory: Path) -> dict[str, int]:
 
 
 def _is_node(pid: int) -> bool:
-    """Whether this process is a node.  Without /proc: whether the process exists."""
+    """Return whether process `pid` is a ringleader node. Without /proc, return whether it
+    exists."""
     try:
         with open(f"/proc/{pid}/cmdline", "rb") as file:
             words = file.read(4096).split(b"\0")
@@ -476,7 +499,7 @@ def _is_node(pid: int) -> bool:
 
 
 def load(directory: Path) -> ClusterConfig:
-    """The cluster in a directory.
+    """Load the configuration of the existing cluster in `directory`, without its secrets.
 
     Raises:
         ClusterFileError: there is no cluster, or its file is damaged.

@@ -1,4 +1,4 @@
-"""The last lines of a node's log file, as people read them."""
+"""Reads the last lines of a node's log file, and formats its JSON events for people."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ _EVENT_CHARACTERS_MAX: Final = 300
 
 
 def tail(path: Path, start: int = 0, *, only_problems: bool = False) -> list[str]:
-    """The last lines after byte `start`; [] if the file cannot be read.
+    """Return the last `LINES` lines of a log file after byte `start`, formatted for people. Return
+    [] if the file cannot be read.
 
     Args:
         only_problems: leave out the events of the levels debug and info.
@@ -29,7 +30,8 @@ def tail(path: Path, start: int = 0, *, only_problems: bool = False) -> list[str
 
 
 def _readable(line: str, only_problems: bool) -> str:
-    """A JSON event as `12:00:01 warning: event (key=value, ...)`.  Other lines stay as they are."""
+    """Format a JSON event as `12:00:01 warning: event (key=value, ...)`, and return other lines
+    unchanged. Return "" for an event that `only_problems` leaves out."""
     try:
         fields = json.loads(line)
     except (ValueError, RecursionError):

@@ -2,10 +2,16 @@
 
     clock, network, disk    virtual time, links, disks, and their faults
     profiles                named latencies and sets of faults
-    cluster                 the nodes, and the phases of a run
-    nemesis                 the faults of a run, as a list that can be shrunk
-    workload                a key-value machine and its clients
-    invariants              what must hold at every step
+    world                   the nodes, and the state that faults and clients act on
+    wrappers, paced         a node's storage, transport and machine, with checks and crashes
+    family                  the parts that differ between Raft and Multi-Paxos
+    groups, envelope        nodes that run several groups in a `RaftGroups`
+    nemesis, rollback       the faults of a run, as a list that can be shrunk
+    workload, commands      a key-value machine, its clients and their commands
+    cluster                 assembles these parts, and runs the phases of a simulation
+    invariants              what must hold at every step; `paxos_invariants` for Multi-Paxos
+    checker, raft_*, paxos_*    check those invariants
+    trace                   formats the last events before a violation
     linearizability         what must hold of the clients' history
     transcript              small scenarios as text
     user                    your own state machine instead of the key-value one
@@ -20,6 +26,5 @@ progress at a time.
 
 Tests show that each invariant fires, and give the linearizability checker wrong histories.
 `tests/sim/scenarios/store/shard_mutants.py` injects bugs into shards and stores.
-`tests/transcripts/` holds exact
-message orders for special cases.
+`tests/transcripts/` holds exact message orders for special cases.
 """

@@ -1,9 +1,9 @@
-"""The base of all checkers: restarts, hard state, applied commands, replies to clients, and reports
-of violations.
+"""The base class of the invariant checkers, with the checks that Raft and Multi-Paxos share:
+restarts, hard state, applied commands and reads.
 
 A checker observes each node from outside: its writes (`wrote`), their confirmations (`synced`), its
 messages (`sent`), its applied commands (`applied`), and its state after every event (`after`). The
-rules are in `sim.invariants` (Raft) and `sim.paxos_invariants` (Multi-Paxos).
+subclasses are in `sim.raft_checker` and `sim.paxos_checker`.
 """
 
 from __future__ import annotations
@@ -37,13 +37,14 @@ STORY_EVENTS = 60
 
 
 class BaseShadow:
-    """The checker's record of one node. It outlives the node's crashes.
+    """The checker's own copy of one node's state, called its shadow. It outlives the node's
+    crashes.
 
     durable_term, durable_vote      the hard state that its disk has confirmed.
     snapshot        index of the latest snapshot that is durable.
     stable          the last index that the core considers durable.
     pending         unconfirmed writes, oldest first: tuples that begin with the `Ready`.
-    life            1, 2, ...: one for each start.
+    boot            the number of times that it has started.
     leads           the term in which it leads, or 0.
     term, vote, role, commit, applied, membership, last     as of the last event of this process.
     chain           the CRC of all applied commands.
@@ -80,6 +81,7 @@ class BaseShadow:
         self.begin()
 
     def begin(self) -> None:
+        """Reset the state that a process loses when it restarts."""
         self.term = 0
         self.vote: NodeId | None = None
         self.role = "follower"
@@ -93,18 +95,19 @@ class BaseShadow:
         self.pending.clear()
 
     def copy(self: S) -> S:
-        """A record that later events do not change."""
+        """Return a copy of this record that later events do not change."""
         other = copy.copy(self)
         other.pending = self.pending.copy()
         return other
 
     def end(self) -> int:
-        """The highest index of an entry that the node's disk may hold."""
+        """Return the highest index of an entry that the node's disk may hold."""
         raise NotImplementedError
 
 
 class Checker(Generic[S]):
-    """Watches a group; raises `InvariantViolation` at the first event that breaks an invariant.
+    """Watches the nodes of a group, and raises `InvariantViolation` at the first event that breaks
+    an invariant.
 
     Args:
         voters: the initial membership.
@@ -140,10 +143,10 @@ class Checker(Generic[S]):
         #: Term -> its leader.
         self.leaders: dict[int, NodeId] = {}
         #: (term, node): the leader of this term told the node to campaign.
-        self.told: set[tuple[int, NodeId]] = set()
+        self.transferees: set[tuple[int, NodeId]] = set()
         #: The highest index of a write that was acknowledged to a client.
         self.acknowledged = 0
-        #: The nodes whose disk was ever put back.
+        #: The nodes whose disk was ever reverted.
         self.rolled_back: set[NodeId] = set()
         #: Node -> what it knows to have lost: the end of its log, and the term of its last vote.
         self.forgotten: dict[NodeId, tuple[int, int]] = {}
@@ -159,44 +162,46 @@ class Checker(Generic[S]):
     # --- implemented by each family ----------------------------------------------------------
 
     def _new_shadow(self, node: NodeId) -> S:
+        """Create the record of a node that the checker has not seen before."""
         raise NotImplementedError
 
     @property
     def committed_last(self) -> int:
-        """The highest commit index known to any node. A read must see at least this."""
+        """Return the highest commit index known to any node. A read must see at least this."""
         raise NotImplementedError
 
     def mark_witness(self, node: NodeId) -> None:
-        """A node is a witness: its log has no payloads."""
+        """Record that `node` is a witness, whose log has no payloads."""
         raise NotImplementedError
 
     def has_successor(self, left: Iterable[NodeId]) -> bool:
-        """Whether a node in `left` can lead the others."""
+        """Return whether one of the nodes in `left` could be elected by the others."""
         return True
 
     def configurations(self) -> Iterable[Membership]:
-        """Configurations that may still decide something, apart from those active on nodes."""
+        """Return the configurations that may still decide something, even if no running node uses
+        them now."""
         raise NotImplementedError
 
     def loaded(self, node: NodeId, log: Any, aside: Iterable[Block]) -> None:
-        """A node recovered these entries. Called before its core can change them."""
+        """Record the entries that `node` recovered from its disk, before its core changes them."""
 
     def started(
         self, node: NodeId, core: Any, hard_state: HardState, snapshot: Snapshot | None, log: Any
     ) -> None:
-        """A node starts from its recovered state."""
+        """Check the state that a starting node recovered against what it wrote (invariant 6)."""
         raise NotImplementedError
 
     def died(self, node: NodeId, core: Any) -> None:
-        """A node died within a step."""
+        """Record what a node may have sent without writing it, when it crashes inside an event."""
         raise NotImplementedError
 
     def wrote(self, node: NodeId, core: Any, ready: Ready) -> None:
-        """A node hands `ready` to its disk."""
+        """Check and record the entries and hard state that a node hands to its disk."""
         raise NotImplementedError
 
     def _synced(self, s: S, ready: Ready, pending: Any) -> None:
-        """The disk confirms `ready`, the oldest pending write."""
+        """Record that the oldest pending write, `ready`, is durable."""
         raise NotImplementedError
 
     def after(self, node: NodeId, core: Any) -> None:
@@ -206,37 +211,41 @@ class Checker(Generic[S]):
     def applied(
         self, node: NodeId, core: Any, first: int, last: int, items: list[tuple[int, bytes]]
     ) -> int:
-        """The state machine applies the commands `items` among the entries `first` ... `last`.
-        Return the CRC of all its applied commands."""
+        """Check that a node may apply the entries `first` to `last`, whose commands are `items`.
+        Return the CRC of all commands that the node has applied."""
         raise NotImplementedError
 
     def _check_leader(self, s: S, core: Any) -> None:
         """Check a node's claim to lead a term, and record it in `leaders`."""
         raise NotImplementedError
 
-    def _was_told(self, s: S, term: int) -> bool:
-        """Whether the leader of `term` campaigned because of a leadership transfer."""
+    def _was_transferee(self, s: S, term: int) -> bool:
+        """Return whether the leader of `term` campaigned because of a leadership transfer."""
         raise NotImplementedError
 
     def _command(self, index: int) -> tuple[int, bytes] | None:
-        """The committed command at `index`, with its index; None: a control entry."""
+        """Return (index, payload) of the command committed at `index`, or None if that is a control
+        entry."""
         raise NotImplementedError
 
     def _votes(self, message: Any) -> bool:
-        """Whether `message` asks for a vote or grants one."""
+        """Return whether `message` asks for a vote or grants one."""
         raise NotImplementedError
 
     def _acknowledges(self, message: Any) -> bool:
-        """Whether `message` tells a leader that its entries are accepted."""
+        """Return whether `message` is a follower's reply to a leader's entries or snapshot."""
         raise NotImplementedError
 
     def _forget_campaigns(self, node: NodeId, after: int) -> None:
-        """A node has forgotten its own campaigns in terms above `after`, and may repeat them."""
+        """Drop the record of a node's campaigns in terms above `after`. The node has forgotten
+        them, and may repeat them."""
         raise NotImplementedError
 
     # --- violations --------------------------------------------------------------------------
 
     def violate(self, number: int, node: NodeId | None, text: str) -> NoReturn:
+        """Raise `InvariantViolation` for invariant `number`, with the last events of the run.
+        `node` is the node that broke it, if any, and `text` says how."""
         story = tuple(self.describe(event) for event in self.trace)
         where = "" if node is None else f" by node {node}"
         time = self.clock.now_us / 1e6
@@ -249,6 +258,7 @@ class Checker(Generic[S]):
         )
 
     def shadow(self, node: NodeId) -> S:
+        """Return the checker's record of `node`, and create it on first use."""
         found = self.shadows.get(node)
         if found is None:
             found = self.shadows[node] = self._new_shadow(node)
@@ -270,6 +280,7 @@ class Checker(Generic[S]):
     # --- restarts ----------------------------------------------------------------------------
 
     def crashed(self, node: NodeId) -> None:
+        """Record that `node` is down."""
         self.shadows[node].up = False
 
     def _check_hard_state(self, s: S, hard_state: HardState, snapshot_index: int) -> None:
@@ -300,6 +311,7 @@ class Checker(Generic[S]):
             self.violate(6, s.id, f"lost its snapshot at {s.snapshot}: has {snapshot_index}")
 
     def _begin_boot(self, s: S, core: Any, hard_state: HardState, snapshot_index: int) -> None:
+        """Reset a node's record to the state in which its new process starts."""
         s.begin()
         s.boot += 1
         s.up = True
@@ -307,20 +319,22 @@ class Checker(Generic[S]):
         s.durable_term, s.durable_vote = hard_state.term, hard_state.vote
         s.term, s.vote = core.term, core.vote
 
-    # --- lost entries: the invariant REPAIR----------------------------------------------------
+    # --- lost entries: the invariant REPAIR ---------------------------------------------------
 
     def violate_repair(self, node: NodeId, text: str) -> NoReturn:
+        """Raise `InvariantViolation` for the invariant on repairing a node that lost entries."""
         self.violate(self.invariants[-1].number, node, text)
 
     def revert(self, shadow: S) -> None:
-        """A stopped node's disk is again as it was when `shadow` was copied."""
+        """Reset a stopped node's record to the older copy `shadow`, as its disk was reset."""
         shadow = shadow.copy()
         shadow.boot, shadow.up = self.shadows[shadow.id].boot, False
         self.shadows[shadow.id] = shadow
         self.rolled_back.add(shadow.id)
 
     def noticed_loss(self, real: S) -> None:
-        """A node has learned that it lost the disk that `real` describes."""
+        """Record that a node now knows that its disk was reverted. `real` is the node's record from
+        before the loss."""
         voted_in = real.durable_term if real.durable_vote not in (None, real.id, ABSTAINS) else 0
         term = self.shadows[real.id].durable_term
         self.forgotten[real.id] = (real.end(), voted_in)
@@ -329,11 +343,13 @@ class Checker(Generic[S]):
             self.coverage["later votes forgotten"] += 1
 
     def abstains(self, node: NodeId) -> bool:
-        """Whether a node is under repair, or would be after a restart."""
+        """Return whether `node` may not vote because it is under repair, now or after a restart."""
         s = self.shadows.get(node)
         return s is not None and ABSTAINS in (s.vote, s.durable_vote)
 
     def _sent_after_loss(self, s: S, message: Any) -> None:
+        """Check that a node that lost entries does not vote before it has them back, and
+        acknowledges nothing in a term below a vote that it forgot."""
         end, voted_in = self.forgotten[s.id]
         if self._votes(message) and s.end() < end:
             self.violate_repair(
@@ -343,13 +359,14 @@ class Checker(Generic[S]):
             self.violate_repair(s.id, f"sends {message!r}, but had voted in term {voted_in}")
 
     def _sent_loss_notice(self, s: S, core: Any, message: LossNotice) -> None:
+        """Check that a leader reports lost entries only to a node whose disk was reverted."""
         if message.to not in self.rolled_back:
             self.violate_repair(s.id, f"sends {message!r} to a node that has lost nothing")
 
     # --- the disk ----------------------------------------------------------------------------
 
     def synced(self, node: NodeId, ready: Ready) -> None:
-        """The disk confirms `ready`."""
+        """Record that a node's write is durable, and check that writes are confirmed in order."""
         s = self.shadows[node]
         if s.pending and s.pending[0][0] is ready:
             self._synced(s, ready, s.pending.popleft())
@@ -357,7 +374,7 @@ class Checker(Generic[S]):
             self.violate(6, node, f"{ready!r} is confirmed before what was written earlier")
 
     def saved_snapshot(self, node: NodeId, index: int) -> None:
-        """A node's own snapshot became durable."""
+        """Record that the snapshot that `node` took at `index` is durable."""
         s = self.shadows[node]
         if index > s.snapshot:
             s.snapshot = index
@@ -365,7 +382,7 @@ class Checker(Generic[S]):
     # --- the network -------------------------------------------------------------------------
 
     def sent(self, node: NodeId, core: Any, messages: Iterable[Any]) -> None:
-        """Messages leave a node."""
+        """Check the messages that `node` sends against its state and its disk."""
         s = self.shadows[node]
         checks = self._sent
         for message in messages:
@@ -388,24 +405,28 @@ class Checker(Generic[S]):
             self.violate(10, s.id, f"sends {message!r}: the chunk exceeds the snapshot")
 
     def _sent_timeout_now(self, s: S, core: Any, message: TimeoutNow) -> None:
+        """Check that only the leader of a term starts a leadership transfer, and record it."""
         self._check_term_durable(s, message)
         if self.leaders.get(message.term) != s.id:
             self.violate(10, s.id, f"sends {message!r} but does not lead that term")
-        self.told.add((message.term, message.to))
+        self.transferees.add((message.term, message.to))
         self.coverage["transfers sent"] += 1
 
     def _sent_read_reply(self, s: S, core: Any, message: ReadReply) -> None:
+        """Check that a leader hands out a read index only in a term that is durable."""
         if message.index:
             self._check_term_durable(s, message)
             self.coverage["read indices given to followers"] += 1
 
     # --- the node's state --------------------------------------------------------------------
 
-    def _learn_leader(self, s: S, core: Any) -> None:
+    def _observe_leader(self, s: S, core: Any) -> None:
+        """Check the node's election, if it leads a term that the checker has not seen it lead."""
         if core.role == "leader" and s.leads != core.term:
-            self._learn_role(s, core)
+            self._observe_role(s, core)
 
-    def _learn_role(self, s: S, core: Any) -> None:
+    def _observe_role(self, s: S, core: Any) -> None:
+        """Record a node's new role. If it has become the leader, check its election."""
         role = core.role
         term = core.term
         if role != "leader":
@@ -420,12 +441,12 @@ class Checker(Generic[S]):
         self._check_leader(s, core)
         s.leads = term
         self.coverage["elections won"] += 1
-        if self._was_told(s, term):
+        if self._was_transferee(s, term):
             self.coverage["transfers completed"] += 1
         if self.elected is not None:
             self.elected()
 
-    def _learn_stable(self, s: S, stable: int, durable: list[int], words: list[int]) -> None:
+    def _check_stable(self, s: S, stable: int, durable: list[int], words: list[int]) -> None:
         """Check that the log `words` matches the confirmed log `durable` up to `stable`, as the
         node claims (invariant 6)."""
         s.stable = stable
@@ -446,14 +467,15 @@ class Checker(Generic[S]):
             self.violate(7, s.id, f"its commit index goes back from {s.commit} to {commit}")
 
     def after_pre_vote(self, node: NodeId, core: Any, term: int, message: Any) -> None:
-        """A node received a pre-vote request while in `term`."""
+        """Check that a pre-vote request has left the receiver in its term `term` (invariant 11)."""
         if core.term != term:
             self.violate(11, node, f"{message!r} moves it from term {term} to {core.term}")
 
     # --- the state machine -------------------------------------------------------------------
 
     def restored(self, node: NodeId, index: int, chain: int) -> None:
-        """The state machine was replaced by a snapshot of the state after `index`."""
+        """Check that a snapshot that `node` restored holds the state after `index` (invariant 5).
+        `chain` is the snapshot's CRC of all commands up to there."""
         s = self.shadows[node]
         if index < s.applied:
             self.violate(5, node, f"its state moves back from {s.applied} to {index}")
@@ -467,7 +489,8 @@ class Checker(Generic[S]):
             self.violate(5, s.id, f"applies {first}..{last} after {s.applied}")
 
     def _apply(self, s: S, first: int, last: int, items: list[tuple[int, bytes]]) -> int:
-        """Compare applied commands with the committed ones, and with other nodes."""
+        """Compare applied commands with the committed ones and with those of other nodes. Return
+        the CRC of all commands that the node has applied."""
         at = first
         chain = s.chain
         chains = self.chain
@@ -492,6 +515,7 @@ class Checker(Generic[S]):
         return chain
 
     def _apply_control(self, s: S, index: int, chain: int) -> None:
+        """Check that an entry that the state machine skipped is a control entry."""
         if self._command(index) is not None:
             self.violate(5, s.id, f"does not apply the command at {index}")
         if index == len(self.chain):
@@ -500,12 +524,13 @@ class Checker(Generic[S]):
     # --- clients -----------------------------------------------------------------------------
 
     def acknowledge(self, index: int) -> None:
-        """A client was told that its write at `index` took effect."""
+        """Record that a client was told that its write at `index` took effect."""
         if index > self.acknowledged:
             self.acknowledged = index
 
     def read_served(self, node: NodeId, floor: int) -> None:
-        """A read that began when `floor` was committed is answered from this node's state."""
+        """Check that `node` has applied all entries up to `floor` when it serves a read that began
+        at that commit index (invariant 9)."""
         applied = self.shadows[node].applied
         if applied < floor:
             self.violate(
@@ -517,7 +542,7 @@ class Checker(Generic[S]):
 
 @lru_cache(maxsize=64)
 def read_block(block: Block) -> tuple[list[int], list[tuple[int, bytes]]]:
-    """The words of a block's column of terms, and the (index, payload) of each entry.
+    """Return the word of each entry in a block (see `TERM_MASK`), and its (index, payload).
 
     All nodes write the same blocks, so the result is cached by content. Do not change the lists.
     """
@@ -533,5 +558,5 @@ def read_block(block: Block) -> tuple[list[int], list[tuple[int, bytes]]]:
 
 @lru_cache(maxsize=256)
 def membership_of(payload: bytes) -> Membership | None:
-    """The configuration that a control entry carries, or None."""
+    """Return the configuration in a control entry's payload, or None if it holds none."""
     return Membership.from_bytes(payload[1:]) if payload[:1] == MEMBERSHIP else None

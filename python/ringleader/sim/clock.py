@@ -24,7 +24,7 @@ PPM = 1_000_000
 
 
 class Timer:
-    """An event that can be cancelled."""
+    """A scheduled event of the virtual clock that can be cancelled."""
 
     __slots__ = ("_argument", "_call")
 
@@ -34,6 +34,7 @@ class Timer:
 
     @property
     def pending(self) -> bool:
+        """Return whether the timer has neither fired nor been cancelled."""
         return self._call is not None
 
     def cancel(self) -> None:
@@ -49,9 +50,9 @@ class Timer:
 
 
 class Clock:
-    """The true time of a run, and its pending events.
+    """The virtual time of a simulation, and the queue of its pending events.
 
-    now_us      the time.  Invariant: it never goes back, and no event lies before it.
+    now_us      the time. Invariant: it never goes back, and no event lies before it.
     """
 
     __slots__ = ("_heap", "_number", "_stopped", "now_us")
@@ -63,16 +64,16 @@ class Clock:
         self._stopped = False
 
     def __len__(self) -> int:
-        """Number of pending events, including cancelled ones."""
+        """Return the number of pending events, including cancelled ones."""
         return len(self._heap)
 
     @property
     def scheduled_count(self) -> int:
-        """How many events were ever scheduled."""
+        """Return the number of events that were ever scheduled."""
         return self._number
 
     def at(self, at_us: int, call: Callback, argument: Any = None) -> None:
-        """Run `call(argument)` at a time that has not passed."""
+        """Schedule `call(argument)` for the time `at_us`, which must not have passed."""
         assert at_us >= self.now_us, "an event in the past"
         self._number = number = self._number + 1
         heappush(self._heap, (at_us, number, call, argument))
@@ -82,13 +83,13 @@ class Clock:
         self.at(self.now_us + delay_us, call, argument)
 
     def timer(self, delay_us: int, call: Callback, argument: Any = None) -> Timer:
-        """Like `after`, but can be cancelled."""
+        """Schedule `call(argument)` in `delay_us`, and return a timer that can cancel it."""
         timer = Timer(call, argument)
         self.at(self.now_us + delay_us, timer._fire)
         return timer
 
     def step(self) -> bool:
-        """Run the next event; False when there is none."""
+        """Advance to the next event and run it. Return False if there is none."""
         if not self._heap:
             return False
         self.now_us, _, call, argument = heappop(self._heap)
@@ -133,11 +134,12 @@ class NodeClock:
 
     @property
     def now_us(self) -> int:
+        """Return the node's local time in microseconds."""
         passed_us = self.clock.now_us - self._base_true_us
         return self._base_local_us + passed_us * (PPM + self.rate_ppm) // PPM
 
     def set_rate(self, rate_ppm: int) -> None:
-        """Change the rate. Pending timers keep their true time.
+        """Make the clock run `rate_ppm` faster than true time. Pending timers keep their true time.
 
         Raises:
             SettingError: the clock would stand still or run backwards.
@@ -163,11 +165,11 @@ class NodeClock:
         return -(-local_us * PPM // (PPM + self.rate_ppm))
 
     def after(self, local_us: int, call: Callback, argument: Any = None) -> None:
-        """`Clock.after`, in this clock's time."""
+        """Schedule `call(argument)` for when `local_us` have passed on this clock."""
         self.clock.after(self.true_us(local_us), call, argument)
 
     def timer(self, local_us: int, call: Callback, argument: Any = None) -> Timer:
-        """`Clock.timer`, in this clock's time."""
+        """Schedule `call(argument)` in `local_us` of local time, and return a cancellable timer."""
         return self.clock.timer(self.true_us(local_us), call, argument)
 
 
@@ -193,6 +195,7 @@ class Ticker:
         clock.after(period_us, self._fire, self._event)
 
     def cancel(self) -> None:
+        """Stop the ticks permanently."""
         self._event = 0
 
     def catch_up(self) -> None:

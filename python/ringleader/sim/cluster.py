@@ -1,8 +1,8 @@
-"""A group of nodes in one process, on simulated disks, links and clocks.
+"""Assembles a simulated consensus group, and runs it through the phases of a simulation.
 
-Each node is a `consensus.driver.Driver` over a core, as in a real process. `sim.wrappers` wraps
-its storage, transport and machine, so the checker sees every step and a crash can come between
-any two. After the fault phase everything is healed, and the group must recover in limited time.
+The nodes come from `sim.world`, the clients from `sim.workload` and the faults from `sim.nemesis`.
+After the fault phase everything is healed, and the group must recover in limited time. Finally, the
+clients' history is checked.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from ringleader.sim.wrappers import SimMachine, SimTransport
 
 
 class Cluster(World):
-    """A simulated group.
+    """A simulated consensus group with its clients and its schedule of faults.
 
     Args:
         profile: node locations and latencies.
@@ -132,21 +132,21 @@ class Cluster(World):
             self._feed()
         self.heal()
         if self._draws("one more loss", self.faults.loss.leader_rate):
-            self.survive()
+            self.lose_leader()
         self.settle()
         self.check_history()
 
     def heal(self) -> None:
-        """End all faults. From now on the group must make progress."""
+        """End all faults and restart the nodes. From now on the group must make progress."""
         self.note("heal", 0, None)
         self.nemesis.heal()
         for node in list(self.nodes.values()):
             if not node.up and not node.lost:
                 self.restart(node)
 
-    def survive(self) -> None:
-        """Stop the leader under load. If the others have a quorum, they must continue without it
-        (invariant 12)."""
+    def lose_leader(self) -> None:
+        """Stop the leader under load, and check that the other members continue without it
+        (invariant 12). If they would have no quorum, the leader stays up."""
         random = Random(f"{self.seed}:one more loss")
         leader = self._overload(random)
         if leader is None:
@@ -170,10 +170,10 @@ class Cluster(World):
         self.restart(leader)
 
     def _overload(self, random: Random) -> SimNode | None:
-        """Wait for a stable leader and send it bursts, so commands are in flight when it fails.
-        Return the leader, or None if the others need it."""
+        """Wait for a stable leader and send it bursts, so that commands are in flight when it
+        fails. Return the leader, or None if there is no stable one or the others need it."""
         # Members with small windows may never catch up with their clients.
-        if not self._wait(self._is_calm, 20 * self.election_us):
+        if not self._wait(self._is_stable, 20 * self.election_us):
             return None
         leader = self.leader()
         assert leader is not None
@@ -199,36 +199,37 @@ class Cluster(World):
             self.members = self._known_members()
         return True
 
-    def _is_calm(self) -> bool:
-        """Whether the leader is the same as at the last call, and all members have stored the
-        entries that it had committed then."""
-        before, self._led = self._led, None
+    def _is_stable(self) -> bool:
+        """Return whether the leader is the same as at the last call, and all members have stored
+        the entries that it had committed then."""
+        before, self._last_seen_leader = self._last_seen_leader, None
         leader = self.leader()
         if leader is None or self._is_joint(leader):
             return False
         core = leader.core
-        self._led = (leader.id, core.term, core.commit)
+        self._last_seen_leader = (leader.id, core.term, core.commit)
         return (
             before is not None
-            and before[:2] == self._led[:2]
+            and before[:2] == self._last_seen_leader[:2]
             and all(
                 node.lost or (node.up and node.core.stable >= before[2])
                 for node in map(self.nodes.__getitem__, core.membership.members)
             )
         )
 
-    _led: tuple[NodeId, int, int] | None = None
+    _last_seen_leader: tuple[NodeId, int, int] | None = None
 
     def _is_joint(self, leader: SimNode) -> bool:
-        """Whether the configuration is joint. If it waits for an operator, ask to leave it."""
+        """Return whether the leader's configuration is joint. If a joint configuration waits for an
+        operator, also ask to leave it."""
         membership = leader.core.membership
         if membership.joint and not membership.auto_leave:
             leader.change_config(ConfChange.leave_joint())
         return bool(membership.joint)
 
     def _can_spare(self, leader: SimNode) -> bool:
-        """Whether the other members can elect and commit without the leader, under the current and
-        the pending membership, and under an older one that a voter still has.
+        """Return whether the other members can elect and commit without the leader. This must hold
+        under the current and the pending membership, and under an older one that a voter has.
 
         With witnesses, this needs a full replica that is in step (docs/design/raft.md). A replica
         whose disk was recently slow is not.
@@ -249,7 +250,8 @@ class Cluster(World):
         )
 
     def settle(self) -> None:
-        """Run until all nodes are idle and equal, within the time limit (invariant 12)."""
+        """Run until all nodes are idle and have the same state. If that exceeds the time limit,
+        report a violation of liveness (invariant 12)."""
         clock = self.clock
         bound_us = clock.now_us + self.recovery_timeout_us
         quiet_us = clock.now_us + 2 * self.election_us  # clients go on for a while
@@ -278,7 +280,7 @@ class Cluster(World):
         )
 
     def _all_answered(self) -> bool:
-        """Whether each client has been answered since the healing."""
+        """Return whether each client has been answered since the first call of this method."""
         if self._answered_at_heal is None:
             self._answered_at_heal = [client.answered for client in self.workload.clients]
         return all(
@@ -289,7 +291,7 @@ class Cluster(World):
     _answered_at_heal: list[int] | None = None
 
     def _unsettled(self) -> str:
-        """Why the group has not settled yet, or ""."""
+        """Return why the group has not converged yet, or "" if it has."""
         leader = self.leader()
         if leader is None:
             return "there is no leader"
@@ -326,7 +328,8 @@ class Cluster(World):
         return self.neighbours.unsettled() if self.neighbours is not None else ""
 
     def check_history(self) -> None:
-        """The clients' history must be linearizable (invariants 13, 15)."""
+        """Check that the clients' history is linearizable (invariant 13), and that no refused
+        command took effect (invariant 15)."""
         history = self.workload.close(self.results)
         self.checker.coverage["operations checked"] += len(history)
         try:
@@ -341,5 +344,5 @@ class Cluster(World):
 def draw_config(
     profile: Profile, faults: Faults, random: Random, consensus: str = "raft"
 ) -> CoreConfig:
-    """Draw the default settings of a run."""
+    """Draw random settings for the cores of a run, as `Cluster` does by default."""
     return family(consensus).draw_config(profile, faults, random)

@@ -6,6 +6,7 @@ import struct
 
 SET, CAS, APPEND, DELETE = b"SCAD"
 NAMES = {SET: "set", CAS: "cas", APPEND: "append", DELETE: "delete"}
+#: The length of the expected value if a command expects none.
 ABSENT = 0xFFFF
 
 #: Operation, key, client, number of the command, length of the expected value (cas).
@@ -17,12 +18,14 @@ USER_COMMAND = struct.Struct(">BIQ")
 def encode(
     op: int, key: int, client: int, number: int, value: bytes = b"", expected: bytes | None = None
 ) -> bytes:
+    """Return the bytes of an operation on a key. `client` and `number` make the command unique, and
+    `expected` is the old value of a compare-and-swap."""
     length = ABSENT if expected is None else len(expected)
     return COMMAND.pack(op, key, client, number, length) + (expected or b"") + value
 
 
 def describe(command: bytes) -> str:
-    """A command as text, for a failure's trace."""
+    """Return a command as readable text, for the trace of a failure."""
     if command[:1] == b"\0" and len(command) >= USER_COMMAND.size:
         _, client, number = USER_COMMAND.unpack_from(command)
         return f"{command[USER_COMMAND.size :]!r} by {client}/{number}"

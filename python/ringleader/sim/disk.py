@@ -15,30 +15,31 @@ from ringleader.storage.files import Bytes, Done
 
 
 class _File:
-    """
+    """The content of one simulated file, and the part of it that survives a crash.
+
     data            the bytes that reads see.
     durable         number of bytes that survive any crash.
     durable_before  `durable` before the last sync that raised it.
     lost            a sync failed. Only rewritten bytes become durable now, even after a restart.
-    again           if `lost`: all bytes up to here are durable or rewritten.
+    rewritten       if `lost`: all bytes up to here are durable or rewritten.
     cuts            number of truncations.
     cut             the truncated durable bytes, kept until the next sync.
 
     Invariant: durable_before <= durable <= len(data).
     """
 
-    __slots__ = ("again", "cut", "cuts", "data", "durable", "durable_before", "lost")
+    __slots__ = ("cut", "cuts", "data", "durable", "durable_before", "lost", "rewritten")
 
     def __init__(self) -> None:
         self.data = bytearray()
         self.durable = 0
         self.durable_before = 0
         self.lost = False
-        self.again = 0
+        self.rewritten = 0
         self.cuts = 0
         self.cut = b""
 
-    def harden(self, until: int) -> None:
+    def make_durable(self, until: int) -> None:
         """Make the first `until` bytes durable."""
         if until > self.durable:
             self.durable_before = self.durable
@@ -46,7 +47,7 @@ class _File:
 
 
 class SimReader:
-    """An open file of a `SimDisk`."""
+    """Reads one open file of a `SimDisk`."""
 
     __slots__ = ("_file",)
 
@@ -55,9 +56,11 @@ class SimReader:
 
     @property
     def total_bytes(self) -> int:
+        """Return the current size of the file."""
         return len(self._file.data)
 
     def read(self, offset: int, count: int) -> bytes:
+        """Return `count` bytes from `offset` on, or fewer at the end of the file."""
         return bytes(self._file.data[offset : offset + count])
 
 
@@ -83,7 +86,8 @@ class _Sync:
 
 
 class SimDisk:
-    """One node's disk.
+    """One node's simulated disk: a directory of files in memory, whose syncs take virtual time and
+    whose unsynced data a crash can lose.
 
     Args:
         clock: the run's clock.
@@ -137,19 +141,24 @@ class SimDisk:
 
     @property
     def used_bytes(self) -> int:
+        """Return the total size of all files."""
         return sum(len(file.data) for file in self._files.values())
 
     # --- the interface of storage ------------------------------------------------------------
 
     def names(self) -> list[str]:
+        """Return the names of all files, sorted."""
         return sorted(self._files)
 
     def create(self, name: str) -> None:
+        """Create an empty file. Raise `StorageError` if the name exists."""
         if name in self._files:
             raise StorageError(f"{name}: the file exists")
         self._do((None, name, _File()))
 
     def append(self, name: str, data: Bytes) -> None:
+        """Append to a file. If the disk is full, append a random prefix and raise
+        `StorageError`."""
         file = self._file(name)
         count = len(data)
         if self.full or self._capacity_bytes is not None:
@@ -164,18 +173,24 @@ class SimDisk:
         self._unwritten_bytes += count
 
     def sync(self, name: str, done: Done) -> None:
+        """Make a file's current bytes durable after a delay. Then call `done` with None, or with
+        the error if the sync failed."""
         file = self._file(name)
         self._submit(_Sync(file, len(file.data), done, self._boot, self._power))
 
     def sync_names(self, done: Done) -> None:
+        """Make all creations, renames and deletions so far durable after a delay. Then call `done`
+        with None, or with the error if the sync failed."""
         until = self._ops_durable + len(self._ops)
         self._submit(_Sync(None, until, done, self._boot, self._power))
 
     def settle(self) -> None:
+        """Make all files and names durable at once, except for bytes whose sync failed and that
+        were not rewritten."""
         for file in self._files.values():
-            file.lost = file.lost and file.again < len(file.data)
+            file.lost = file.lost and file.rewritten < len(file.data)
             # durable_before stays: there is no later sync yet
-            file.durable = file.again if file.lost else len(file.data)
+            file.durable = file.rewritten if file.lost else len(file.data)
             file.cut = b""
             file.cuts += 1
         self._durable_files = dict(self._files)
@@ -183,16 +198,19 @@ class SimDisk:
         self._ops.clear()
 
     def rewrite(self, name: str, offset: int, data: Bytes) -> None:
+        """Write the same bytes again, so that they can become durable after a failed sync."""
         file = self._file(name)
         end = offset + len(data)
         assert file.data[offset:end] == data, "a rewrite must not change the data"
-        if offset <= file.again:
-            file.again = max(file.again, end)
+        if offset <= file.rewritten:
+            file.rewritten = max(file.rewritten, end)
 
     def open(self, name: str) -> SimReader:
+        """Open a file for reading. Raise `StorageError` if it does not exist."""
         return SimReader(self._file(name))
 
     def truncate(self, name: str, total_bytes: int) -> None:
+        """Shorten a file to `total_bytes`. Until the next sync, a crash may undo this."""
         file = self._file(name)
         assert 0 <= total_bytes <= len(file.data), "a truncation makes a file shorter"
         if total_bytes < file.durable:
@@ -203,9 +221,11 @@ class SimDisk:
         del file.data[total_bytes:]
 
     def rename(self, old: str, new: str) -> None:
+        """Rename a file, and replace any file that has the new name."""
         self._do((old, new, self._file(old)))
 
     def delete(self, name: str) -> None:
+        """Delete a file. Raise `StorageError` if it does not exist."""
         self._file(name)
         self._do((name, None, None))
 
@@ -216,10 +236,12 @@ class SimDisk:
             raise StorageError(f"{name}: there is no such file") from None
 
     def _do(self, op: _Op) -> None:
+        """Apply a directory operation, and queue it for the next sync of the names."""
         self._ops.append(op)
         _apply(self._files, op)
 
     def _submit(self, request: _Sync) -> None:
+        """Draw the duration of a sync, and schedule its end after all earlier syncs."""
         clock = self.clock
         duration_us = self._table[self._random.getrandbits(LATENCY_TABLE_BITS)] + self.slow_us
         duration_us += self._unwritten_bytes * 1_000_000 // self._bytes_per_s
@@ -232,6 +254,7 @@ class SimDisk:
         clock.at(at_us, self._synced, request)
 
     def _synced(self, request: _Sync) -> None:
+        """Finish or fail a sync, unless the disk hangs or has lost power since the request."""
         if request.power != self._power:
             return
         if self.hangs:
@@ -245,7 +268,7 @@ class SimDisk:
             error = StorageError("I/O error during a sync")
             if file is not None:
                 file.lost = True
-                file.again = file.durable
+                file.rewritten = file.durable
         elif file is None:
             count = max(0, request.until - self._ops_durable)
             for op in self._ops[:count]:
@@ -254,18 +277,18 @@ class SimDisk:
             self._ops_durable += count
         elif not file.lost and file.cuts == request.cuts:
             file.cut = b""
-            file.harden(request.until)
+            file.make_durable(request.until)
         if request.boot == self._boot:
             request.done(error)
 
     # --- faults ------------------------------------------------------------------------------
 
     def hang(self) -> None:
-        """Finish no sync until `resume()`, even after a crash."""
+        """Make the disk hang: no sync finishes until `resume()`, even after a crash."""
         self.hangs = True
 
     def resume(self) -> None:
-        """Resume, and finish the pending syncs in order."""
+        """End a hang, and finish the pending syncs in order."""
         self.hangs = False
         held, self._held = self._held, []
         for request in held:
@@ -291,7 +314,7 @@ class SimDisk:
             self.flip_synced()
 
     def flip_synced(self) -> bool:
-        """Flip a bit that was durable before its file's last sync. False if no such bit exists.
+        """Flip a bit that was durable before its file's last sync. Return False if there is none.
 
         Without later data, recovery cannot tell damage within the last sync from a torn write; see
         `ringleader.storage.wal`.
@@ -318,7 +341,7 @@ class SimDisk:
         self._busy_until_us = self._unwritten_bytes = 0
 
     def image(self) -> dict[str, bytes]:
-        """A copy of all files, as a snapshot of a running machine would hold them."""
+        """Return a copy of all files, as a disk snapshot of a running machine would hold them."""
         return {name: bytes(file.data) for name, file in self._files.items()}
 
     def revert(self, image: dict[str, bytes]) -> None:
@@ -330,6 +353,7 @@ class SimDisk:
         self.settle()
 
     def _crash_file(self, file: _File) -> None:
+        """Decide at random which unsynced bytes of a file survive a power failure."""
         random = self._random
         faults = self.faults
         data = file.data
@@ -355,9 +379,10 @@ class SimDisk:
 
 
 def _apply(files: dict[str, _File], op: _Op) -> None:
-    gone, come, file = op
-    if gone is not None:
-        del files[gone]
-    if come is not None:
+    """Apply a directory operation to a table of files."""
+    removed, added, file = op
+    if removed is not None:
+        del files[removed]
+    if added is not None:
         assert file is not None
-        files[come] = file
+        files[added] = file

@@ -12,7 +12,8 @@ GROUP = 1
 
 
 def messages_of(envelope: Envelope) -> list[Any]:
-    """The messages in an envelope that are for the watched group."""
+    """Return the messages for `GROUP` in an envelope, with its batched heartbeats and replies
+    unpacked into ordinary Raft messages."""
     sender, to = envelope.sender, envelope.to
     found: list[Any] = []
     for group, message in envelope.messages:

@@ -37,7 +37,7 @@ _REPAIR_MESSAGES = (repair.LossNotice, repair.RepairRequest, repair.RepairReply,
 
 @dataclass(frozen=True)
 class Family:
-    """One consensus algorithm.
+    """The parts of the simulator that are specific to one consensus algorithm.
 
     Attributes:
         name: the name that users give.
@@ -71,6 +71,7 @@ class Family:
 def raft_core(
     node: NodeId, voters: Membership, recovered: Recovered, config: RaftConfig, seed: int
 ) -> Raft:
+    """Create a Raft core from the state that a node recovered from its disk."""
     return Raft(
         node,
         voters,
@@ -86,6 +87,7 @@ def raft_core(
 def paxos_core(
     node: NodeId, voters: Membership, recovered: Recovered, config: PaxosConfig, seed: int
 ) -> MultiPaxos:
+    """Create a Multi-Paxos core from the state that a node recovered from its disk."""
     return MultiPaxos(
         node,
         voters,
@@ -100,7 +102,8 @@ def paxos_core(
 
 
 def _draw_common(profile: Profile, faults: Faults, random: Random) -> dict[str, Any]:
-    """Settings that make the rare paths common: small blocks, windows and chunks."""
+    """Draw settings for either algorithm. Small blocks, windows and chunks make rare paths
+    common."""
     # Pre-vote or check-quorum must be on. Otherwise a removed node can disrupt the others forever.
     pre_vote, check_quorum = random.choice(
         ((True, True), (True, True), (True, True), (True, False), (False, True))
@@ -124,6 +127,7 @@ def _draw_common(profile: Profile, faults: Faults, random: Random) -> dict[str, 
 
 
 def draw_raft_config(profile: Profile, faults: Faults, random: Random) -> RaftConfig:
+    """Draw random Raft settings. If `faults` allows it, they sometimes have flexible quorums."""
     config = RaftConfig(**_draw_common(profile, faults, random))
     if faults.groups.flexible_rate and random.random() < faults.groups.flexible_rate:
         return replace(config, quorum=random.choice((few_commit, crosses)))
@@ -131,6 +135,7 @@ def draw_raft_config(profile: Profile, faults: Faults, random: Random) -> RaftCo
 
 
 def draw_paxos_config(profile: Profile, faults: Faults, random: Random) -> PaxosConfig:
+    """Draw random Multi-Paxos settings, including the window and the quorum system."""
     return PaxosConfig(
         **_draw_common(profile, faults, random),
         window=random.choice((4, 16, 64, 1024)),
@@ -142,21 +147,23 @@ def draw_paxos_config(profile: Profile, faults: Faults, random: Random) -> Paxos
 # Quorum systems are immutable and slow to build, and every node asks for the same ones.
 @lru_cache(maxsize=256)
 def few_commit(voters: tuple[NodeId, ...]) -> QuorumSystem:
-    """At most half of the voters commit an entry, so elections need more."""
+    """Return quorums in which at most half of the voters commit, so that an election needs more."""
     count = max(1, len(voters) // 2)
     return Flexible(voters, replication=count, election=len(voters) + 1 - count, owned_ballots=True)
 
 
 @lru_cache(maxsize=256)
 def few_elect(voters: tuple[NodeId, ...]) -> QuorumSystem:
-    """At most half of the voters elect. Two leaders can coexist, each with its own ballots."""
+    """Return quorums in which at most half of the voters elect, so that a commit needs more. Two
+    leaders can then coexist, each with its own ballots."""
     count = max(1, len(voters) // 2)
     return Flexible(voters, replication=len(voters) + 1 - count, election=count, owned_ballots=True)
 
 
 @lru_cache(maxsize=256)
 def crosses(voters: tuple[NodeId, ...]) -> QuorumSystem:
-    """Like `grid`, but an election needs a row and a column, so any two intersect."""
+    """Return grid quorums in which a column commits, and a row with a column elects, so that any
+    two election quorums intersect. Unless there are 4 or 6 voters, return `few_commit`."""
     rows = {4: 2, 6: 2}.get(len(voters))
     if rows is None:
         return few_commit(voters)
@@ -165,7 +172,8 @@ def crosses(voters: tuple[NodeId, ...]) -> QuorumSystem:
 
 @lru_cache(maxsize=256)
 def grid(voters: tuple[NodeId, ...]) -> QuorumSystem:
-    """If the voters form a rectangle, columns commit and rows elect."""
+    """Return grid quorums in which a column commits and a row elects. Unless there are 4 or 6
+    voters, return majorities."""
     rows = {4: 2, 6: 2}.get(len(voters))
     if rows is None:
         return Majority(voters)
@@ -231,7 +239,7 @@ _RAFT_STATES = (
     "members with learners",
     "groups with witnesses",
     "groups with neighbours",
-    "groups found at rest",
+    "groups found quiesced",
     "members with witnesses",
     *_CLIENTS,
 )
@@ -336,7 +344,8 @@ FAMILIES: dict[str, Family] = {
 
 
 def family(name: str) -> Family:
-    """
+    """Return the simulator's parts for the consensus algorithm `name`, "raft" or "paxos".
+
     Raises:
         SettingError: there is no such consensus.
     """

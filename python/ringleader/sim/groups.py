@@ -1,4 +1,4 @@
-"""Nodes that run their group in a `RaftGroups`, next to others.
+"""Runs the simulated group in a `RaftGroups`, next to other Raft groups on the same nodes.
 
 `HostedCore` gives one group of a `RaftGroups` the interface of a core, so the driver and checker
 work with it. Unlike a plain core, it quiesces, sends heartbeats as rows of an envelope, and updates
@@ -31,8 +31,8 @@ NEIGHBOURS = (2, 3)
 
 
 class HostedCore:
-    """One group of a `RaftGroups`, as a driver's core.  Its messages leave with those of the other
-    groups, by `RaftGroups.take_messages()`."""
+    """Presents one group of a `RaftGroups` to a driver as an ordinary core. Its messages leave with
+    those of the other groups, through `RaftGroups.take_messages()`."""
 
     def __init__(self, node: SimNode, groups: RaftGroups, neighbours: NeighbourGroups) -> None:
         self.node = node
@@ -45,15 +45,18 @@ class HostedCore:
         return getattr(self.groups[GROUP], name)
 
     def tick(self, count: int = 1) -> None:
+        """Advance the clock of all groups on this node by `count` ticks."""
         for _ in range(count):
             self.groups.tick()
 
     @property
     def now(self) -> int:
+        """Return the group's current time in ticks."""
         return self.groups[GROUP].now  # read at every tick, and `__getattr__` is slow
 
     @property
     def has_ready(self) -> bool:
+        """Return whether this group has a `Ready`. Those of the other groups are handled here."""
         while not self._work:
             work = self.groups.ready()
             if not work:
@@ -66,17 +69,21 @@ class HostedCore:
         return True
 
     def ready(self) -> Ready:
+        """Return this group's oldest `Ready`. Call it only after `has_ready` was true."""
         return self._work.popleft()
 
     def persisted(self, ready: Ready) -> None:
+        """Tell the group that the writes of `ready` are durable."""
         self.groups.persisted([(GROUP, ready)])
 
     def applied(self, index: int) -> None:
+        """Tell the group that the state machine has applied all entries up to `index`."""
         self.groups.applied(GROUP, index)
 
 
 class NeighbourGroups:
-    """The other groups on a cluster's nodes. Their members are always the initial nodes."""
+    """The Raft groups that share their nodes with the checked group. Their members are always the
+    initial nodes."""
 
     def __init__(self, cluster: World) -> None:
         cluster.checker.coverage["groups with neighbours"] += 1
@@ -96,7 +103,7 @@ class NeighbourGroups:
         cluster.clock.after(self.pause_us, self._propose_one)
 
     def host(self, node: SimNode) -> HostedCore:
-        """Start the groups of a node, with its core as one of them."""
+        """Create the `RaftGroups` of a starting node, and return the driver's view of its core."""
         config: Any = self.cluster.config
         groups = RaftGroups(
             node.id,
@@ -120,7 +127,7 @@ class NeighbourGroups:
         return HostedCore(node, groups, self)
 
     def handle(self, node: SimNode, groups: RaftGroups, group: int, ready: Ready) -> None:
-        """Persist and apply a neighbour's `Ready`."""
+        """Persist and apply a `Ready` of a neighbour group, and check its leader and commands."""
         violate = self.cluster.checker.violate
         self._disks[node.id, group].write(ready, lambda _: None)
         core = groups[group]
@@ -142,16 +149,17 @@ class NeighbourGroups:
         groups.applied(group, ready.committed.last)
 
     def _propose_one(self, _: None) -> None:
+        """Propose a command to a random group, and schedule the next proposal."""
         self.propose(self.random.choice(NEIGHBOURS))
         self.cluster.clock.after(self.random.randrange(2 * self.pause_us), self._propose_one)
 
     def propose(self, group: int) -> None:
-        """Propose a command, if the group has a leader."""
+        """Propose a command to `group` on each node that leads it."""
         for node in self.cluster.nodes.values():
             if node.groups is not None and group in node.groups:
                 core = node.groups[group]
                 if core.quiesced:
-                    self.cluster.checker.coverage["groups found at rest"] += 1
+                    self.cluster.checker.coverage["groups found quiesced"] += 1
                 if core.role == "leader":
                     self._commands += 1
                     node.run(self._propose, (node, group, b"%d" % self._commands))
@@ -164,7 +172,8 @@ class NeighbourGroups:
         node.driver.pump()
 
     def unsettled(self) -> str:
-        """Why a group is not yet live on all its members, or ""."""
+        """Return which member has not yet applied a command that was proposed after healing, or ""
+        if all have. Until then, each call proposes another command."""
         self._healed = self._healed or self._commands + 1
         for group in NEIGHBOURS:
             for member in self.members.members:

@@ -4,8 +4,8 @@ Python gives each process its own hash seed (`PYTHONHASHSEED`). It decides `hash
 so the order of a set of strings. All simulated nodes share one process, so the simulator alone
 cannot see that real nodes would disagree.
 
-The first process records the value of each step, and the others compare theirs with `==`. This
-process takes no part, so its own hash seed has no effect on the result.
+The first process records the value of each step, and the others compare theirs with `==`. The
+calling process runs no step, so its own hash seed has no effect on the result.
 """
 
 from __future__ import annotations
@@ -46,23 +46,24 @@ object. To mend it, let the client put such values into the command."""
 
 
 class Step(NamedTuple):
-    """A call that must return the same in every process. `what` names its value in a message."""
+    """A call that must return the same value in every process. `what` names that value in a
+    message, and `seed` is the simulator seed that the call belongs to."""
 
     seed: int
     what: str
     call: Callable[[], object]
 
 
-#: Makes the steps. What the first process puts into the dictionary, the others find there.
+#: Makes the steps. The other processes receive the dictionary as the first process left it.
 Steps = Callable[[dict[Any, Any]], Iterable[Step]]
 
 
 @dataclass(frozen=True)
 class HashSeedComparison:
-    """The result of `compare`.
+    """The result of running the same steps in processes with different hash seeds.
 
     Attributes:
-        difference: the first difference and how to mend it, or "".
+        difference: the first difference and how to fix it, or "".
         seed: the seed of the step that differs.
         unchecked: why some or all steps were not compared, or "".
     """
@@ -73,7 +74,8 @@ class HashSeedComparison:
 
 
 def compare(steps: Steps, hash_seeds: Sequence[int]) -> HashSeedComparison:
-    """Run the steps in a new process for each of two or more hash seeds."""
+    """Run the steps in a new process for each of two or more hash seeds, and return the first
+    difference between their values."""
     if _INSIDE in os.environ:
         return HashSeedComparison(unchecked="this process is itself a replay")
     first, *others = hash_seeds
@@ -81,19 +83,23 @@ def compare(steps: Steps, hash_seeds: Sequence[int]) -> HashSeedComparison:
         with tempfile.TemporaryDirectory(prefix="ringleader-") as name:
             folder = Path(name)
             (folder / "steps").write_bytes(pickling.dumps(steps))
-            unchecked = _in_process(folder, first).get("unchecked", "")
+            unchecked = _run_in_process(folder, first).get("unchecked", "")
             for other in others:
-                if found := _in_process(folder, other):
-                    return _explained(found, first, other, again=_in_process(folder, first))
+                if found := _run_in_process(folder, other):
+                    return _explain(found, first, other, again=_run_in_process(folder, first))
     except (pickle.PicklingError, OSError) as error:
         return HashSeedComparison(unchecked=str(error))
     return HashSeedComparison(unchecked=unchecked)
 
 
-def _explained(
+def _explain(
     found: dict[str, Any], first: int, other: int, again: dict[str, Any]
 ) -> HashSeedComparison:
-    """`again` is what differed when the first hash seed ran once more."""
+    """Describe the difference `found` between two hash seeds, with advice.
+
+    `again` is what differed when the first hash seed ran once more. If that is not empty, the hash
+    seed is not the cause.
+    """
     if again:
         found, other = again, first
     lines = [
@@ -105,8 +111,8 @@ def _explained(
     return HashSeedComparison("\n".join(lines), found["seed"])
 
 
-def _in_process(folder: Path, hash_seed: int) -> dict[str, Any]:
-    """The answer of `_main` in a new process, which finds the same modules as this one.
+def _run_in_process(folder: Path, hash_seed: int) -> dict[str, Any]:
+    """Run `_main` in a new process that finds the same modules as this one, and return its answer.
 
     Raises:
         OSError: the process could not start, or it failed.
@@ -136,7 +142,8 @@ def _in_process(folder: Path, hash_seed: int) -> dict[str, Any]:
 
 @dataclass(frozen=True)
 class _Raised:
-    """The value of a step that raised. Only the type counts, as a message may hold an address."""
+    """The value of a step that raised an exception. Only the exception's type is compared, because
+    its message may hold an address."""
 
     kind: str
     text: str
@@ -160,7 +167,7 @@ def _main(name: str) -> None:
     shared, values = pickling.loads(record.read_bytes()) if record.exists() else ({}, None)
     steps = pickling.loads((folder / "steps").read_bytes())(shared)
     if values is None:
-        values, unchecked = _recorded(steps)
+        values, unchecked = _record(steps)
         record.write_bytes(pickling.dumps((shared, values)))
         answer = {"unchecked": unchecked}
     else:
@@ -169,7 +176,7 @@ def _main(name: str) -> None:
 
 
 def _run(steps: Iterable[Step]) -> Iterator[tuple[Step, object]]:
-    """Each step with its value, up to the first one that raises."""
+    """Run the steps, and yield each with its value, up to the first one that raises."""
     for step in steps:
         try:
             value = step.call()
@@ -179,8 +186,9 @@ def _run(steps: Iterable[Step]) -> Iterator[tuple[Step, object]]:
         yield step, value
 
 
-def _recorded(steps: Iterable[Step]) -> tuple[list[object], str]:
-    """A copy of each value, as later steps may change it; and why some cannot be compared."""
+def _record(steps: Iterable[Step]) -> tuple[list[object], str]:
+    """Run the steps, and return a copy of each value, because later steps may change it. Also
+    return why some values cannot be compared, or ""."""
     names: list[str] = []
     values: list[object] = []
     raised = ""
@@ -194,7 +202,7 @@ def _recorded(steps: Iterable[Step]) -> tuple[list[object], str]:
         if isinstance(value, _Raised):
             raised = f"in a new process, computing {step.what} {value!r}"
     # The other processes get pickled copies, which can differ where a deep copy does not:
-    # (math.nan, 0) equals only a tuple with the same NaN object.  This comes after the last step,
+    # (math.nan, 0) equals only a tuple with the same NaN object. This comes after the last step,
     # because loading sets the attributes of the machine's classes.
     unchecked = ""
     for index, loaded in enumerate(pickle.loads(pickling.dumps(values))):
@@ -214,6 +222,7 @@ def _are_equal(one: object, other: object) -> bool:
 
 
 def _first_difference(steps: Iterable[Step], values: list[object]) -> dict[str, Any]:
+    """Run the steps, and describe the first whose value differs from `values`, or return {}."""
     for (step, value), recorded in zip(_run(steps), values, strict=False):
         if recorded is not _Incomparable and recorded != value:
             first, other = _excerpts(repr(recorded), repr(value))
@@ -222,7 +231,7 @@ def _first_difference(steps: Iterable[Step], values: list[object]) -> dict[str, 
 
 
 def _excerpts(*texts: str) -> list[str]:
-    """The part of each text in which they begin to differ."""
+    """Return the part of each text in which the texts begin to differ."""
     same = len(os.path.commonprefix(texts))  # noqa: RUF071 - these are no paths
     start = 0 if same < SHOWN_CHARS * 3 // 4 else same - SHOWN_CHARS // 2
     end = start + SHOWN_CHARS

@@ -9,6 +9,8 @@ from typing import NamedTuple
 
 
 class Invariant(NamedTuple):
+    """A numbered property that every run must keep, with its statement and its source."""
+
     number: int
     name: str
     text: str

@@ -52,6 +52,8 @@ __all__ = [
 
 @final
 class _Mark:
+    """A sentinel value that prints as its name."""
+
     __slots__ = ("name",)
 
     def __init__(self, name: str) -> None:
@@ -71,7 +73,7 @@ BLUR: Final = _Mark("BLUR")
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """A client's call and its result.
+    """One operation in a history: a client's call, its result, and when it began and ended.
 
     Attributes:
         client: the caller.
@@ -92,7 +94,7 @@ class Operation:
 
     @property
     def is_known(self) -> bool:
-        """Whether the client learned the outcome."""
+        """Return whether the client learned the outcome of this operation."""
         return self.returned is not None and self.result is not UNKNOWN
 
     def __str__(self) -> str:
@@ -103,46 +105,50 @@ class Operation:
 
 
 class Model(ABC):
-    """The sequential specification of one key. States must be hashable."""
+    """The sequential specification of one key, against which a history is checked. States must be
+    hashable."""
 
     #: The state before the first call.
     initial: Any = None
 
     @abstractmethod
     def apply(self, state: Any, call: Any) -> tuple[Any, Any]:
-        """The state after `call`, and its result. Must be a pure function."""
+        """Return the state after `call`, and the call's result. This must be a pure function."""
 
     def is_read(self, call: Any, result: Any) -> bool:
-        """Whether `call` changes no state when it gives this result (ANY, UNKNOWN: any result).
-        False is always safe, but slower."""
+        """Return whether `call` changes no state when it gives this result. `ANY` and `UNKNOWN`
+        stand for any result. False is always safe, but slower."""
         return False
 
     # The methods below prune the search. Their defaults are always safe.
 
     def asks(self, call: Any, result: Any) -> Iterable[Hashable] | None:
-        """The only values that this operation can tell from others. None means all values.
+        """Return the only values that this operation can distinguish from others, or None if it may
+        distinguish all.
 
         Called only if `blurred` returns something other than None.
         """
         return None
 
     def blurred(self, call: Any) -> tuple[Hashable, Any] | None:
-        """The value that `call` writes, and the same call with `BLUR` in its place; or None. The
-        search uses that call once no operation asks for the value."""
+        """Return the value that `call` writes, and the same call with `BLUR` in its place; or
+        return None. The search uses that call once no operation asks for the value."""
         return None
 
     def becoming(
         self, operations: Sequence[Operation]
     ) -> tuple[Callable[[Any, Any], bool], Callable[[Operation], Any]] | None:
-        """Two functions, if some states cannot lead to others. The first tells whether a state
-        equals another, or can reach it by these calls. The second returns the state that an
-        operation with a known result saw, or `ANY`."""
+        """Return two functions that prune the search if some states cannot lead to others, or None.
+
+        The first tells whether a state equals another, or can reach it by these calls. The second
+        returns the state that an operation with a known result saw, or `ANY`.
+        """
         return None
 
 
 @final
 class RegisterModel(Model):
-    """A value, or None for its absence.
+    """The model of a register that holds one value, or None. Its calls and their results are:
 
         ("get",)            the value
         ("set", new)        None
@@ -157,6 +163,7 @@ class RegisterModel(Model):
         self.initial = initial
 
     def apply(self, state: Any, call: Any) -> tuple[Any, Any]:
+        """Return the register's value after `call`, and the call's result."""
         name = call[0]
         if name == "get":
             return state, state
@@ -172,9 +179,11 @@ class RegisterModel(Model):
         raise SettingError(f"a register has no call {name!r}")
 
     def is_read(self, call: Any, result: Any) -> bool:
+        """Return whether `call` is a `get`, or a `cas` or `delete` that changed nothing."""
         return call[0] == "get" or (call[0] in {"cas", "delete"} and result is False)
 
     def asks(self, call: Any, result: Any) -> Iterable[Hashable] | None:
+        """Return the values that an operation compares the register with, or None for `append`."""
         name = call[0]
         if name == "get":
             return () if result is ANY else (result,)
@@ -185,6 +194,8 @@ class RegisterModel(Model):
         return () if name == "set" else None
 
     def blurred(self, call: Any) -> tuple[Hashable, Any] | None:
+        """Return the value that a `set` or `cas` writes, and the call with `BLUR` in its place.
+        Return None for other calls."""
         if call[0] == "set":
             return call[1], ("set", BLUR)
         if call[0] == "cas":
@@ -194,20 +205,22 @@ class RegisterModel(Model):
     def becoming(
         self, operations: Sequence[Operation]
     ) -> tuple[Callable[[Any, Any], bool], Callable[[Operation], Any]] | None:
+        """Return functions that prune the search by prefixes if all writes are appends, or None."""
         if {op.call[0] for op in operations} - {"get"} != {"append"}:
             return None
-        return _begins, _seen
+        return _is_prefix, _observed_state
 
 
-def _begins(state: Any, later: Any) -> bool:
-    """If values only grow, each is a prefix of the later ones."""
+def _is_prefix(state: Any, later: Any) -> bool:
+    """Return whether appends can turn the value `state` into the value `later`."""
     if state is None or state == later:
         return True
     grows = isinstance(later, str | bytes | tuple) and isinstance(state, str | bytes | tuple)
     return grows and bool(later[: len(state)] == state)
 
 
-def _seen(op: Operation) -> Any:
+def _observed_state(op: Operation) -> Any:
+    """Return the value that a `get` read, or `ANY` for another operation."""
     return op.result if op.call[0] == "get" else ANY
 
 
@@ -216,7 +229,7 @@ Outcome = Literal["linearizable", "not linearizable", "unknown"]
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The result of `check`.
+    """The result of a linearizability check, with an explanation if it failed.
 
     Attributes:
         outcome: "unknown" if the search gave up on a key and no other key failed.
@@ -234,7 +247,7 @@ class Verdict:
 
     @property
     def ok(self) -> bool:
-        """Proven linearizable.  "unknown" is not ok."""
+        """Return whether the history is proven linearizable. "unknown" is not ok."""
         return self.outcome == "linearizable"
 
     def __str__(self) -> str:
@@ -280,23 +293,23 @@ def check(
             found = search.run()
         except _OutOfStepsError:
             text = f"key {key!r}: unknown, since {steps_max:,} steps were not enough\n"
-            gave_up = gave_up or Verdict("unknown", key, text + search.explained(), None, 0)
+            gave_up = gave_up or Verdict("unknown", key, text + search.explain(), None, 0)
             found = True
         steps += search.steps
         if not found:
-            search = _plainly(search)
+            search = _without_lookahead(search)
             text = f"key {key!r}: not linearizable\n"
             return Verdict(
-                "not linearizable", key, text + search.explained(), search.culprit(), steps
+                "not linearizable", key, text + search.explain(), search.culprit(), steps
             )
     if gave_up:
         return Verdict("unknown", gave_up.key, gave_up.explanation, None, steps)
     return Verdict("linearizable", None, "", None, steps)
 
 
-def _plainly(failed: _Search) -> _Search:
-    """Repeat the search without lookahead, so that it fails at the guilty operation. If that takes
-    much longer, return `failed`."""
+def _without_lookahead(failed: _Search) -> _Search:
+    """Repeat a failed search without lookahead, so that it fails at the operation that is at fault.
+    If that takes much longer, return `failed`."""
     if failed.can_become is None:
         return failed
     steps_max = min(failed.steps_max, 4 * failed.steps + _STEPS_TO_EXPLAIN)
@@ -320,7 +333,7 @@ _Chain: TypeAlias = "tuple[int, _Chain] | None"
 #: An unknown operation's bit is its rank among the unknown.
 _Configuration: TypeAlias = tuple[Any, int, int, _Chain]
 
-#: Steps allowed for finding the guilty operation, on top of 4 times those of the failed search.
+#: Steps allowed for finding the operation at fault, on top of 4 times those of the failed search.
 _STEPS_TO_EXPLAIN: Final = 20_000
 _NEVER_FADES: Final = 2**62
 #: How many states and operations an explanation shows.
@@ -330,7 +343,7 @@ _OPERATIONS_SHOWN: Final = 12
 
 @dataclass(frozen=True, slots=True)
 class _Return:
-    """A return, in order of time.
+    """The moment at which an operation returns, with the operations that are open then.
 
     Attributes:
         index: index of the operation.
@@ -372,7 +385,7 @@ class _Tried:
 
 @final
 class _Search:
-    """The search for one key."""
+    """Searches for an order of one key's operations that the model allows."""
 
     def __init__(self, operations: Sequence[Operation], model: Model, steps_max: int) -> None:
         kept = [op for op in operations if op.is_known or not model.is_read(op.call, UNKNOWN)]
@@ -397,6 +410,7 @@ class _Search:
         self.furthest_chains: list[_Chain] = []
 
     def _returns(self) -> list[_Return]:
+        """Return the operations' returns in time order, and give each open operation a bit."""
         # At equal times calls come before returns: such operations are concurrent.
         moments: list[tuple[float, int, int]] = []
         for index, op in enumerate(self.operations):
@@ -425,6 +439,8 @@ class _Search:
         return returns
 
     def _fading(self) -> tuple[list[int], list[Any]]:
+        """Return, for each operation, the last return that asks for the value that it writes, and
+        the blurred call to use after that return."""
         model = self.model
         fades = [_NEVER_FADES] * len(self.operations)
         calls = [op.call for op in self.operations]
@@ -447,22 +463,23 @@ class _Search:
         return fades, calls
 
     def _ahead(self, seen: Callable[[Operation], Any]) -> list[list[tuple[Any, int]]]:
+        """Return, for each return, the states that the next reads saw, with those reads' bits."""
         ahead: list[list[tuple[Any, int]]] = []
         coming: list[int] = []  # operations that saw a state; the next to return is last
         for due in reversed(self.returns):
             if seen(self.operations[due.index]) is not ANY:
                 coming.append(due.index)
             bits = {index: bit for bit, index in due.open}
-            told: list[tuple[Any, int]] = []
+            observed: list[tuple[Any, int]] = []
             for index in reversed(coming):
-                told.append((seen(self.operations[index]), bits.get(index, 0)))
+                observed.append((seen(self.operations[index]), bits.get(index, 0)))
                 if index not in bits:
                     break
-            ahead.append(told)
+            ahead.append(observed)
         return ahead[::-1]
 
     def run(self) -> bool:
-        """Whether all known operations can be placed.
+        """Return whether all operations with a known outcome can be placed in a valid order.
 
         Each stack level yields the successors of a configuration. States are values, so
         backtracking only pops a level.
@@ -500,7 +517,7 @@ class _Search:
         return False
 
     def _fits(self, at: int, state: Any) -> bool:
-        """Whether the operation that is due gives its result on this state."""
+        """Return whether the operation of return number `at` gives its result on `state`."""
         self._step()
         index = self.returns[at].index
         op = self.operations[index]
@@ -509,12 +526,13 @@ class _Search:
         return op.result is ANY or bool(result == op.result)
 
     def _step(self) -> None:
+        """Count one call of the model, and end the search if it has used up its steps."""
         if self.steps >= self.steps_max:
             raise _OutOfStepsError
         self.steps += 1
 
     def _following(self, at: int, begin: _Configuration) -> Iterator[_Configuration]:
-        """Every configuration in which the due operation is the last to take effect.
+        """Yield every configuration in which the operation of return `at` takes effect last.
 
         Configurations with fewer unknown operations come first, so worse ones can be pruned.
         """
@@ -530,7 +548,7 @@ class _Search:
                 state, known, unknown, chain = configuration
                 if not tried.is_new(state, known, unknown):
                     continue
-                if not self._is_hopeful(at, state, known):
+                if not self._may_succeed(at, state, known):
                     continue
                 fitting: list[_Configuration] = []
                 due_fits = False
@@ -559,7 +577,7 @@ class _Search:
                 level += self._by_one_unknown(at, configuration)
 
     def _by_one_unknown(self, at: int, configuration: _Configuration) -> Iterator[_Configuration]:
-        """The configurations after one more operation of unknown outcome."""
+        """Yield the configurations after one more operation of unknown outcome takes effect."""
         state, known, unknown, chain = configuration
         alike = set()
         for rank in range(self.returns[at].unknown_count):
@@ -577,8 +595,8 @@ class _Search:
             if after is not state and after != state:
                 yield after, known, unknown | bit, (index, chain)
 
-    def _is_hopeful(self, at: int, state: Any, known: int) -> bool:
-        """Whether the state can still reach the states that later operations saw."""
+    def _may_succeed(self, at: int, state: Any, known: int) -> bool:
+        """Return whether `state` can still reach the states that later operations saw."""
         if self.can_become is None:
             return True
         for seen, bit in self.ahead[at]:
@@ -589,10 +607,10 @@ class _Search:
     # --- explanations ----------------------------------------------------------------------------
 
     def culprit(self) -> Operation:
-        """The operation that fits in no order of the others."""
+        """Return the operation that fits in no order of the others, after a failed search."""
         return self.operations[self.returns[self.furthest].index]
 
-    def explained(self) -> str:
+    def explain(self) -> str:
         """Describe the furthest return that the search reached, and the paths to it."""
         due = self.returns[self.furthest]
         op = self.operations[due.index]
@@ -602,7 +620,7 @@ class _Search:
             f"{of} were placed; the search ended at"
             if gave_up
             else f"{of} can be placed; the next to return cannot",
-            f"    {_whose(op)}: {op}",
+            f"    {_client_label(op)}: {op}",
         ]
         shown = []
         for chain in self.furthest_chains:
@@ -618,7 +636,7 @@ class _Search:
         if len(order) > _OPERATIONS_SHOWN:
             lines.append(f"    ({len(order) - _OPERATIONS_SHOWN} others)")
         for index in order[-_OPERATIONS_SHOWN:]:
-            lines.append(f"    {_whose(self.operations[index])}: {self.operations[index]}")
+            lines.append(f"    {_client_label(self.operations[index])}: {self.operations[index]}")
         if not order:
             lines.append(f"    (nothing: {self.model.initial!r} from the start)")
         near = {*order[-_OPERATIONS_SHOWN:], *(index for _, index in due.open)}
@@ -627,6 +645,7 @@ class _Search:
         return "\n".join(lines) + "\n"
 
     def _state_after(self, chain: _Chain) -> Any:
+        """Return the model's state after the operations in `chain`."""
         state = self.model.initial
         for index in _in_order(chain):
             state, _ = self.model.apply(state, self.operations[index].call)
@@ -634,6 +653,7 @@ class _Search:
 
 
 def _in_order(chain: _Chain) -> list[int]:
+    """Return the indexes of the operations in `chain`, oldest first."""
     order = []
     while chain is not None:
         order.append(chain[0])
@@ -641,17 +661,17 @@ def _in_order(chain: _Chain) -> list[int]:
     return order[::-1]
 
 
-def _whose(op: Operation) -> str:
+def _client_label(op: Operation) -> str:
     return f"client {op.client}"
 
 
 def _timeline(operations: Sequence[Operation], marked: Operation) -> list[str]:
-    """A row for each operation, from its call to its return.  Order is shown, not duration."""
+    """Draw a row for each operation, from its call to its return. It shows order, not duration."""
     moments = {(op.invoked, 0) for op in operations}
     moments |= {(op.returned, 1) for op in operations if op.is_known and op.returned is not None}
     column = {moment: 2 * rank for rank, moment in enumerate(sorted(moments))}
     width = 2 * len(column) + 1
-    label_width = max(len(_whose(op)) for op in operations)
+    label_width = max(len(_client_label(op)) for op in operations)
     lines = []
     for op in operations:
         begin = column[op.invoked, 0]
@@ -662,5 +682,5 @@ def _timeline(operations: Sequence[Operation], marked: Operation) -> list[str]:
             bar = "|" + "-" * (width - begin - 2) + ">"
         row = (" " * begin + bar).ljust(width)
         sign = "   <--- cannot be placed" if op is marked else ""
-        lines.append(f"    {_whose(op):{label_width}}  {row}  {op}{sign}")
+        lines.append(f"    {_client_label(op):{label_width}}  {row}  {op}{sign}")
     return lines

@@ -28,7 +28,8 @@ NODES_EVER_MAX = 40
 
 
 class Decision(NamedTuple):
-    """A fault of this `kind` starts at `at_us`. If it has an end, it lasts `lasts_us`."""
+    """One scheduled fault. A fault of this `kind` starts at `at_us`, and lasts `lasts_us` if it has
+    an end. `number` identifies it for `ringleader simulate --only`."""
 
     number: int
     at_us: int
@@ -41,7 +42,7 @@ class Decision(NamedTuple):
 
 
 def schedule(seed: int, faults: Faults, until_us: int) -> list[Decision]:
-    """All decisions of a run, numbered in time order."""
+    """Draw the faults that start before `until_us` in the run of `seed`, numbered in time order."""
     network, crash, disk, clock = faults.network, faults.crash, faults.disk, faults.clock
     membership = faults.membership
     none = (0, 0)
@@ -82,7 +83,7 @@ def schedule(seed: int, faults: Faults, until_us: int) -> list[Decision]:
 
 
 class Nemesis:
-    """Carries out the decisions of a schedule."""
+    """Injects the scheduled faults into a simulated group. A fault of kind K is the method `_K`."""
 
     def __init__(self, cluster: World, decisions: Collection[Decision]) -> None:
         self.cluster = cluster
@@ -97,6 +98,7 @@ class Nemesis:
 
     @property
     def is_healed(self) -> bool:
+        """Return whether the fault phase has ended."""
         return self._healed
 
     def heal(self) -> None:
@@ -114,6 +116,7 @@ class Nemesis:
             node.crash_countdown = -1
 
     def _begin(self, decision: Decision) -> None:
+        """Start a scheduled fault, with a random generator that only this fault uses."""
         if self._healed:
             return
         cluster = self.cluster
@@ -123,12 +126,14 @@ class Nemesis:
         begin(decision, random)
 
     def _end(self, call: Callable[..., None], decision: Decision, *arguments: object) -> None:
+        """Schedule `call(*arguments)` for the end of a fault, unless the healing comes first."""
         self.cluster.clock.after(
             decision.lasts_us, lambda _: None if self._healed else call(*arguments)
         )
 
-    def _some(self, random: Random, *, up: bool = True) -> SimNode | None:
-        """A random node, with a bias towards the leader."""
+    def _pick_node(self, random: Random, *, up: bool = True) -> SimNode | None:
+        """Return a random node that is up, with a bias towards the leader, or None if there is
+        none. With `up=False`, return a node that is down."""
         nodes = [node for node in self.cluster.nodes.values() if node.up == up and not node.lost]
         if not nodes:
             return None
@@ -140,6 +145,7 @@ class Nemesis:
     # --- the network -------------------------------------------------------------------------
 
     def _partition(self, decision: Decision, random: Random) -> None:
+        """Partition the network in one of five shapes, sometimes in one direction only."""
         cluster = self.cluster
         faults = cluster.faults.network
         nodes = list(cluster.nodes)
@@ -149,7 +155,7 @@ class Nemesis:
         shape = random.choice((0, 0, 0, 1, 1, 2, 3, 4))
         cuts: list[tuple[list[NodeId], list[NodeId]]] = []
         if shape == 0:  # one node alone, preferably the leader
-            node = cluster.leader() if random.random() < 0.6 else self._some(random)
+            node = cluster.leader() if random.random() < 0.6 else self._pick_node(random)
             alone = [node.id] if node is not None else nodes[:1]
             others = [other for other in nodes if other not in alone]
             cuts = [(alone, others), (others, alone)]
@@ -186,7 +192,7 @@ class Nemesis:
         self._end(self._end_partition, decision, decision.number)
 
     def isolate(self, node: NodeId, lasts_us: int) -> None:
-        """Cut one node off from all others for a while."""
+        """Cut `node` off from all other nodes for `lasts_us`."""
         others = [other for other in self.cluster.nodes if other != node]
         self._isolations += 1
         number = -self._isolations  # no decision has it
@@ -198,6 +204,7 @@ class Nemesis:
         )
 
     def _end_partition(self, number: int) -> None:
+        """Restore the links that partition `number` cut, unless another partition cuts them too."""
         for sources, targets in self._cuts.pop(number):
             self.cluster.network.reconnect(sources, targets)
         for cuts in self._cuts.values():  # other partitions stay
@@ -205,6 +212,7 @@ class Nemesis:
                 self.cluster.network.cut(sources, targets)
 
     def _clog(self, decision: Decision, random: Random) -> None:
+        """Hold back all messages on one random link for the duration of the fault."""
         nodes = list(self.cluster.nodes)
         if len(nodes) < 2:
             return
@@ -216,12 +224,13 @@ class Nemesis:
         self._end(self._unclog, decision, link)
 
     def _unclog(self, link: tuple[NodeId, NodeId]) -> None:
+        """End one clog of a link, and release its messages if that was the last one."""
         self._clogs[link] -= 1
         if not self._clogs[link]:
             self.cluster.network.unclog(*link)
 
     def _storm(self, decision: Decision, random: Random) -> None:
-        """For a while most messages are lost, repeated or late."""
+        """Lose, duplicate or delay most messages for the duration of the fault."""
         network = self.cluster.network
         faults = self.cluster.faults.network
         network.set_faults(replace(faults, loss_rate=0.3, duplicate_rate=0.2, reorder_rate=0.3))
@@ -230,12 +239,13 @@ class Nemesis:
 
     def _burst(self, decision: Decision, random: Random) -> None:
         """Propose many commands at once, so an isolated leader gets a long uncommitted tail."""
-        node = self._some(random)
+        node = self._pick_node(random)
         if node is not None:
             self.cluster.workload.burst(node, random)
 
     def _slow(self, decision: Decision, random: Random) -> None:
-        node = self._some(random)
+        """Delay all messages from and to one random node."""
+        node = self._pick_node(random)
         if node is not None:
             self.cluster.network.slow(node.id, self.cluster.faults.network.slow_delay_us)
             self._end(self.cluster.network.slow, decision, node.id, 0)
@@ -243,6 +253,7 @@ class Nemesis:
     # --- nodes -------------------------------------------------------------------------------
 
     def _crash(self, decision: Decision, random: Random) -> None:
+        """Crash one random node or all nodes, either at once or inside a coming event."""
         cluster = self.cluster
         faults = cluster.faults.crash
         power = random.random() < faults.power_rate
@@ -250,7 +261,7 @@ class Nemesis:
             cluster.checker.coverage["crashes of all nodes"] += 1
             victims = [node for node in cluster.nodes.values() if node.up]
         else:
-            node = self._some(random)
+            node = self._pick_node(random)
             victims = [node] if node is not None else []
         for node in victims:
             node.power = power
@@ -263,14 +274,15 @@ class Nemesis:
 
     def _stall(self, decision: Decision, random: Random) -> None:
         """Slow down a disk's syncs, so that many writes are pending."""
-        node = self._some(random)
+        node = self._pick_node(random)
         if node is not None:
             node.disk.slow_us = random.randrange(1, 2 * self.cluster.election_us)
             self.cluster.checker.coverage["disks slow"] += 1
             self._end(setattr, decision, node.disk, "slow_us", 0)
 
     def _full(self, decision: Decision, random: Random) -> None:
-        node = self._some(random)
+        """Make all appends to one node's disk fail for the duration of the fault."""
+        node = self._pick_node(random)
         if node is not None:
             node.disk.full = True
             self.cluster.checker.coverage["disks full"] += 1
@@ -278,7 +290,7 @@ class Nemesis:
 
     def _hang(self, decision: Decision, random: Random) -> None:
         """Hang a disk for a while. If no other disk hangs, this may last until healing."""
-        node = self._some(random)
+        node = self._pick_node(random)
         if node is None or node.disk.hangs:
             return
         is_alone = not any(other.disk.hangs for other in self.cluster.nodes.values())
@@ -288,10 +300,10 @@ class Nemesis:
             self._end(node.disk.resume, decision)
 
     def _flip(self, decision: Decision, random: Random) -> None:
-        """Flip a durable bit. The node is lost if it reads the bit. Every configuration keeps a
-        quorum."""
+        """Crash a node and flip a durable bit on its disk, if the group survives its loss. The node
+        is lost if recovery reads that bit."""
         cluster = self.cluster
-        node = self._some(random)
+        node = self._pick_node(random)
         if node is None or not cluster.may_lose(node.id):
             return
         node.power = True
@@ -302,12 +314,13 @@ class Nemesis:
     def _lose(self, decision: Decision, random: Random) -> None:
         """Erase a disk. The node has forgotten its votes, so a new member replaces it."""
         cluster = self.cluster
-        node = self._some(random)
+        node = self._pick_node(random)
         if node is not None and cluster.may_lose(node.id):
             cluster.lose(node)
             self._end(self._replace, decision, node.id)
 
     def _rollback(self, decision: Decision, random: Random) -> None:
+        """Copy the disk of a random follower, to revert the disk to that copy later."""
         cluster = self.cluster
         nodes = [node for node in cluster.nodes.values() if node.up and not node.damaged]
         followers = [node for node in nodes if node is not cluster.leader()]
@@ -339,29 +352,34 @@ class Nemesis:
     # --- clocks ------------------------------------------------------------------------------
 
     def _drift(self, decision: Decision, random: Random) -> None:
+        """Give the clock of every node a new random rate."""
         most = self.cluster.faults.clock.drift_ppm_max
         for node in self.cluster.nodes.values():
             # Prefer the extreme rates, which test the bound.
             node.clock.set_rate(random.choice((-most, most, random.randint(-most, most))))
 
     def _jump(self, decision: Decision, random: Random) -> None:
-        node = self._some(random)
+        """Make the clock of one random node jump ahead."""
+        node = self._pick_node(random)
         if node is not None:
             node.clock.jump(random.randint(*self.cluster.faults.clock.jump_us))
 
     def _late(self, decision: Decision, random: Random) -> None:
-        node = self._some(random)
+        """Delay the next tick of one random node."""
+        node = self._pick_node(random)
         if node is not None and node.ticker is not None:
             node.ticker.late_us = decision.lasts_us
 
     # --- operator actions --------------------------------------------------------------------
 
     def _snapshot(self, decision: Decision, random: Random) -> None:
-        node = self._some(random)
+        """Ask one random node to take a snapshot."""
+        node = self._pick_node(random)
         if node is not None:
             node.take_snapshot()
 
     def _transfer(self, decision: Decision, random: Random) -> None:
+        """Ask the leader to transfer its leadership to a random voter that is not a witness."""
         leader = self.cluster.leader()
         if leader is None:
             return
@@ -392,6 +410,7 @@ class Nemesis:
                 clock.after(random.randrange(3 * tick_us), again)
 
     def _change_once(self, random: Random) -> None:
+        """Draw up to four membership changes, and ask the leader for the first possible one."""
         leader = self.cluster.leader()
         if leader is None:
             return
@@ -401,7 +420,8 @@ class Nemesis:
                 return
 
     def _ask(self, leader: SimNode, change: ConfChange) -> bool:
-        """Ask for a change of membership, if it is possible and keeps a quorum."""
+        """Start the new nodes of a membership change, and ask the leader for it. If the change is
+        invalid or would leave no quorum, do nothing and return False."""
         cluster = self.cluster
         try:
             after = leader.core.membership.changed(change)
@@ -422,6 +442,7 @@ class Nemesis:
         return True
 
     def _draw_change(self, now: Membership, random: Random) -> ConfChange:
+        """Draw a random change of the membership `now`. Lost nodes are the first to be removed."""
         if now.joint:
             return ConfChange.leave_joint()
         cluster = self.cluster

@@ -31,7 +31,10 @@ Receive = Callable[[Any], object]
 
 
 class Counters:
-    """Message counts: sent + duplicated = delivered + lost + cut + down + in flight."""
+    """Counts the messages of a simulated network by what happened to them.
+
+    Invariant: sent + duplicated = delivered + lost + cut + down + in flight.
+    """
 
     __slots__ = (
         "clogged",
@@ -63,7 +66,7 @@ class Counters:
 
 
 class Link:
-    """One direction between two nodes.
+    """The network path from one node to another, in that direction only.
 
     last_us     arrival time of the latest in-order message. Invariant: never decreases.
     clog        the waiting (normal arrival time, message) pairs. None if not clogged.
@@ -82,7 +85,7 @@ class Link:
 
 
 class Port:
-    """A node's access to the network: the `Transport` of its driver."""
+    """A node's access to the simulated network, which its driver uses as its `Transport`."""
 
     __slots__ = (
         "_bits",
@@ -108,7 +111,8 @@ class Port:
         self._deliver = network._deliver
 
     def send(self, messages: Sequence[Any]) -> None:
-        """Try to deliver each message to its `to`; never wait, never fail."""
+        """Schedule each message's arrival at its `to`, unless a fault loses it. This never blocks
+        and never raises."""
         clock = self._clock
         links = self._links
         counters = self._counters
@@ -127,7 +131,7 @@ class Port:
             if (
                 faulty
                 and (draw := random()) < faulty
-                and self._network._disturbed(draw, link, at_us, message)
+                and self._network._apply_fault(draw, link, at_us, message)
             ):
                 continue
             if at_us < link.last_us:
@@ -144,7 +148,7 @@ class Port:
 
 
 class Network:
-    """All links of a cluster.
+    """A simulated network, with a link for each ordered pair of nodes.
 
     Args:
         clock: the run's clock.
@@ -173,10 +177,11 @@ class Network:
 
     @property
     def nodes(self) -> tuple[NodeId, ...]:
+        """Return the ids of all nodes, in the order in which they were added."""
         return tuple(self._links)
 
     def add(self, node: NodeId, dc: str) -> Port:
-        """A new node in a datacenter of the profile.  It is down until `attach`.
+        """Add a node in the datacenter `dc`, and return its port. The node is down until `attach`.
 
         Raises:
             SettingError: the node exists, or the profile has no such datacenter.
@@ -195,7 +200,7 @@ class Network:
         self._receivers[node] = receive
 
     def receiver(self, node: NodeId) -> Receive:
-        """What gets the messages of a node that is up."""
+        """Return the function that receives the messages of a node that is up."""
         return self._receivers[node]
 
     def detach(self, node: NodeId) -> None:
@@ -203,14 +208,16 @@ class Network:
         self._receivers.pop(node, None)
 
     def link(self, source: NodeId, target: NodeId) -> Link:
+        """Return the link from `source` to `target`."""
         return self._links[source][target]
 
     def links(self) -> Iterable[Link]:
-        """Every link, in the order in which the nodes were added."""
+        """Yield every link, in the order in which the nodes were added."""
         for row in self._links.values():
             yield from row.values()
 
     def _table(self, source_dc: str, target_dc: str) -> list[int]:
+        """Return the table of one-way latencies between two datacenters."""
         route = (source_dc, target_dc)
         if route not in self._tables:
             self._tables[route] = self._profile.one_way(*route).table()
@@ -219,7 +226,7 @@ class Network:
     # --- faults ------------------------------------------------------------------------------
 
     def set_faults(self, faults: NetworkFaults) -> None:
-        """Set the faults of single messages."""
+        """Set the rates at which messages are lost, duplicated and reordered."""
         self.faults = faults
         self._loss = faults.loss_rate
         self._duplicate = self._loss + faults.duplicate_rate
@@ -233,7 +240,8 @@ class Network:
         self._set_cut(sources, targets, True)
 
     def reconnect(self, sources: Iterable[NodeId], targets: Iterable[NodeId]) -> None:
-        """Undo `cut` for these links."""
+        """Restore the links from `sources` to `targets` that `cut` has cut (this direction
+        only)."""
         self._set_cut(sources, targets, False)
 
     def _set_cut(self, sources: Iterable[NodeId], targets: Iterable[NodeId], is_cut: bool) -> None:
@@ -296,7 +304,7 @@ class Network:
     # --- messages ----------------------------------------------------------------------------
 
     def send(self, message: Any) -> None:
-        """One message from its `sender` to its `to`."""
+        """Send one message from its `sender` to its `to`."""
         Port(self, message.sender).send((message,))
 
     def _deliver(self, message: Any) -> None:
@@ -307,8 +315,9 @@ class Network:
         self.counters.delivered += 1
         receive(message)
 
-    def _disturbed(self, draw: float, link: Link, at_us: int, message: Any) -> bool:
-        """Apply a fault. Return True if the message is lost or reordered."""
+    def _apply_fault(self, draw: float, link: Link, at_us: int, message: Any) -> bool:
+        """Lose, duplicate or reorder a message, depending on `draw`. Return True if the message
+        must not also be sent as usual."""
         if draw < self._loss:
             self.counters.lost += 1
             return True

@@ -1,4 +1,5 @@
-"""The fault set `pieces`: drivers work in slices, and anything may happen between two of them."""
+"""The fault set `pieces`: drivers split long work into steps, and any event may come between
+two."""
 
 from __future__ import annotations
 
@@ -19,7 +20,8 @@ _PIECES = 5
 
 
 class SimPacer:
-    """The `consensus.pacing.Pacer` of one life of a node."""
+    """Decides at random when a driver must pause long work, and for how long. It implements
+    `consensus.pacing.Pacer` for one boot of a node."""
 
     costly = (Fetch, SnapshotReply)
 
@@ -30,9 +32,12 @@ class SimPacer:
         self.time_rate = self.random.choice((0.0, 0.3, 0.9))
 
     def has_time(self) -> bool:
+        """Return whether the driver may do another step of long work at once. This is random."""
         return self.random.random() < self.time_rate
 
     def soon(self, call: Callable[[], None]) -> None:
+        """Run `call` after a random delay, unless the node restarts first. During the fault phase,
+        the delay may reach an election timeout."""
         node, cluster = self.node, self.node.cluster
         is_slow = node.machine.is_torn or self.random.random() < 0.02
         if is_slow and cluster.clock.now_us < cluster.until_us:
@@ -42,6 +47,7 @@ class SimPacer:
         cluster.clock.after(self.random.randint(0, most_us), self._run, call)
 
     def read(self, cut: Cut, done: Callable[[list[bytes] | Exception], None]) -> None:
+        """Read the next piece of a snapshot after a random delay, and pass it to `done`."""
         self.soon(lambda: done([piece] if (piece := cut.read()) else []))
 
     def _run(self, call: Callable[[], None]) -> None:
@@ -52,31 +58,39 @@ class SimPacer:
 
 
 class _SimCut:
+    """A point-in-time snapshot that is read in about `_PIECES` pieces."""
+
     def __init__(self, data: bytes) -> None:
         step = len(data) // _PIECES + 1
         self._pieces = (data[at : at + step] for at in range(0, len(data), step))
 
     def read(self) -> bytes:
+        """Return the next piece of the snapshot, or no bytes at its end."""
         return next(self._pieces, b"")
 
     def close(self) -> None:
+        """Discard the pieces that have not been read."""
         self._pieces.close()
 
 
 class PacedMachine(SimMachine):
-    """Gives any scenario's machine a cut and a restore in slices, during which none may use it."""
+    """A state machine wrapper that saves and restores snapshots in steps. Any use of the machine
+    during a restore is reported as a violation."""
 
     __slots__ = ()
 
     def apply(self, entries: Entries) -> Sequence[Any]:
+        """Check that no restore is in progress, and apply committed entries."""
         self.check_whole("applies entries to")
         return super().apply(entries)
 
     def cut(self) -> Cut:
+        """Return a point-in-time snapshot that the driver reads in pieces."""
         self.check_whole("takes a snapshot of")
         return _SimCut(self.snapshot())
 
     def restoring(self, source: SnapshotSource) -> Iterator[None]:
+        """Restore the machine from a snapshot, and yield after reading each piece."""
         self.check_whole("restores a snapshot over")
         self.is_torn = True
         data = b""

@@ -1,13 +1,9 @@
-"""Multi-Paxos' numbered invariants, and the checker that watches every node for them.
+"""Checks every node of a simulated Multi-Paxos group against `sim.paxos_invariants`.
 
-For each slot, the checker records the value proposed in each ballot, and the nodes that accepted it
-durably. That bit mask only grows: accepting in a higher ballot does not undo a lower one. A value
-is chosen once a replication quorum of the slot's configuration stores it in one ballot, even if no
-node knows. From then on, the ledger says which value may be proposed, learned and applied there.
-
-For each node, it records the written and the confirmed entries: the ballot of each slot, in the log
-or aside. Every check takes constant time per changed, proposed or reported entry. A log is read
-again only after a restart.
+`sim.paxos_ledger` tracks what is proposed and chosen in each slot. This module follows each node's
+writes, messages and state. It records the written and the confirmed entries: the ballot of each
+slot, in the log or aside. Every check takes constant time per changed, proposed or reported entry.
+A log is read again only after a restart.
 """
 
 from __future__ import annotations
@@ -43,7 +39,8 @@ from ringleader.sim.paxos_records import (
 
 
 class PaxosChecker(PaxosLedger):
-    """See `Checker`."""
+    """Watches the writes, messages and state of all nodes of a Multi-Paxos group, and raises
+    `InvariantViolation` at the first event that breaks an invariant."""
 
     def __init__(
         self,
@@ -88,6 +85,7 @@ class PaxosChecker(PaxosLedger):
     # --- restarts ----------------------------------------------------------------------------
 
     def loaded(self, node: NodeId, log: Any, aside: Iterable[Block]) -> None:
+        """Record the entries that `node` recovered from its disk, in its log and aside."""
         memory = AcceptorEntries()
         entries: list[tuple[int, int, bytes]] = []
         base, last = log.base, log.last
@@ -105,6 +103,8 @@ class PaxosChecker(PaxosLedger):
     def started(
         self, node: NodeId, core: Any, hard_state: HardState, snapshot: Snapshot | None, log: Any
     ) -> None:
+        """Check that a starting node recovered all that it accepted durably and nothing that it
+        never wrote (invariants 6 and 17), and reset its record to that state."""
         s = self.shadow(node)
         snapshot_index = snapshot.index if snapshot is not None else 0
         self._check_hard_state(s, hard_state, snapshot_index)
@@ -131,7 +131,7 @@ class PaxosChecker(PaxosLedger):
             if slots[slot].values[ballot] != (word > TERM_MASK, payload):
                 self.violate(6, node, f"finds {payload!r} in slot {slot}; it never wrote that")
         for slot in s.durable.slots(snapshot_index):
-            if not self._remembers(memory, slot, s.durable.highest(slot)):
+            if not self._still_holds(memory, slot, s.durable.highest(slot)):
                 self.violate(
                     17,
                     node,
@@ -153,11 +153,13 @@ class PaxosChecker(PaxosLedger):
         self._check_committed(s, core.commit)
 
     def died(self, node: NodeId, core: Any) -> None:
-        """Do nothing: no other node has the unsent proposals."""
+        """Ignore a crash inside an event, because no other node has the unsent proposals."""
 
     # --- the disk ----------------------------------------------------------------------------
 
     def wrote(self, node: NodeId, core: Any, ready: Ready) -> None:
+        """Check the promise, snapshot and entries that a node hands to its disk, and record them as
+        a pending write."""
         s = self.shadows[node]
         floor = s.promise
         if ready.hard_state is not None:
@@ -177,7 +179,7 @@ class PaxosChecker(PaxosLedger):
         block = ready.block
         if block is None and ready.aside is None and ready.snapshot is None:
             return
-        self._learn_leader(s, core)
+        self._observe_leader(s, core)
         for kept in ready.aside or ():
             words, items = read_block(kept)
             self._accept(s, core, words, items, floor)
@@ -219,6 +221,8 @@ class PaxosChecker(PaxosLedger):
             self.violate(8, s.id, f"{snapshot!r}: after it comes {latest!r}")
 
     def _synced(self, s: PaxosShadow, ready: Ready, pending: Any) -> None:
+        """Record a write as durable, count its acceptances, and check that it drops no accepted
+        value that is still needed (invariant 17)."""
         _, write = pending
         if ready.hard_state is not None:
             s.durable_term, s.durable_vote = ready.hard_state.term, ready.hard_state.vote
@@ -228,7 +232,11 @@ class PaxosChecker(PaxosLedger):
         self._vote(s, write.aside)
         self._vote(s, enumerate(write.words, write.first))
         for slot, word in gone:
-            if slot > s.snapshot and word and not self._remembers(durable, slot, word & TERM_MASK):
+            if (
+                slot > s.snapshot
+                and word
+                and not self._still_holds(durable, slot, word & TERM_MASK)
+            ):
                 self.violate(
                     17,
                     s.id,
@@ -239,6 +247,8 @@ class PaxosChecker(PaxosLedger):
     # --- the network -------------------------------------------------------------------------
 
     def _sent_prepare(self, s: PaxosShadow, core: Any, message: Prepare) -> None:
+        """Check that a node prepares only its own ballots, never reuses one after a restart, and
+        was allowed to by a probe or a leadership transfer."""
         ballot = message.term
         if owner_number(ballot) != number_of(s.id):
             self.violate(1, s.id, f"sends {message!r}: the ballot is not its own")
@@ -258,7 +268,7 @@ class PaxosChecker(PaxosLedger):
             return
         self.prepared[ballot] = (s.id, s.boot)
         if message.asked_in:
-            if not any(node == s.id and term < ballot for term, node in self.told):
+            if not any(node == s.id and term < ballot for term, node in self.transferees):
                 self.violate(11, s.id, f"sends {message!r}, and no leader told it to")
             self.transfers.add(ballot)
         elif self.pre_vote and core.role == "candidate" and core.term == ballot:
@@ -273,6 +283,8 @@ class PaxosChecker(PaxosLedger):
                 )
 
     def _sent_promise(self, s: PaxosShadow, core: Any, message: Promise) -> None:
+        """Check that a promise is durable and reports all that its sender accepted in lower ballots
+        (invariant 2). A promise in several parts is checked at its last part."""
         ballot = message.term
         if message.probe:
             self.would[ballot] = self.would.get(ballot, 0) | s.bit
@@ -312,12 +324,12 @@ class PaxosChecker(PaxosLedger):
         for slot in s.durable.slots(after):
             record = slots[slot]
             highest = s.accepted_below(ballot, slot, record)
-            told = report.get(slot, 0)
-            if told < highest and (
+            reported = report.get(slot, 0)
+            if reported < highest and (
                 record.value is None
-                or told < record.ballot
-                or record.values[told] != record.value
-                or not told
+                or reported < record.ballot
+                or record.values[reported] != record.value
+                or not reported
             ):
                 # Superseded in the ballot itself: its owner has proposed there already.
                 if ballot in record.proposed:
@@ -325,12 +337,13 @@ class PaxosChecker(PaxosLedger):
                 self.violate(
                     2,
                     s.id,
-                    f"promises {describe(ballot)} and reports {describe(told)} for slot {slot}, "
-                    f"where it has accepted {describe(highest)}",
+                    f"promises {describe(ballot)} and reports {describe(reported)} for slot "
+                    f"{slot}, where it has accepted {describe(highest)}",
                 )
         self._phase_1(ballot).add(int(s.id), report)
 
     def _sent_nack(self, s: PaxosShadow, core: Any, message: Nack) -> None:
+        """Check that a refusal names a durable promise, and claims only chosen slots as chosen."""
         self._check_term_durable(s, message)
         if message.commit > self.chosen:
             self.violate(10, s.id, f"sends {message!r}; {self.chosen} slots are chosen")
@@ -340,10 +353,11 @@ class PaxosChecker(PaxosLedger):
         ] += 1
 
     def _sent_accept(self, s: PaxosShadow, core: Any, message: Accept) -> None:
+        """Check that a proposal comes from its ballot's leader, and has one value for each slot."""
         ballot = message.term
         self._check_term_durable(s, message)
         if self.leaders.get(ballot) != s.id:
-            self._learn_leader(s, core)
+            self._observe_leader(s, core)
             if self.leaders.get(ballot) != s.id:
                 self.violate(10, s.id, f"sends {message!r} without having won its phase 1")
         if message.commit > self.chosen:
@@ -366,6 +380,7 @@ class PaxosChecker(PaxosLedger):
         s.shown = block
 
     def _sent_accepted(self, s: PaxosShadow, core: Any, message: Accepted) -> None:
+        """Check that an acceptor acknowledges only slots that it holds durably (invariant 6)."""
         ballot, first, last = message.term, message.first, message.last
         self._check_term_durable(s, message)
         slots = self.slots
@@ -385,9 +400,11 @@ class PaxosChecker(PaxosLedger):
             self.violate(6, s.id, f"sends {message!r}; that is not durable, or not chosen")
 
     def _sent_fetch(self, s: PaxosShadow, core: Any, message: Fetch) -> None:
+        """Count a request for missing entries, for the coverage report."""
         self.coverage["entries fetched"] += 1
 
     def _sent_learn(self, s: PaxosShadow, core: Any, message: Learn) -> None:
+        """Check that the entries that a node sends as chosen are chosen (invariant 7)."""
         if message.commit > self.chosen:
             self.violate(7, s.id, f"sends {message!r}; {self.chosen} slots are chosen")
         for word, (slot, payload) in zip(*read_block(message.block), strict=True):
@@ -402,6 +419,7 @@ class PaxosChecker(PaxosLedger):
         self.coverage["entries learned"] += 1
 
     def _sent_snapshot_part(self, s: PaxosShadow, core: Any, message: SnapshotPart) -> None:
+        """Check that a snapshot chunk belongs to a durable snapshot of chosen slots."""
         if message.index > s.snapshot:
             self.violate(6, s.id, f"sends {message!r}; its snapshot is at {s.snapshot}")
         self._check_chunk(s, message)
@@ -416,6 +434,8 @@ class PaxosChecker(PaxosLedger):
     # --- the node's state --------------------------------------------------------------------
 
     def after(self, node: NodeId, core: Any) -> None:
+        """Check how an event has changed a node's promise, commit index, role, membership and
+        log."""
         s = self.shadows[node]
         term = core.term
         if term != s.term:
@@ -434,19 +454,21 @@ class PaxosChecker(PaxosLedger):
         if moved:
             self._check_commit_grows(s, core.commit)
         if core.role != s.role:
-            self._learn_role(s, core)
+            self._observe_role(s, core)
         if core.has_ready:
             return  # checked again once its log is handed to the disk
         if moved:
             self._check_committed(s, core.commit)
         if moved or core.membership is not s.membership:
-            self._learn_membership(s, core)
+            self._observe_membership(s, core)
         if core.stable != s.stable:
-            self._learn_stable(s, core.stable, s.durable.words, s.written.words)
+            self._check_stable(s, core.stable, s.durable.words, s.written.words)
         if core.log.last != s.last:
             self._violate_log_end(6, s, core)
 
     def _check_leader(self, s: PaxosShadow, core: Any) -> None:
+        """Check that a new leader owns its ballot, leads it for the first time, and has the
+        promises of an election quorum in each active configuration (invariants 1 and 3)."""
         ballot = core.term
         if owner_number(ballot) != number_of(s.id):
             self.violate(1, s.id, f"leads ballot {describe(ballot)}, which is not its own")
@@ -460,11 +482,11 @@ class PaxosChecker(PaxosLedger):
             )
         for slot, membership in self.configs:
             last = core.commit + self.window
-            in_force = slot <= core.commit and (not slot or slot + self.window <= last)
+            is_active = slot <= core.commit and (not slot or slot + self.window <= last)
             coming = [at for at, _ in self.configs if slot < at <= core.commit]
             replaced = any(at + self.window <= core.commit + 1 for at in coming)
             if (
-                in_force
+                is_active
                 and not replaced
                 and not self._is_quorum(membership, phase_1.mask, elects=True)
             ):
@@ -476,11 +498,12 @@ class PaxosChecker(PaxosLedger):
                 )
         self.leaders[ballot] = s.id
 
-    def _was_told(self, s: PaxosShadow, term: int) -> bool:
+    def _was_transferee(self, s: PaxosShadow, term: int) -> bool:
         return term in self.transfers
 
     def _check_committed(self, s: PaxosShadow, commit: int) -> None:
-        """A node considers the slots up to `commit` chosen (invariant 7)."""
+        """Check that the slots up to `commit` are chosen, and that the node holds their chosen
+        values (invariant 7)."""
         words = s.written.words
         if commit > self.chosen:
             self.violate(7, s.id, f"commits {commit}; the chosen slots end at {self.chosen}")
@@ -511,7 +534,8 @@ class PaxosChecker(PaxosLedger):
         if commit > self.known:
             self.known = commit
 
-    def _learn_membership(self, s: PaxosShadow, core: Any) -> None:
+    def _observe_membership(self, s: PaxosShadow, core: Any) -> None:
+        """Check that a node uses the configuration that governs its next slot (invariant 8)."""
         s.membership = membership = core.membership
         expected = self.config_of(core.commit + 1)
         # A joining node has no membership until it adopts one from the log.
@@ -528,6 +552,8 @@ class PaxosChecker(PaxosLedger):
     def applied(
         self, node: NodeId, core: Any, first: int, last: int, items: list[tuple[int, bytes]]
     ) -> int:
+        """Check that a node applies the slots `first` to `last` in order, and only when they are
+        chosen and durable. Return the CRC of all commands that it has applied."""
         s = self.shadows[node]
         self._check_apply_order(s, first, last)
         if last > self.chosen or last > core.commit:

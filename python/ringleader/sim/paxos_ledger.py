@@ -35,8 +35,8 @@ _LEAP_MAX = 2**20
 
 
 class PaxosLedger(Checker[PaxosShadow]):
-    """The base of `PaxosChecker`, which records each slot's history and checks every proposal and
-    acceptance against it."""
+    """Records what is proposed, accepted and chosen in each slot of a Multi-Paxos group, and checks
+    every proposal and acceptance against that. `PaxosChecker` builds on it."""
 
     invariants = INVARIANTS
     place = "slot"
@@ -55,9 +55,9 @@ class PaxosLedger(Checker[PaxosShadow]):
         self._held: dict[tuple[tuple[NodeId, ...], int, bool], bool] = {}
         #: By slot number; [0] is a placeholder.
         self.slots: list[Slot] = [Slot()]
-        #: All slots up to it are chosen.
+        #: All slots up to this one are chosen.
         self.chosen = 0
-        #: All slots up to it are known to be chosen by some node.
+        #: All slots up to this one are known to be chosen by some node.
         self.known = 0
         #: (slot, membership) that are chosen, ascending; slot 0: the first.
         self.configs: list[tuple[int, Membership]] = [(0, voters)]
@@ -71,16 +71,18 @@ class PaxosLedger(Checker[PaxosShadow]):
 
     @property
     def committed_last(self) -> int:
+        """Return the highest slot up to which some node knows all slots to be chosen."""
         return self.known
 
     def configurations(self) -> Iterable[Membership]:
+        """Return every configuration that was ever proposed."""
         # Even a slot of the first configuration may still be learned.
         return list(self.proposed)
 
     # --- quorums -----------------------------------------------------------------------------
 
     def config_of(self, slot: int) -> Membership | None:
-        """The configuration that governs a slot, or None if it is not decided yet."""
+        """Return the configuration whose voters decide `slot`, or None if it is not chosen yet."""
         if slot - self.window > self.chosen:
             return None
         index, membership = self.configs[-1]
@@ -92,7 +94,8 @@ class PaxosLedger(Checker[PaxosShadow]):
         raise AssertionError("the first configuration governs from the first slot on")
 
     def _is_quorum(self, membership: Membership, mask: int, *, elects: bool) -> bool:
-        """Whether the nodes in `mask` can elect, or commit, under `membership`."""
+        """Return whether the nodes in `mask` can commit under `membership`, or with `elects` can
+        elect."""
         key = (membership.voters, mask, elects)
         found = self._held.get(key)
         if found is None:
@@ -112,6 +115,7 @@ class PaxosLedger(Checker[PaxosShadow]):
     # --- proposals ---------------------------------------------------------------------------
 
     def _slot(self, node: NodeId, slot: int) -> Slot:
+        """Return the record of a slot, and extend the ledger up to it if necessary."""
         slots = self.slots
         if slot >= len(slots):
             if slot > len(slots) + _LEAP_MAX:
@@ -120,6 +124,7 @@ class PaxosLedger(Checker[PaxosShadow]):
         return slots[slot]
 
     def _phase_1(self, ballot: int) -> Phase1:
+        """Return the promises for a ballot, and create their record on first use."""
         found = self.phase_1.get(ballot)
         if found is None:
             found = self.phase_1[ballot] = Phase1()
@@ -128,7 +133,7 @@ class PaxosLedger(Checker[PaxosShadow]):
     def _propose(
         self, s: PaxosShadow, core: Any, slot: int, ballot: int, value: Value, record: Slot
     ) -> None:
-        """The owner of `ballot` proposes a value for a slot for the first time."""
+        """Check and record the first proposal for `slot` by the owner of `ballot`."""
 
         def violate(number: int, why: str) -> NoReturn:
             name = f"proposes {value[1]!r} for slot {slot} in ballot {describe(ballot)}"
@@ -170,8 +175,8 @@ class PaxosLedger(Checker[PaxosShadow]):
         record: Slot,
         membership: Membership,
     ) -> None:
-        """Check P2c (invariant 3): an election quorum reported nothing above the ballot that the
-        value came from."""
+        """Check that an election quorum reported no ballot above the one that the proposed value
+        came from (invariant 3, which is P2c of "Paxos Made Simple")."""
         taken = 0
         lowest: dict[NodeId, int] = {}
         for node, reports in self.phase_1[ballot].reports.items():
@@ -185,18 +190,19 @@ class PaxosLedger(Checker[PaxosShadow]):
             if reported <= taken:
                 mask |= 1 << int(node)
         if not self._is_quorum(membership, mask, elects=True):
-            told = ", ".join(
+            listed = ", ".join(
                 f"{node}: {record.values[reported][1]!r} in {describe(reported)}"
                 if reported
                 else f"{node}: none"
                 for node, reported in sorted(lowest.items(), key=str)
             )
-            violate(3, f"; the reports were {told}, and voters are {membership!r}")
+            violate(3, f"; the reports were {listed}, and voters are {membership!r}")
         if not taken and value == (True, NO_OP):
             self.coverage["gaps filled with no-ops"] += 1
 
     def _check_change(self, violate: _Violate, core: Any, slot: int, after: Membership) -> None:
-        """A change of membership is proposed for the first time in this ballot (invariant 8)."""
+        """Check that a proposed configuration is valid, and that no earlier change still waits to
+        take effect (invariant 8)."""
         self.proposed[after] = None
         if after.joint or after.witnesses or not after.voters:
             violate(8, f": {after!r} is not valid for this group")
@@ -219,7 +225,8 @@ class PaxosLedger(Checker[PaxosShadow]):
         items: list[tuple[int, bytes]],
         floor: int,
     ) -> None:
-        """A node accepts, moves or learns entries. `floor` is its previous promise."""
+        """Check the entries that a node accepts, moves into its log, or learns. `floor` is the
+        node's promise before this write."""
         bit, written, slots = s.bit, s.written, self.slots
         for word, (slot, payload) in zip(words, items, strict=True):
             ballot = word & TERM_MASK
@@ -271,7 +278,8 @@ class PaxosLedger(Checker[PaxosShadow]):
     # --- chosen values -----------------------------------------------------------------------
 
     def _vote(self, s: PaxosShadow, entries: Iterable[tuple[int, int]]) -> None:
-        """A node holds these (slot, word) durably."""
+        """Record that a node holds these (slot, word) pairs durably, and choose each value that now
+        has a replication quorum."""
         for slot, word in entries:
             ballot = word & TERM_MASK
             record = self.slots[slot]
@@ -285,6 +293,8 @@ class PaxosLedger(Checker[PaxosShadow]):
                     self._choose(slot, record, ballot)
 
     def _choose(self, slot: int, record: Slot, ballot: int) -> None:
+        """Record the value of `ballot` as chosen, and check that it is the slot's only chosen value
+        (invariant 4)."""
         value = record.values[ballot]
         if record.value is not None and record.value != value:
             self.violate(
@@ -320,8 +330,8 @@ class PaxosLedger(Checker[PaxosShadow]):
                     self.coverage["configurations chosen"] += 1
             slot += 1
 
-    def _remembers(self, memory: AcceptorEntries, slot: int, ballot: int) -> bool:
-        """Whether `memory` still holds the slot in this ballot, in a higher one, or as chosen."""
+    def _still_holds(self, memory: AcceptorEntries, slot: int, ballot: int) -> bool:
+        """Return whether `memory` holds the slot in this ballot, in a higher one, or as chosen."""
         if memory.highest(slot) >= ballot:
             return True
         record = self.slots[slot]
@@ -331,7 +341,7 @@ class PaxosLedger(Checker[PaxosShadow]):
         return stamp >= record.ballot and record.values.get(stamp) == record.value
 
     def _has_chosen(self, s: PaxosShadow, slot: int) -> bool:
-        """Whether a node's disk holds the ledger's chosen value for a slot."""
+        """Return whether a node's disk holds the chosen value of `slot`, or a snapshot past it."""
         if slot > self.chosen:
             return False
         if slot <= s.snapshot:

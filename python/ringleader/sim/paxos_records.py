@@ -12,7 +12,8 @@ Value = tuple[bool, bytes]
 
 
 class Slot:
-    """One slot of the group's history.
+    """The checker's record of one log position in Multi-Paxos: what was proposed, accepted and
+    chosen there.
 
     values          ballot -> the value proposed in it, or stamped with it when learned.
     proposed        the ballots in which the owner proposed the value.
@@ -31,7 +32,7 @@ class Slot:
 
 
 class Phase1:
-    """The promises for one ballot.
+    """The promises that acceptors have sent for one ballot, with the entries that they reported.
 
     reports     node -> its complete answers. Each maps slot -> highest accepted ballot.
     mask        bit mask of the nodes that promised.
@@ -48,6 +49,8 @@ class Phase1:
         self.free: set[tuple[NodeId, ...]] = set()
 
     def add(self, node: int, report: dict[int, int]) -> None:
+        """Record the promise of `node`, whose report maps each slot to its highest accepted
+        ballot."""
         self.reports.setdefault(node, []).append(report)
         self.mask |= 1 << node
         self.last = max([self.last, *report])
@@ -68,9 +71,10 @@ class Write:
 
 
 class AcceptorEntries:
-    """The entries of an acceptor, in its log and aside.
+    """The entries that a Multi-Paxos acceptor stores: those in its log, and those that it has set
+    aside because a gap precedes them.
 
-    words       by slot: the word of the column of terms; 0 where a snapshot covers it.
+    words       by slot: the entry's word (see `checker.TERM_MASK`); 0 where a snapshot covers it.
     aside       slot -> the words of the entries set aside.
     """
 
@@ -81,25 +85,27 @@ class AcceptorEntries:
         self.aside: dict[int, set[int]] = {}
 
     def copy(self) -> AcceptorEntries:
+        """Return a copy that later writes do not change."""
         other = AcceptorEntries()
         other.words = self.words[:]
         other.aside = {slot: {*words} for slot, words in self.aside.items()}
         return other
 
     def highest(self, slot: int) -> int:
-        """The highest ballot accepted for a slot, or 0."""
+        """Return the highest ballot in which a value is stored for `slot`, or 0."""
         ballot = self.words[slot] & TERM_MASK if slot < len(self.words) else 0
         if slot in self.aside:
             ballot = max(ballot, *(word & TERM_MASK for word in self.aside[slot]))
         return ballot
 
     def holds(self, slot: int, word: int) -> bool:
+        """Return whether an entry with this word is stored for `slot`, in the log or aside."""
         return (slot < len(self.words) and self.words[slot] == word) or (
             word in self.aside.get(slot, ())
         )
 
     def slots(self, after: int) -> set[int]:
-        """The slots above `after` that have an accepted value."""
+        """Return the slots above `after` that have an accepted value."""
         found = {slot for slot in self.aside if slot > after}
         words = self.words
         found.update(slot for slot in range(after + 1, len(words)) if words[slot])
@@ -129,7 +135,8 @@ class AcceptorEntries:
 
 
 class PaxosShadow(BaseShadow):
-    """The checker's record of one node; see `BaseShadow`.
+    """The checker's copy of one Multi-Paxos node's entries and state. `BaseShadow` has further
+    attributes.
 
     written     the entries handed to the disk. Advanced by `wrote`.
     durable     the entries confirmed by the disk. Advanced by `synced`.
@@ -172,16 +179,19 @@ class PaxosShadow(BaseShadow):
         super().__init__(node)
 
     def copy(self) -> PaxosShadow:
+        """Return a copy of this record that later events do not change."""
         other = super().copy()
         other.written, other.durable = self.written.copy(), self.durable.copy()
         other.learned = self.learned.copy()
         return other
 
     def end(self) -> int:
+        """Return the highest slot that the node has handed to its disk, in the log or aside."""
         return max(max([len(it.words) - 1, *it.aside]) for it in (self.written, self.durable))
 
     def accepted_below(self, ballot: int, slot: int, record: Slot) -> int:
-        """The highest ballot that a promise of `ballot` must report for a slot, or 0."""
+        """Return the highest ballot that this node must report for `slot` when it promises
+        `ballot`, or 0 if it need report none."""
         stored = (other for other, mask in record.votes.items() if mask & self.bit)
         return max(
             (it for it in stored if it < ballot and self.learned.get((slot, it), 0) < ballot),
@@ -189,6 +199,7 @@ class PaxosShadow(BaseShadow):
         )
 
     def begin(self) -> None:
+        """Reset the state that a process loses when it restarts."""
         super().begin()
         self.probe = 0
         self.claimed = (0, 0, 0)
@@ -198,5 +209,5 @@ class PaxosShadow(BaseShadow):
 
 
 def nodes_in(mask: int) -> list[int]:
-    """The nodes in a set of bits."""
+    """Return the ids of the nodes whose bits are set in `mask`."""
     return [node for node in range(mask.bit_length()) if mask >> node & 1]

@@ -68,13 +68,15 @@ def dumps(value: object) -> bytes:
 
 
 def _can_be_found(name: str | None) -> bool:
-    """False for a module that was loaded from outside `sys.path`, as pytest may do with tests."""
+    """Return whether a new process can find the module `name`. It cannot find one that was loaded
+    from outside `sys.path`, as pytest may do with tests."""
     package = (name or "builtins").partition(".")[0]
     return any(finder.find_spec(package, None) for finder in sys.meta_path)
 
 
 def loads(data: bytes) -> Any:
-    """Load the result of `dumps`. Call it only in the new process, as it changes `__main__`."""
+    """Unpickle the result of `dumps`. Call this only in the new process, as it changes
+    `__main__`."""
     value = pickle.loads(data)
     # A machine may pickle its own state, and `pickle` then looks a script's classes up by name.
     for it in gc.get_objects():

@@ -24,7 +24,7 @@ _TABLE = 1 << LATENCY_TABLE_BITS
 
 @dataclass(frozen=True)
 class Latency:
-    """A distribution given by its percentiles, and linear between them."""
+    """A distribution of latencies, given by its percentiles and linear between them."""
 
     min_us: int
     p50_us: int
@@ -39,12 +39,12 @@ class Latency:
             raise SettingError(f"percentiles must not decrease or be negative: {self}")
 
     def plus(self, more_us: int) -> Latency:
-        """The same distribution, shifted by `more_us`."""
+        """Return this distribution with `more_us` added to every latency."""
         return Latency(*(getattr(self, field.name) + more_us for field in fields(self)))
 
     def table(self) -> list[int]:
-        """`2**LATENCY_TABLE_BITS` equally likely latencies, ascending. They are integers, so they
-        are the same on every machine."""
+        """Return `2**LATENCY_TABLE_BITS` equally likely latencies, ascending. They are integers, so
+        they are the same on every machine."""
         points = (
             (0, self.min_us),
             (_TABLE * 500 // 1000, self.p50_us),
@@ -58,7 +58,7 @@ class Latency:
 
 @lru_cache(maxsize=64)
 def _interpolate(points: tuple[tuple[int, int], ...]) -> tuple[int, ...]:
-    """The table through these (position, latency) points. Every run needs the same few."""
+    """Return the table through these (position, latency) points. Every run needs the same few."""
     table: list[int] = []
     for (at, low_us), (until, high_us) in pairwise(points):
         table += [low_us + (high_us - low_us) * (i - at) // (until - at) for i in range(at, until)]
@@ -74,7 +74,8 @@ SYNC_NVME = Latency(60, 120, 250, 1 * MS, 8 * MS, 50 * MS)
 
 @dataclass(frozen=True)
 class Profile:
-    """The locations of the nodes, and the latencies between them.
+    """A simulated deployment: the datacenters of the nodes, the latencies of links and disks, and
+    the timeouts.
 
     nodes           the datacenter of each node; node ids are 1, 2, ... in this order.
     rtt_us          {(dc, dc): round trip}, in either order; within a datacenter it is
@@ -96,7 +97,7 @@ class Profile:
     heartbeat_ticks: int = 2
 
     def one_way(self, source: str, target: str) -> Latency:
-        """The latency of a message from one datacenter to another, or within one."""
+        """Return the latency of a message from one datacenter to another, or within one."""
         if source == target:
             return self.jitter_local.plus(self.rtt_local_us // 2)
         rtt_us = self.rtt_us.get((source, target)) or self.rtt_us.get((target, source))
@@ -106,6 +107,7 @@ class Profile:
 
     @property
     def rtt_max_us(self) -> int:
+        """Return the longest round trip in the profile's table, without jitter."""
         return max([self.rtt_local_us, *self.rtt_us.values()])
 
 
@@ -149,7 +151,7 @@ PROFILES: dict[str, Profile] = {
 
 
 def profile(name: str) -> Profile:
-    """The latency profile of this name.
+    """Return the latency profile of this name, such as "lan-3".
 
     Raises:
         SettingError: the name is unknown.
@@ -163,7 +165,8 @@ def profile(name: str) -> Profile:
 
 @dataclass(frozen=True)
 class NetworkFaults:
-    """The rates apply to each message. The nemesis schedules the other faults."""
+    """The settings of network faults. The network applies the rates to each message, and the
+    nemesis schedules partitions, clogs and slow nodes."""
 
     loss_rate: float = 0.0
     duplicate_rate: float = 0.0
@@ -184,6 +187,8 @@ class NetworkFaults:
 
 @dataclass(frozen=True)
 class CrashFaults:
+    """The settings of crashes: how often nodes crash, and how long they stay down."""
+
     every_us: int = 0
     down_us: tuple[int, int] = (0, 0)
     #: Share of crashes that hit all nodes at once.
@@ -194,7 +199,7 @@ class CrashFaults:
 
 @dataclass(frozen=True)
 class DiskFaults:
-    """The first four rates apply at a crash.
+    """The settings of disk faults. The following four rates apply at a power failure.
 
     torn_rate           the unsynced bytes are cut anywhere. Otherwise all or none survive.
     fill_rate           the part cut off reads as zeros or garbage.
@@ -219,8 +224,11 @@ class DiskFaults:
 
 @dataclass(frozen=True)
 class ClockFaults:
-    """Clock rates stay within ±`drift_ppm_max`. Jumps exceed any such bound and make leases unsafe,
-    so no named set has both."""
+    """The settings of clock faults: drift, jumps and late ticks.
+
+    Clock rates stay within ±`drift_ppm_max`. Jumps exceed any such bound and make leases unsafe, so
+    a run with jumps uses no leases.
+    """
 
     drift_ppm_max: int = 0
     redraw_every_us: int = 0
@@ -233,7 +241,8 @@ class ClockFaults:
 
 @dataclass(frozen=True)
 class MembershipFaults:
-    """Operator actions, at random times."""
+    """The mean times between operator actions: membership changes, leadership transfers and
+    snapshots."""
 
     change_every_us: int = 0
     transfer_every_us: int = 0
@@ -242,7 +251,7 @@ class MembershipFaults:
 
 @dataclass(frozen=True)
 class GroupKinds:
-    """Groups other than plain voters with majority quorums. The rates are per run. An algorithm
+    """The share of runs whose group is not made of plain voters with majority quorums. An algorithm
     ignores the kinds that it does not support."""
 
     #: Some of the voters are witnesses, and more may join.
@@ -255,7 +264,7 @@ class GroupKinds:
 
 @dataclass(frozen=True)
 class LossFaults:
-    """Permanent failures."""
+    """The settings of permanent failures: erased disks, and a leader that fails after healing."""
 
     #: A disk loses all its data. After `disk_us`, a new member replaces its node.
     disk_every_us: int = 0
@@ -266,15 +275,16 @@ class LossFaults:
 
 @dataclass(frozen=True)
 class Pieces:
-    """Drivers get a pacer (`sim.paced`), except in a `RaftGroups`. Not a part of `all`."""
+    """The setting that makes drivers split long work into steps (`sim.paced`). It has no effect in
+    a `RaftGroups`, and is not a part of the fault set `all`."""
 
     paced: bool = False
 
 
 @dataclass(frozen=True)
 class RollbackFaults:
-    """A follower's disk is put back to an image of age `age_us` (`sim.rollback`), except in a
-    `RaftGroups`. Not a part of `all`."""
+    """The settings for reverting a follower's disk to an image of age `age_us` (`sim.rollback`).
+    They have no effect in a `RaftGroups`, and are not a part of the fault set `all`."""
 
     every_us: int = 0
     age_us: tuple[int, int] = (0, 0)
@@ -282,6 +292,8 @@ class RollbackFaults:
 
 @dataclass(frozen=True)
 class Faults:
+    """A named set of faults to inject in a run, with the settings of each kind."""
+
     name: str = "none"
     network: NetworkFaults = NetworkFaults()
     crash: CrashFaults = CrashFaults()
@@ -295,7 +307,7 @@ class Faults:
 
     @property
     def parts(self) -> Iterator[str]:
-        """The names of the parts that are not empty."""
+        """Yield the names of the kinds of faults whose settings differ from the defaults."""
         for field in fields(self):
             part = getattr(self, field.name)
             if field.name != "name" and part != type(part)():
@@ -377,7 +389,7 @@ FAULTS: dict[str, Faults] = {
 
 
 def faults(names: str) -> Faults:
-    """The set of faults of this name, or the union of several: `"network,crash"`.
+    """Return the set of faults of this name, or the union of several, such as `"network,crash"`.
 
     Raises:
         SettingError: a name is unknown.

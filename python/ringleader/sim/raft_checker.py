@@ -1,4 +1,4 @@
-"""Raft's numbered invariants, and the checker that watches every node for them.
+"""Checks every node of a simulated Raft group against the invariants in `sim.invariants`.
 
 The checker observes a run (`sim.checker`). It keeps each node's log and its durable part, and one
 ledger of the group's committed entries. Every check takes constant time per changed entry. No log
@@ -37,12 +37,12 @@ from ringleader.sim.raft_records import RaftShadow, TermRun
 
 
 def _end(words: list[int]) -> tuple[int, int]:
-    """(term, index) of the last entry. The higher pair wins an election (§5.4.1)."""
+    """Return (term, index) of a log's last entry. The higher pair wins an election (§5.4.1)."""
     return words[-1] & TERM_MASK, len(words) - 1
 
 
 def intersect(one: Membership, other: Membership, apart: int = 1) -> bool:
-    """Whether every quorum of `one` shares a voter with every quorum of `other`.
+    """Return whether every quorum of `one` is sure to share a voter with every quorum of `other`.
 
     Quorums always intersect if the configurations share a half with the same voters. Majorities
     also intersect if the halves differ in one voter. `apart` is the allowed difference.
@@ -56,7 +56,8 @@ def intersect(one: Membership, other: Membership, apart: int = 1) -> bool:
 
 
 class RaftChecker(Checker[RaftShadow]):
-    """See `Checker`."""
+    """Watches the writes, messages and state of all nodes of a Raft group, and raises
+    `InvariantViolation` at the first event that breaks one of Raft's invariants."""
 
     invariants = INVARIANTS
     place = "entry"
@@ -71,7 +72,7 @@ class RaftChecker(Checker[RaftShadow]):
         elected: Callable[[], None] | None = None,
     ) -> None:
         super().__init__(voters, clock, config, describe=describe, elected=elected)
-        #: The committed entries' words, by index; [0] stands for the empty log.
+        #: The committed entries' words, by index; [0] is_campaigning for the empty log.
         self.ledger: list[int] = [0]
         #: Term -> the highest index that its leader was the first to commit.
         self.committed: dict[int, int] = {}
@@ -94,12 +95,14 @@ class RaftChecker(Checker[RaftShadow]):
 
     @property
     def committed_last(self) -> int:
+        """Return the highest index that any leader has committed."""
         return len(self.ledger) - 1
 
     def _is_quorum(
         self, membership: Membership, holds: Container[NodeId], *, elects: bool = False
     ) -> bool:
-        """Whether `holds` can elect, or commit, among both voters and outgoing voters (§6)."""
+        """Return whether the nodes in `holds` can commit, or with `elects` can elect. In a joint
+        configuration, they must be a quorum of both the voters and the outgoing voters (§6)."""
         for voters in (membership.voters, membership.outgoing):
             if not voters:
                 continue
@@ -114,11 +117,12 @@ class RaftChecker(Checker[RaftShadow]):
         return True
 
     def mark_witness(self, node: NodeId) -> None:
+        """Record that `node` is a witness, whose log has no payloads."""
         self.shadow(node).is_witness = True
 
     def has_successor(self, left: Iterable[NodeId]) -> bool:
-        """Whether a full replica in `left` can lead. Its log must be at least as up to date as that
-        of every witness in `left`, counting entries in flight to the witness."""
+        """Return whether a full replica in `left` could be elected. Its log must be at least as up
+        to date as that of every witness in `left`, counting entries in flight to the witness."""
         shadows = [self.shadow(node) for node in left]
         most = max(
             (max(s.offered, _end(s.durable)) for s in shadows if s.is_witness), default=(0, 0)
@@ -126,6 +130,7 @@ class RaftChecker(Checker[RaftShadow]):
         return any(_end(s.durable) >= most for s in shadows if not s.is_witness)
 
     def configurations(self) -> Iterable[Membership]:
+        """Return the latest configuration in the log of each node, even of a node that is down."""
         return [shadow.configs[-1][1] for shadow in self.shadows.values() if shadow.configs]
 
     def _votes(self, message: Any) -> bool:
@@ -144,6 +149,8 @@ class RaftChecker(Checker[RaftShadow]):
     def started(
         self, node: NodeId, core: Any, hard_state: HardState, snapshot: Snapshot | None, log: Any
     ) -> None:
+        """Check that a starting node recovered all its durable state and nothing that it never
+        wrote (invariant 6), and reset its record to that state."""
         s = self.shadow(node)
         snapshot_index = snapshot.index if snapshot is not None else 0
         self._check_hard_state(s, hard_state, snapshot_index)
@@ -229,7 +236,7 @@ class RaftChecker(Checker[RaftShadow]):
                 run.words[offset : offset + shared] != some_words[:shared]
                 or (run.items[offset : offset + shared] != some_items[:shared] and not s.is_witness)
             ):
-                self._differ(s, run, offset, some_words, some_items)
+                self._report_difference(s, run, offset, some_words, some_items)
             if shared < end - at:
                 if self.leaders.get(term) != s.id:
                     self.violate(
@@ -244,7 +251,7 @@ class RaftChecker(Checker[RaftShadow]):
             before = term
             at = end
 
-    def _differ(
+    def _report_difference(
         self,
         s: RaftShadow,
         run: TermRun,
@@ -252,6 +259,7 @@ class RaftChecker(Checker[RaftShadow]):
         words: list[int],
         items: list[tuple[int, bytes]],
     ) -> None:
+        """Report the first entry that differs from the one that its term's leader appended."""
         for place, (word, item) in enumerate(zip(words, items, strict=True), offset):
             if place >= len(run.words):
                 break
@@ -321,16 +329,19 @@ class RaftChecker(Checker[RaftShadow]):
     # --- the disk ----------------------------------------------------------------------------
 
     def died(self, node: NodeId, core: Any) -> None:
-        """A node died within a step. A leader may have sent entries before writing them."""
+        """Record the unwritten entries of a leader that crashes inside an event, because it may
+        have sent them already."""
         s = self.shadows[node]
         first = len(s.words)
         if core.role == "leader" and first <= core.log.last:
-            self._learn_leader(s, core)
+            self._observe_leader(s, core)
             if s.leads == core.term and core.commit != s.commit:
-                self._learn_commit(s, core)
+                self._observe_commit(s, core)
             self._check_run(s, first, *read_block(core.log.block(first, core.log.last + 1)))
 
     def wrote(self, node: NodeId, core: Any, ready: Ready) -> None:
+        """Check the snapshot and entries that a node hands to its disk, and add them to the record
+        of its log."""
         s = self.shadows[node]
         first = 0
         words: list[int] | None = None
@@ -364,9 +375,9 @@ class RaftChecker(Checker[RaftShadow]):
                 if first < len(self.ledger) and first <= s.commit:
                     self.violate(5, node, f"overwrites entry {first}; {s.commit} is committed")
                 self.coverage["conflicting tails replaced"] += 1
-            self._learn_leader(s, core)
+            self._observe_leader(s, core)
             if s.leads == core.term and core.commit != s.commit:
-                self._learn_commit(s, core)
+                self._observe_commit(s, core)
             if words[-1] & TERM_MASK > core.term:
                 self.violate(3, node, f"writes an entry of the future term {words[-1] & TERM_MASK}")
             self._check_run(s, first, words, items)
@@ -380,6 +391,7 @@ class RaftChecker(Checker[RaftShadow]):
             s.pending.append((ready, first, words, snapshot_index))
 
     def _synced(self, s: RaftShadow, ready: Ready, pending: Any) -> None:
+        """Record a write as durable, and check that the node votes at most once in a term."""
         node = s.id
         _, first, words, snapshot_index = pending
         if snapshot_index:
@@ -413,10 +425,12 @@ class RaftChecker(Checker[RaftShadow]):
     # --- the network -------------------------------------------------------------------------
 
     def _sent_request_vote(self, s: RaftShadow, core: Any, message: RequestVote) -> None:
+        """Check that a vote request describes the sender's log, follows its own durable vote, and
+        was allowed by a pre-vote or a leadership transfer."""
         term = message.term
         # The node may have become a follower while the request waited for the disk.
-        stands = core.role == ("pre-candidate" if message.pre else "candidate")
-        if stands and core.term == term - message.pre and not core.has_ready:
+        is_campaigning = core.role == ("pre-candidate" if message.pre else "candidate")
+        if is_campaigning and core.term == term - message.pre and not core.has_ready:
             last = len(s.words) - 1
             if message.last_index != last or message.last_term != s.words[last] & TERM_MASK:
                 self.violate(
@@ -433,7 +447,7 @@ class RaftChecker(Checker[RaftShadow]):
         if term == s.durable_term and self.grants.get(term, {}).get(s.id) != s.id:
             self.violate(6, s.id, f"sends {message!r}; its own vote is not durable")
         self.coverage["votes asked for"] += 1
-        if self.pre_vote and (term - 1, s.id) not in self.told:
+        if self.pre_vote and (term - 1, s.id) not in self.transferees:
             membership = core.membership
             would = self.pre_grants.get((term, s.id), set()) | {s.id}
             if core.role == "candidate" and not self._is_quorum(membership, would, elects=True):
@@ -445,6 +459,7 @@ class RaftChecker(Checker[RaftShadow]):
                 )
 
     def _sent_vote_reply(self, s: RaftShadow, core: Any, message: VoteReply) -> None:
+        """Check that a granted vote is durable, or record a granted pre-vote."""
         term = message.term
         if message.pre:
             if message.granted:
@@ -468,14 +483,15 @@ class RaftChecker(Checker[RaftShadow]):
             )
 
     def _sent_append(self, s: RaftShadow, core: Any, message: AppendEntries) -> None:
+        """Check that an append comes from its term's leader, and agrees with that leader's log."""
         term = message.term
         self._check_term_durable(s, message)
         if self.leaders.get(term) != s.id:
-            self._learn_leader(s, core)
+            self._observe_leader(s, core)
             if self.leaders.get(term) != s.id:
                 self.violate(10, s.id, f"sends {message!r} in the term of {self.leaders.get(term)}")
         if message.commit >= len(self.ledger) and message.commit > s.commit:
-            self._learn_commit(s, core)
+            self._observe_commit(s, core)
             if message.commit >= len(self.ledger):
                 self.violate(
                     7, s.id, f"sends {message!r}; {len(self.ledger) - 1} entries are committed"
@@ -509,11 +525,12 @@ class RaftChecker(Checker[RaftShadow]):
                 run = self.runs.get(block.last_term)
                 if run is None or last >= run.start + len(run.words):
                     if core.commit != s.commit:
-                        self._learn_commit(s, core)
+                        self._observe_commit(s, core)
                     some_words, items = read_block(block)
                     self._check_run(s, block.first, some_words, items)
 
     def _sent_append_reply(self, s: RaftShadow, core: Any, message: AppendReply) -> None:
+        """Check that a follower acknowledges only durable entries that equal the leader's."""
         self._check_term_durable(s, message)
         match = message.match
         if message.refused:
@@ -540,6 +557,7 @@ class RaftChecker(Checker[RaftShadow]):
                 self.violate(10, s.id, f"sends {message!r}, but its leader has no such entry")
 
     def _sent_install(self, s: RaftShadow, core: Any, message: InstallSnapshot) -> None:
+        """Check that a snapshot chunk comes from the leader, and is of a committed entry."""
         self._check_term_durable(s, message)
         if self.leaders.get(message.term) != s.id:
             self.violate(10, s.id, f"sends {message!r} but does not lead that term")
@@ -550,6 +568,7 @@ class RaftChecker(Checker[RaftShadow]):
         self.coverage["snapshot chunks sent"] += 1
 
     def _sent_snapshot_reply(self, s: RaftShadow, core: Any, message: SnapshotReply) -> None:
+        """Check that a follower reports a snapshot as installed only when that is durable."""
         self._check_term_durable(s, message)
         if message.installed:
             index = message.index
@@ -563,6 +582,8 @@ class RaftChecker(Checker[RaftShadow]):
     # --- the node's state --------------------------------------------------------------------
 
     def after(self, node: NodeId, core: Any) -> None:
+        """Check how an event has changed a node's term, vote, commit index, role, membership and
+        log."""
         s = self.shadows[node]
         term = core.term
         if term != s.term:
@@ -577,17 +598,19 @@ class RaftChecker(Checker[RaftShadow]):
                 self.violate(1, node, f"votes for {core.vote} in term {term}, after {s.vote}")
             s.vote = core.vote
         if core.commit != s.commit:
-            self._learn_commit(s, core)
+            self._observe_commit(s, core)
         if core.role != s.role:
-            self._learn_role(s, core)
+            self._observe_role(s, core)
         if core.membership is not s.membership:
-            self._learn_membership(s, core)
+            self._observe_membership(s, core)
         if core.stable != s.stable:
-            self._learn_stable(s, core.stable, s.durable, s.words)
+            self._check_stable(s, core.stable, s.durable, s.words)
         if core.log.last != s.last and not core.has_ready:
             self._violate_log_end(2 if s.leads else 6, s, core)
 
     def _check_leader(self, s: RaftShadow, core: Any) -> None:
+        """Check that a new leader is the only one of its term, has the durable votes of a quorum,
+        and holds all entries committed in earlier terms (invariants 1 and 4)."""
         term = core.term
         leader = self.leaders.setdefault(term, s.id)
         if leader != s.id:
@@ -613,10 +636,12 @@ class RaftChecker(Checker[RaftShadow]):
                 f"committed and not in its log, which ends at {len(s.words) - 1}",
             )
 
-    def _was_told(self, s: RaftShadow, term: int) -> bool:
-        return (term - 1, s.id) in self.told
+    def _was_transferee(self, s: RaftShadow, term: int) -> bool:
+        return (term - 1, s.id) in self.transferees
 
-    def _learn_commit(self, s: RaftShadow, core: Any) -> None:
+    def _observe_commit(self, s: RaftShadow, core: Any) -> None:
+        """Check a node's new commit index (invariant 7). If the node leads, add the newly committed
+        entries to the ledger."""
         commit = core.commit
         if commit == s.commit:
             return
@@ -639,7 +664,7 @@ class RaftChecker(Checker[RaftShadow]):
                     "committed",
                 )
             return
-        self._learn_leader(s, core)
+        self._observe_leader(s, core)
         word = words[commit]
         if word & TERM_MASK != core.term:
             self.violate(
@@ -683,7 +708,8 @@ class RaftChecker(Checker[RaftShadow]):
                     4, other.id, f"leads term {other.leads} without the committed entry {commit}"
                 )
 
-    def _learn_membership(self, s: RaftShadow, core: Any) -> None:
+    def _observe_membership(self, s: RaftShadow, core: Any) -> None:
+        """Check that a node uses the latest configuration in its log (invariant 8)."""
         membership = core.membership
         if core.has_ready:
             return
@@ -699,11 +725,13 @@ class RaftChecker(Checker[RaftShadow]):
     def applied(
         self, node: NodeId, core: Any, first: int, last: int, items: list[tuple[int, bytes]]
     ) -> int:
+        """Check that a node applies the entries `first` to `last` in order, and only when they are
+        committed and durable. Return the CRC of all commands that it has applied."""
         s = self.shadows[node]
         self._check_apply_order(s, first, last)
         ledger = self.ledger
         if last >= len(ledger):
-            self._learn_commit(s, core)
+            self._observe_commit(s, core)
         if last >= len(ledger) or last > core.commit:
             self.violate(5, node, f"applies {last}; its commit index is {core.commit}")
         if last < len(s.words) and s.words[last] != ledger[last]:

@@ -1,4 +1,4 @@
-"""The Raft checker's records of terms and nodes."""
+"""The records that the Raft checker keeps of each term and each node."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from ringleader.sim.checker import BaseShadow
 
 
 class TermRun:
-    """The entries of one term, as its leader appended them.
+    """The consecutive log entries of one term, as its leader appended them.
 
     start       index of the first.
     before      the term of the entry before it.
-    words       the words of the column of terms, in order.
+    words       the word of each entry, in order; see `checker.TERM_MASK`.
     items       (index, payload), in the same order.
     """
 
@@ -25,14 +25,14 @@ class TermRun:
 
 
 class RaftShadow(BaseShadow):
-    """The checker's record of one node; see `BaseShadow`.
+    """The checker's copy of one Raft node's log and state. `BaseShadow` has further attributes.
 
     words       the log as handed to the disk, by index; words[0] = 0. Advanced by `wrote`.
                 Invariant: it equals the ledger up to the node's commit index.
     durable     the log as confirmed by the disk. Advanced by `synced`.
     pending     (ready, first, words, index of a snapshot).
     configs     (index, membership), ascending: the configurations in `words`.
-    bare        the node is or was a witness, so its log has no payloads.
+    is_witness  the node is or was a witness, so its log has no payloads.
     offered     (term, index) of the last entry sent to it, which may still be in flight.
     """
 
@@ -47,9 +47,11 @@ class RaftShadow(BaseShadow):
         super().__init__(node)
 
     def copy(self) -> RaftShadow:
+        """Return a copy of this record that later events do not change."""
         other = super().copy()
         other.words, other.durable, other.configs = self.words[:], self.durable[:], self.configs[:]
         return other
 
     def end(self) -> int:
+        """Return the highest index of an entry that the node has handed to its disk."""
         return max(len(self.words), len(self.durable)) - 1

@@ -1,4 +1,4 @@
-"""The steps that `sim.hash_seeds` compares for a user's state machine.
+"""Replays commands on a user's state machine, so that `sim.hash_seeds` can compare processes.
 
 No group is simulated here. One machine applies a list of commands, and its results and states are
 the values that are compared. Halfway, it is restored from the snapshot of the first process.
@@ -20,14 +20,14 @@ from ringleader.sim.hash_seeds import Step
 BATCHES = 250
 BATCH_COMMANDS_MAX = 8
 #: The first batches have one command, and the state is compared after each: an early difference
-#: has a short explanation. Later, the state is compared once in so many batches.
+#: has a short explanation. Later, the state is compared once in `SINGLE_BATCHES` batches.
 SINGLE_BATCHES = 25
 SHOWN_COMMANDS = 8
 SHOWN_COMMAND_BYTES = 60
 
 
 def draw(commands: Callable[[Random], bytes], seed: int) -> list[list[bytes]]:
-    """The batches of this seed."""
+    """Draw the batches of commands to replay for `seed`. `commands` draws one command."""
     random = Random(f"{seed}:replay")
     sizes = [1] * SINGLE_BATCHES
     sizes += [random.randint(1, BATCH_COMMANDS_MAX) for _ in range(BATCHES - SINGLE_BATCHES)]
@@ -36,7 +36,12 @@ def draw(commands: Callable[[Random], bytes], seed: int) -> list[list[bytes]]:
 
 @dataclass(frozen=True)
 class Replay:
-    """A `hash_seeds.Steps`. `batches` has the result of `draw` for each seed."""
+    """A callable that yields the steps of replaying commands on a new machine, for
+    `hash_seeds.compare`.
+
+    `make` creates the machine, and `of_state` extracts the state to compare. `batches` has the
+    result of `draw` for each seed.
+    """
 
     make: Callable[[], Any]
     of_state: Callable[[Any], object] | None
@@ -47,6 +52,7 @@ class Replay:
             yield from self._steps(seed, snapshots)
 
     def _steps(self, seed: int, snapshots: dict[int, bytes]) -> Iterable[Step]:
+        """Yield the steps that apply one seed's batches, read the state, and restore a snapshot."""
         machine: Any = None
         log = Log(0, 0)
         commands: list[bytes] = []
@@ -83,7 +89,7 @@ class Replay:
 
 
 def _listed(commands: Sequence[bytes]) -> str:
-    """The number of commands, and the last ones."""
+    """Return the number of commands and the last few of them, as text."""
     shown = ["..."] * (len(commands) > SHOWN_COMMANDS) + [
         repr(command[:SHOWN_COMMAND_BYTES]) + "..." * (len(command) > SHOWN_COMMAND_BYTES)
         for command in commands[-SHOWN_COMMANDS:]

@@ -1,9 +1,9 @@
-"""The fault `rollback`: a follower's disk is put back to an older image.
+"""The fault `rollback`: a follower's disk is reverted to an older image.
 
 The node forgets entries that it acknowledged, and perhaps its votes. No algorithm is safe while
 such a loss goes unnoticed. The cores promise safety from the moment that the node knows of it
-(`consensus.repair`). So until then, the node gets no ticks, and hears only new heartbeats of one
-leader that can notice the loss. If that leader falls silent, the node gets its real disk back.
+(`consensus.repair`). So until then, the node gets no ticks, and receives only new heartbeats of one
+leader that can notice the loss. If that leader stops leading, the node gets its real disk back.
 
 Two thirds of these faults go further. Either the leader is cut off first, so that the node forgets
 a vote for its successor, or the leader crashes as soon as the node knows of its loss.
@@ -39,12 +39,14 @@ class _Image:
         self.shadow = node.checker.shadows[node.id].copy()
 
     def revert(self, node: SimNode) -> None:
+        """Reset the disk of `node`, and the checker's record of it, to this copy."""
         node.disk.revert(self.files)
         node.checker.revert(self.shadow)
 
 
 class Rollback:
-    """One such fault. It takes the image at once, and puts it back after `age_us`."""
+    """A fault that copies a follower's disk at once, and reverts the disk to that copy after
+    `age_us`."""
 
     def __init__(
         self, cluster: World, nemesis: FaultInjector, node: SimNode, age_us: int, random: Random
@@ -60,6 +62,7 @@ class Rollback:
         cluster.clock.after(age_us, self._choose_leader)
 
     def _choose_leader(self, _: None) -> None:
+        """Choose the current leader as the one that must notice the loss, and go on."""
         cluster = self.cluster
         leader = cluster.leader()
         if leader is None or leader is self.node or self.nemesis.is_healed:
@@ -80,6 +83,7 @@ class Rollback:
             cluster.clock.after(cluster.election_us // 3, self._roll_back)
 
     def _leads(self) -> bool:
+        """Return whether the chosen leader still leads its term, and replicates to the node."""
         core = self.leader.core
         return bool(
             self.leader.up
@@ -88,7 +92,7 @@ class Rollback:
         )
 
     def _is_noticeable(self) -> bool:
-        """Whether the group can bear the loss, and the leader has the means to notice it."""
+        """Return whether the group survives the loss, and the leader is able to notice it."""
         node, cluster = self.node, self.cluster
         if node.up or node.disk.full or node.disk.hangs or self.nemesis.is_healed:
             return False
@@ -105,6 +109,7 @@ class Rollback:
         )
 
     def _roll_back(self, _: None) -> None:
+        """Revert the disk and restart the node, without ticks and with filtered messages."""
         node, cluster = self.node, self.cluster
         if not self._is_noticeable():
             return
@@ -126,6 +131,7 @@ class Rollback:
         self._watch(cluster.clock.now_us + 20 * cluster.election_us)
 
     def _receive(self, message: Any) -> None:
+        """Deliver only the chosen leader's loss notices and new heartbeats to the node."""
         if (message.sender, getattr(message, "term", None)) != (self.leader.id, self.term):
             return
         is_heartbeat = getattr(message, "block", True) is None and hasattr(message, "round")
@@ -133,6 +139,8 @@ class Rollback:
             self.node.receive(message)
 
     def _watch(self, until_us: int) -> None:
+        """Poll until the node knows of its loss. If the leader changes or `until_us` passes first,
+        crash the node, which undoes the rollback."""
         node, cluster = self.node, self.cluster
         if self._real is None or not node.up or node.boot != self._boot:
             return
@@ -150,7 +158,7 @@ class Rollback:
             cluster.clock.after(cluster.profile.tick_us // 4, self._watch, until_us)
 
     def _release(self) -> None:
-        """The node knows of its loss. From now on it runs like any other."""
+        """Let the node run like any other, now that it knows of its loss."""
         node, cluster = self.node, self.cluster
         assert self._real is not None
         cluster.checker.noticed_loss(self._real.shadow)
@@ -162,7 +170,8 @@ class Rollback:
             cluster.crash(self.leader, 5 * cluster.election_us)
 
     def undo(self) -> None:
-        """Give the stopped node its real disk back. It has promised nothing meanwhile."""
+        """Give the stopped node its real disk back. This is safe, because the node has promised
+        nothing since the rollback."""
         assert self._real is not None
         self._real.revert(self.node)
         self.cluster.checker.coverage["rollbacks undone"] += 1

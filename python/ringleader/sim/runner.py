@@ -36,7 +36,18 @@ SHRINK_RUNS_MAX = 400
 
 @dataclass(frozen=True)
 class Settings:
-    """The inputs that determine a run."""
+    """The inputs that fully determine one simulation run.
+
+    Attributes:
+        seed: the source of all randomness.
+        profile, faults: names from `ringleader.sim.profiles`.
+        duration_us: the length of the fault phase, in virtual time.
+        clients: the number of clients.
+        nodes: use only this number of the profile's nodes. None means all.
+        only: the numbers of the faults to inject. None means all.
+        until_us: ends the fault phase before `duration_us`.
+        consensus: "raft" or "paxos".
+    """
 
     seed: int
     profile: str = "wan-3dc"
@@ -49,8 +60,10 @@ class Settings:
     consensus: str = "raft"
 
     def check(self) -> None:
-        """Raises:
-        SettingError: a name is unknown, or a number is invalid.
+        """Check that these settings can be run.
+
+        Raises:
+            SettingError: a name is unknown, or a number is invalid.
         """
         profile = profiles.profile(self.profile)
         profiles.faults(self.faults)
@@ -66,10 +79,11 @@ class Settings:
 
     @property
     def end_us(self) -> int:
+        """Return the virtual time at which the fault phase ends."""
         return self.duration_us if self.until_us is None else min(self.until_us, self.duration_us)
 
     def decisions(self) -> list[Decision]:
-        """The faults of this run."""
+        """Return the faults that a run with these settings injects, in time order."""
         drawn = schedule(self.seed, profiles.faults(self.faults), self.end_us)
         if self.only is None:
             return drawn
@@ -77,7 +91,7 @@ class Settings:
 
     @property
     def command(self) -> str:
-        """The command line that runs these settings again."""
+        """Return the command line that runs these settings again."""
         defaults = Settings(self.seed)
         parts = ["ringleader simulate"]
         if self.consensus != defaults.consensus:
@@ -102,7 +116,8 @@ def _seconds(time_us: int) -> str:
 
 @dataclass(frozen=True)
 class Failure:
-    """The broken invariant. Number 0 means that the simulator itself failed."""
+    """The invariant that a run broke, with a message and the last events (`story`). Number 0 means
+    that the simulator itself failed."""
 
     number: int
     text: str
@@ -112,7 +127,16 @@ class Failure:
 
 @dataclass(frozen=True)
 class Report:
-    """The result of a run."""
+    """The result of one simulation run.
+
+    Attributes:
+        settings: the inputs of the run.
+        digest: a hash of its events, which is the same for the same settings.
+        messages: the number of delivered messages.
+        virtual_us, wall_s: its length in virtual and in real time.
+        coverage: how often it reached each notable state.
+        failure: the broken invariant, or None.
+    """
 
     settings: Settings
     digest: str
@@ -124,14 +148,20 @@ class Report:
 
 
 class Simulation(Protocol):
-    """What a run needs of a `Cluster`. Its `checker` has a `coverage`."""
+    """The interface through which `run` drives a simulation, such as a `Cluster`. Its `checker`
+    must have the attribute `coverage`."""
 
     clock: Clock
     network: Network
     checker: Any
 
-    def run(self) -> None: ...
-    def digest(self) -> str: ...
+    def run(self) -> None:
+        """Run the whole simulation, and raise `InvariantViolation` if an invariant is broken."""
+        ...
+
+    def digest(self) -> str:
+        """Return a hash of all events so far."""
+        ...
 
 
 #: The machine and clients of one group, or a maker of simulations of another kind.
@@ -141,7 +171,7 @@ Subject: TypeAlias = Scenario | Callable[[Settings], Simulation]
 def run(
     settings: Settings, core: CoreFactory | None = None, scenario: Subject | None = None
 ) -> Report:
-    """Simulate once.
+    """Run one simulation and return its report. A broken invariant is reported, not raised.
 
     Raises:
         SettingError: the settings cannot be run.
@@ -160,6 +190,7 @@ def run(
 def _simulation(
     settings: Settings, core: CoreFactory | None, scenario: Subject | None
 ) -> Simulation:
+    """Build the simulation for these settings: a `Cluster`, unless `scenario` builds its own."""
     if callable(scenario):
         return scenario(settings)
     return Cluster(
@@ -208,7 +239,8 @@ def run_many(
     core: CoreFactory | None = None,
     scenario: Subject | None = None,
 ) -> Iterator[Report]:
-    """Run each seed, in `jobs` processes (default: one per CPU). Reports come in the same order."""
+    """Run `settings` once for each seed, and yield the reports in the order of the seeds. The runs
+    use `jobs` processes, by default one per CPU."""
     settings.check()
     tasks = [(replace(settings, seed=seed), core, scenario) for seed in seeds]
     jobs = min(jobs or os.cpu_count() or 1, max(1, len(tasks)))
@@ -230,11 +262,13 @@ def _run_task(task: tuple[Settings, CoreFactory | None, Subject | None]) -> Repo
 def compare_run(
     settings: Settings, scenario: Subject | None, hash_seeds: Sequence[int]
 ) -> HashSeedComparison:
-    """Make one run in a process for each hash seed, and compare its results, states and events."""
+    """Repeat one run in a new process for each value of `PYTHONHASHSEED`, and compare its results,
+    states and events."""
     return compare(partial(_steps, settings, scenario), hash_seeds)
 
 
 def _steps(settings: Settings, scenario: Subject | None, _: object) -> Iterator[Step]:
+    """Yield the run, and then each of its values that must be the same in every process."""
     gc.disable()  # as in `run`; the process ends after these steps
     simulation = _simulation(settings, None, scenario)
     yield Step(settings.seed, "the run", simulation.run)
@@ -257,7 +291,8 @@ def shrink(
     runs_max: int = SHRINK_RUNS_MAX,
     progress: Callable[[Settings, int], None] | None = None,
 ) -> Report:
-    """Smaller settings that break the same invariant.
+    """Search for smaller settings that break the same invariant as a failed run, and return the
+    report of the smallest.
 
     These steps repeat until none helps: stop at the time of the failure, drop faults by delta
     debugging (Zeller and Hildebrandt 2002), use fewer clients, use fewer nodes.
@@ -326,7 +361,7 @@ def shrink(
 
 
 def _minimize(items: list[int], fails: Callable[[Sequence[int]], bool]) -> list[int]:
-    """A subset of `items` that still fails, and from which no single item can be dropped."""
+    """Return a subset of `items` that still fails, and from which no single item can be dropped."""
     pieces = 2
     while len(items) >= 2:
         size = -(-len(items) // pieces)
@@ -347,7 +382,7 @@ def _minimize(items: list[int], fails: Callable[[Sequence[int]], bool]) -> list[
 
 
 class Total:
-    """The sum of many reports."""
+    """Adds up the time, messages and coverage of many simulation runs."""
 
     def __init__(self) -> None:
         self.runs = 0
@@ -359,6 +394,7 @@ class Total:
         self.reached: Counter[str] = Counter()
 
     def add(self, report: Report) -> None:
+        """Add one run's report to the totals."""
         self.runs += 1
         self.messages += report.messages
         self.virtual_us += report.virtual_us

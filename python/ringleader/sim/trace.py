@@ -1,4 +1,4 @@
-"""Puts the events of a run's trace into words."""
+"""Formats the events of a run's trace, which are shown when an invariant is broken."""
 
 from __future__ import annotations
 
@@ -21,15 +21,15 @@ def describe_event(event: tuple[Any, ...]) -> str:
         return f"{time}  --- all is healed"
     if isinstance(what, Envelope):
         texts = [_describe_message(message) for message in messages_of(what)]
-        said = ", ".join(texts) or "nothing for this group"
-        return f"{time}  {node} <- {what.sender}: {said}"
+        listed = ", ".join(texts) or "nothing for this group"
+        return f"{time}  {node} <- {what.sender}: {listed}"
     if kind == "receive":
         return f"{time}  {node} <- {_describe_message(what)}"
     return f"{time}  {node} {kind} {what}"
 
 
 def _describe_message(message: Any) -> str:
-    """Like `repr`, but shows the length of long bytes, and commands as text."""
+    """Return a message as text, with long byte strings shortened and commands decoded."""
     fields = []
     for name in message.FIELDS:
         value = getattr(message, name)

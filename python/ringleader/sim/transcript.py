@@ -1,4 +1,4 @@
-"""Small Raft scenarios as text: commands and their output.
+"""Runs small Raft scenarios that are written as text, with commands and their expected output.
 
 A transcript is a text of blocks, separated by empty lines:
 
@@ -83,7 +83,7 @@ SHOWN_BYTES = 12
 
 
 def replay(text: str) -> str:
-    """Return `text` with the current output of its commands.
+    """Run the commands of a transcript on real Raft cores, and return it with their current output.
 
     Raises:
         SettingError: a block has no commands, or a command is unknown.
@@ -120,13 +120,13 @@ class _Node:
 
 
 class Scene:
-    """The nodes, the messages in flight, and the commands above."""
+    """A Raft group that is driven by transcript commands. The method `do_X` runs the command X."""
 
     def __init__(self) -> None:
         self._nodes: dict[int, _Node] = {}
         self._config = Config()
         self._first = Membership()
-        self._under_way: list[Any] = []
+        self._in_flight: list[Any] = []
         self._held: set[tuple[int, int]] = set()
         self._cut: set[tuple[int, int]] = set()
         self._out: list[str] = []
@@ -166,28 +166,31 @@ class Scene:
         witnesses: str = "",
         **settings: str,
     ) -> None:
+        """Replace the group with `count` new nodes. By default, all but the learners are voters."""
         ids = list(range(1, int(count) + 1))
-        bystanders = _ids(learners)
+        learner_ids = _ids(learners)
         self._config = _config(settings)
         self._first = Membership(
-            [id for id in ids if id not in bystanders] if voters is None else _ids(voters),
-            learners=bystanders,
+            [id for id in ids if id not in learner_ids] if voters is None else _ids(voters),
+            learners=learner_ids,
             witnesses=_ids(witnesses),
         )
         self._nodes = {id: _Node(id, MemoryStorage()) for id in ids}
-        self._under_way.clear()
+        self._in_flight.clear()
         self._held.clear()
         self._cut.clear()
         for node in self._nodes.values():
             self._start(node, self._first)
 
     def do_add_node(self, id: str) -> None:
+        """Start a node that has no log and knows no members."""
         node = self._nodes[int(id)] = _Node(int(id), MemoryStorage())
         self._start(node, Membership())
 
     def do_given(
         self, id: str, terms: str = "", term: str = "0", vote: str = "0", commit: str = "0"
     ) -> None:
+        """Restart a node with this hard state, and a log whose entries have the listed terms."""
         listed: list[int] = []
         for part in terms.split(",") if terms else ():
             of_term, _, count = part.partition("x")
@@ -205,6 +208,7 @@ class Scene:
         self._start(node, self._first)
 
     def _start(self, node: _Node, first: Membership) -> None:
+        """Create a node's core from its storage. `first` is the initial membership."""
         found = node.storage.load()
         node.boot += 1
         node.queued.clear()
@@ -218,9 +222,11 @@ class Scene:
         node.shown = (node.core.role, node.core.term, node.core.leader)
 
     def do_crash(self, id: str) -> None:
+        """Stop a node. It loses all that it has not persisted."""
         self._nodes[int(id)].core = None
 
     def do_restart(self, id: str) -> None:
+        """Start a node again from its persisted state, and print that state."""
         node = self._nodes[int(id)]
         self._start(node, self._first)
         core = self._core(id)
@@ -233,6 +239,7 @@ class Scene:
     # --- commands for a node -----------------------------------------------------------------
 
     def do_tick(self, id: str, count: str = "1") -> None:
+        """Advance the clock of one node, or of "all", by `count` ticks."""
         ids = list(self._nodes) if id == "all" else [int(id)]
         for _ in range(int(count)):
             for each in ids:
@@ -241,19 +248,23 @@ class Scene:
                     self._work(self._nodes[each])
 
     def do_campaign(self, id: str) -> None:
+        """Make a node start an election."""
         self._core(id).campaign()
         self._work(self._nodes[int(id)])
 
     def do_propose(self, id: str, *texts: str) -> None:
+        """Propose one entry per text on a leader, and print their indexes."""
         first = self._core(id).propose(_payloads(texts))
         self._print(f"{id}: proposes {first}..{first + len(texts) - 1}")
         self._work(self._nodes[int(id)])
 
     def do_forward(self, id: str, *texts: str) -> None:
+        """Make a node forward one proposal per text to its leader."""
         self._core(id).forward(_payloads(texts))
         self._work(self._nodes[int(id)])
 
     def do_read(self, id: str, context: str) -> None:
+        """Ask a node for a read index. `context` identifies the read in the output."""
         self._core(id).read_index(context.encode())
         self._work(self._nodes[int(id)])
 
@@ -266,6 +277,8 @@ class Scene:
         remove: str = "",
         transition: str = "auto",
     ) -> None:
+        """Propose a membership change on a leader. Each list holds node ids, separated by
+        commas."""
         change = ConfChange(
             voters=_ids(voters),
             learners=_ids(learners),
@@ -278,24 +291,30 @@ class Scene:
         self._work(self._nodes[int(id)])
 
     def do_leave(self, id: str) -> None:
+        """Propose on a leader to leave the joint configuration."""
         index = self._core(id).change_config(ConfChange.leave_joint())
         self._print(f"{id}: proposes {index}: {_membership(self._core(id).membership)}")
         self._work(self._nodes[int(id)])
 
     def do_transfer(self, id: str, to: str) -> None:
+        """Make the leader `id` transfer its leadership to the node `to`."""
         self._core(id).transfer(int(to))
         self._work(self._nodes[int(id)])
 
     def do_quiesce(self, id: str) -> None:
-        rests = self._core(id).quiesce()
-        self._print(f"{id}: {'rests' if rests else 'cannot rest'}")
+        """Ask a leader to quiesce its group, which stops heartbeats, and print whether it did."""
+        quiesced = self._core(id).quiesce()
+        self._print(f"{id}: {'rests' if quiesced else 'cannot rest'}")
         self._work(self._nodes[int(id)])
 
     def do_wake(self, id: str) -> None:
+        """Wake a quiesced node, so that its timers run again."""
         self._core(id).wake()
         self._work(self._nodes[int(id)])
 
     def do_snapshot(self, id: str, keep: str = "", pad: str = "0") -> None:
+        """Snapshot a node's applied commands, with `pad` bytes of padding, and compact its log. The
+        entries from index `keep` on stay in the log."""
         node, core = self._nodes[int(id)], self._core(id)
         index = core.last_applied
         data = b"\n".join([*node.commands, b"#" * int(pad)] if int(pad) else node.commands)
@@ -315,6 +334,8 @@ class Scene:
     # --- the network -------------------------------------------------------------------------
 
     def do_deliver(self, *words: str) -> None:
+        """Deliver messages in flight: all, those between two nodes, or those to one node as a
+        batch. The replies stay in flight."""
         if words[:1] == ("together",):
             to = int(words[1])
             batch = self._take(lambda message: message.to == to, None)
@@ -330,6 +351,7 @@ class Scene:
             self._arrive(message)
 
     def do_stabilize(self) -> None:
+        """Deliver messages until none is in flight, except on held links."""
         delivered = 0
         while batch := self._take(lambda message: True, None):
             for message in batch:
@@ -339,6 +361,7 @@ class Scene:
                 raise SettingError(f"not stable after {delivered} messages")
 
     def do_drop(self, *words: str) -> None:
+        """Lose the messages in flight from one node to another, or the first few of them."""
         pair, count = _pair_and_count(words)
         for message in self._take(
             lambda message: pair == (message.sender, message.to), count, held=True
@@ -346,30 +369,36 @@ class Scene:
             self._print(f"lost: {show(message)}")
 
     def do_dup(self, sender: str, to: str) -> None:
+        """Duplicate the messages in flight from `sender` to `to`."""
         pair = (int(sender), int(to))
-        self._under_way = [
+        self._in_flight = [
             message
-            for message in self._under_way
+            for message in self._in_flight
             for _ in range(1 + ((message.sender, message.to) == pair))
         ]
 
     def do_hold(self, sender: str, to: str) -> None:
+        """Keep the messages from `sender` to `to` in flight, until the link is released."""
         self._held.add((int(sender), int(to)))
 
     def do_release(self, sender: str, to: str) -> None:
+        """Let the held messages from `sender` to `to` be delivered again."""
         self._held.discard((int(sender), int(to)))
 
     def do_cut(self, one: str, other: str) -> None:
+        """Lose all messages between two nodes, in both directions, until the link is healed."""
         self._cut |= {(int(one), int(other)), (int(other), int(one))}
         # Messages in flight are lost too.
-        self._under_way = [m for m in self._under_way if (m.sender, m.to) not in self._cut]
+        self._in_flight = [m for m in self._in_flight if (m.sender, m.to) not in self._cut]
 
     def do_isolate(self, id: str) -> None:
+        """Cut the links between a node and all other nodes."""
         for other in self._nodes:
             if other != int(id):
                 self.do_cut(id, str(other))
 
     def do_heal(self, *pair: str) -> None:
+        """Restore the cut link between two nodes, or all links if no nodes are given."""
         if pair:
             one, other = map(int, pair)
             self._cut -= {(one, other), (other, one)}
@@ -377,54 +406,62 @@ class Scene:
             self._cut.clear()
 
     def do_under_way(self) -> None:
-        for message in self._under_way:
+        """Print the messages in flight."""
+        for message in self._in_flight:
             self._print(show(message))
 
     def _take(
         self, wanted: Callable[[Any], bool], count: int | None, held: bool = False
     ) -> list[Any]:
-        """Remove messages from the network, in sending order."""
+        """Remove up to `count` wanted messages from the network, and return them in sending order.
+        Messages on held links are taken only if `held` is set."""
         taken: list[Any] = []
         left: list[Any] = []
-        for message in self._under_way:
+        for message in self._in_flight:
             blocked = not held and (message.sender, message.to) in self._held
             if not blocked and wanted(message) and (count is None or len(taken) < count):
                 taken.append(message)
             else:
                 left.append(message)
-        self._under_way = left
+        self._in_flight = left
         return taken
 
     def _arrive(self, message: Any) -> None:
+        """Deliver a message to its node, unless that node is down."""
         node = self._nodes.get(message.to)
         if node is not None and node.core is not None:
             node.core.step(message)
             self._work(node)
 
     def _send(self, sent: Sequence[Any]) -> None:
+        """Print messages, and put them in flight unless their link is cut or their node is down."""
         for message in sent:
             end = self._nodes.get(message.to)
             lost = (message.sender, message.to) in self._cut or end is None or end.core is None
             self._print(show(message) + (f" !{message.to}" if lost else ""))
             if not lost:
-                self._under_way.append(message)
+                self._in_flight.append(message)
 
     # --- the disk ----------------------------------------------------------------------------
 
     def do_async(self, id: str) -> None:
+        """Make a node's writes wait until the command `persist` completes them."""
         self._nodes[int(id)].is_async = True
 
     def do_sync(self, id: str) -> None:
+        """Complete a node's queued writes, and make its later writes complete at once."""
         self.do_persist(id)
         self._nodes[int(id)].is_async = False
 
     def do_persist(self, id: str, count: str = "") -> None:
+        """Complete a node's oldest `count` queued writes, or all of them."""
         node = self._nodes[int(id)]
         for _ in range(min(int(count), len(node.queued)) if count else len(node.queued)):
             self._persist(node, node.queued.popleft())
         self._work(node)
 
     def _persist(self, node: _Node, ready: Ready) -> None:
+        """Write a `Ready` to the node's storage, and send the messages that waited for it."""
         core = node.core
         assert core is not None
         if ready.writes:
@@ -441,7 +478,7 @@ class Scene:
     def _work(self, node: _Node) -> None:
         """Persist, send and apply like `consensus.driver`, and print each step."""
         core = node.core
-        self._notice(node)
+        self._print_changes(node)
         while core is not None and core.has_ready:
             ready = core.ready()
             self._send(ready.messages[: ready.early])
@@ -466,9 +503,10 @@ class Scene:
             for read in ready.reads or ():
                 at = f"at {read.index}" if read.index else "refused"
                 self._print(f"{node.id}: read {read.context.decode()} {at}")
-            self._notice(node)
+            self._print_changes(node)
 
-    def _notice(self, node: _Node) -> None:
+    def _print_changes(self, node: _Node) -> None:
+        """Print a node's role, term and leader if they changed, and any new rejections."""
         core = node.core
         if core is None:
             return
@@ -485,6 +523,7 @@ class Scene:
     # --- inspection --------------------------------------------------------------------------
 
     def do_status(self, id: str | None = None) -> None:
+        """Print the role, term, vote, log and indexes of one node, or of all nodes."""
         for node in self._nodes.values() if id is None else [self._nodes[int(id)]]:
             if node.core is None:
                 self._print(f"{node.id}: down")
@@ -510,6 +549,7 @@ class Scene:
             self._print(", ".join(parts))
 
     def do_log(self, id: str | None = None) -> None:
+        """Print the term of each log entry of one node, or of all running nodes."""
         for node in self._nodes.values() if id is None else [self._nodes[int(id)]]:
             if node.core is not None:
                 log = node.core.log
@@ -518,6 +558,7 @@ class Scene:
                 self._print(f"{node.id}: {base}{terms or '-'}")
 
     def do_progress(self, id: str) -> None:
+        """Print a leader's replication progress for each of its peers."""
         for peer in self._core(id).status().peers:
             flags = [
                 name
@@ -536,6 +577,7 @@ class Scene:
             )
 
     def do_membership(self, id: str) -> None:
+        """Print a node's current membership, and the index of the entry that set it."""
         core = self._core(id)
         self._print(f"{id}: {_membership(core.membership)} since {core.membership_index}")
 
@@ -553,7 +595,7 @@ class Scene:
 
 
 def show(message: Any) -> str:
-    """A message in one short line."""
+    """Return a Raft message as one short line of text."""
     kind = type(message).__name__
     words = [f"{message.sender}>{message.to}", kind, f"t{message.term}"]
     if isinstance(message, messages.RequestVote):
@@ -597,15 +639,17 @@ def show(message: Any) -> str:
 
 
 def _text(payload: bytes) -> str:
+    """Return a payload as text, or only its length if it is long."""
     return payload.decode() if len(payload) <= SHOWN_BYTES else f"<{len(payload)} bytes>"
 
 
 def _span(entries: Any) -> str:
+    """Return the indexes of some entries as text, such as `4..5`."""
     return str(entries.first) + (f"..{entries.last}" if entries.last > entries.first else "")
 
 
 def _runs(first: int, terms: Iterable[int]) -> str:
-    """3..5@1 6@2"""
+    """Return consecutive entries grouped by term, such as `3..5@1 6@2`."""
     runs: list[list[int]] = []
     for index, term in enumerate(terms, first):
         if runs and runs[-1][2] == term:
@@ -616,20 +660,24 @@ def _runs(first: int, terms: Iterable[int]) -> str:
 
 
 def _entries(block: Block) -> str:
+    """Return a block's entries grouped by term, such as `+3..5@1 +6@2`."""
     terms = [block.term(index) for index in range(block.first, block.last + 1)]
     return "+" + _runs(block.first, terms).replace(" ", " +")
 
 
 def _terms(log: Log) -> str:
+    """Return a log's entries grouped by term, or `-` if it has none."""
     return _runs(log.first, (log.term(index) for index in range(log.first, log.last + 1))) or "-"
 
 
 def _log(core: Raft) -> str:
+    """Return a core's log as text, preceded by its compacted prefix if it has one."""
     log = core.log
     return (f"(..{log.base}@{log.base_term}) " if log.base else "") + _terms(log)
 
 
 def _writes(ready: Ready) -> str:
+    """Return what a `Ready` writes to the disk, as text."""
     parts = [""]
     if (state := ready.hard_state) is not None:
         parts.append(f"term={state.term} vote={state.vote or '-'} commit={state.commit}")
@@ -658,6 +706,7 @@ def _ids(text: str) -> list[int]:
 
 
 def _payloads(texts: Sequence[str]) -> list[bytes]:
+    """Encode the payloads of a command, in which `A*3` stands for `AAA`."""
     payloads = []
     for text in texts:
         word, _, times = text.partition("*")
@@ -666,16 +715,19 @@ def _payloads(texts: Sequence[str]) -> list[bytes]:
 
 
 def _commands(data: bytes) -> list[bytes]:
+    """Return the commands that a snapshot holds."""
     return data.split(b"\n") if data else []
 
 
 def _pair_and_count(words: Sequence[str]) -> tuple[tuple[int, int] | None, int | None]:
+    """Parse the arguments `[N M] [COUNT]`. A missing part is None."""
     pair = (int(words[0]), int(words[1])) if len(words) >= 2 else None
     left = words[2:] if pair else words
     return pair, int(left[0]) if left else None
 
 
 def _config(settings: dict[str, str]) -> Config:
+    """Parse the `SETTING=VALUE` arguments of the command `cluster`."""
     values: dict[str, Any] = {}
     for name, text in settings.items():
         if name == "priorities":

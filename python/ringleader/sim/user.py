@@ -1,4 +1,4 @@
-"""Your own state machine under the simulator.
+"""Tests your own state machine on a simulated consensus group with injected faults.
 
     def transfers(random):              # what a client asks for next
         return json.dumps([random.choice(NAMES), random.choice(NAMES), 5]).encode()
@@ -61,8 +61,8 @@ REPLAYED_SEEDS = 5
 
 
 @dataclass(frozen=True)
-class _User(Generic[M]):
-    """The scenario built from the user's functions."""
+class _UserScenario(Generic[M]):
+    """The scenario that is built from the user's state machine, commands and invariant."""
 
     make: Callable[[], M]
     commands: Callable[[Random], bytes]
@@ -70,7 +70,8 @@ class _User(Generic[M]):
     of_state: Callable[[M], object] | None
 
     def machine(self, cluster: World, node: NodeId) -> ScenarioMachine:
-        return _Watched(self, cluster, node)
+        """Create the user's state machine for a starting node, wrapped for checks."""
+        return _CheckedMachine(self, cluster, node)
 
     def workload(
         self,
@@ -82,14 +83,18 @@ class _User(Generic[M]):
         think_us: int,
         timeout_us: int,
     ) -> Workload:
-        return _Clients(
+        """Create clients that send the user's commands. `keys` is ignored."""
+        return _UserWorkload(
             self, cluster, seed, clients=clients, think_us=think_us, timeout_us=timeout_us
         )
 
     def problem(self, history: Sequence[Operation]) -> str:
+        """Return "", because the history of a user's commands needs no check at the end."""
         return ""  # the log orders the commands, and reads are checked at the time they are served
 
-    def look(self, cluster: World, node: NodeId, machine: M, when: str) -> None:
+    def check_invariant(self, cluster: World, node: NodeId, machine: M, when: str) -> None:
+        """Report a violation if the user's invariant raises or returns False on `machine`. `when`
+        names the moment in the message."""
         if self.invariant is None:
             return
         try:
@@ -104,12 +109,12 @@ class _User(Generic[M]):
             cluster.checker.violate(16, node, f"{when}: {name} is False")
 
 
-class _Watched(Generic[M]):
-    """One node's machine.  See `sim.workload.ScenarioMachine`."""
+class _CheckedMachine(Generic[M]):
+    """Wraps the user's state machine on one node, and checks its results and its invariant."""
 
     __slots__ = ("chain", "cluster", "index", "inner", "node", "user")
 
-    def __init__(self, user: _User[M], cluster: World, node: NodeId) -> None:
+    def __init__(self, user: _UserScenario[M], cluster: World, node: NodeId) -> None:
         self.user = user
         self.cluster = cluster
         self.node = node
@@ -118,6 +123,7 @@ class _Watched(Generic[M]):
         self.chain = 0
 
     def run_all(self, entries: Entries, items: Sequence[tuple[int, bytes]]) -> Sequence[Any]:
+        """Apply the commands, and check that their results equal those of the first node."""
         # The same entries without the command headers.
         log = Log(entries.first - 1, entries.term(entries.first) if entries.first > 1 else 0)
         commands = dict(items)
@@ -140,33 +146,38 @@ class _Watched(Generic[M]):
                     f"entry {index}, {command[USER_COMMAND.size :]!r}, gives {result!r} here, "
                     f"and gave {known[0]!r} on the first node",
                 )
-        self.user.look(self.cluster, self.node, self.inner, f"after entry {entries.last}")
+        self.user.check_invariant(
+            self.cluster, self.node, self.inner, f"after entry {entries.last}"
+        )
         return results
 
     def state(self) -> object:
+        """Return the value that must be equal on all nodes, which by default is a snapshot."""
         of_state = self.user.of_state
         return self.inner.snapshot() if of_state is None else of_state(self.inner)
 
     def snapshot(self) -> bytes:
+        """Return the user's snapshot, preceded by the checker's header and padding."""
         padding_bytes = self.cluster.padding_bytes
         head = _SNAPSHOT.pack(self.index, self.chain, padding_bytes)
         return head + bytes(padding_bytes) + self.inner.snapshot()
 
     def restore(self, source: SnapshotSource) -> None:
+        """Restore the user's machine from a snapshot, and check its invariant."""
         whole = source.read(0, source.total_bytes)
         self.index, self.chain, padding_bytes = _SNAPSHOT.unpack_from(whole)
         self.inner.restore(BytesSource(whole[_SNAPSHOT.size + padding_bytes :]))
-        self.user.look(
+        self.user.check_invariant(
             self.cluster, self.node, self.inner, f"restored from the snapshot at {self.index}"
         )
 
 
-class _Clients(Workload):
+class _UserWorkload(Workload):
     """Clients that send the user's commands, and sometimes read."""
 
     def __init__(
         self,
-        user: _User[Any],
+        user: _UserScenario[Any],
         cluster: World,
         seed: int,
         *,
@@ -186,22 +197,24 @@ class _Clients(Workload):
         )
 
     def draw(self, client: Client) -> tuple[int, tuple[Any, ...], bytes | None]:
+        """Draw a client's next operation: a read, or one of the user's commands."""
         if client.rng.random() < self.read_share:
             return 0, ("get",), None
         command = bytes(self.user.commands(client.rng))
         return 0, ("command",), USER_COMMAND.pack(0, client.number, client.serial) + command
 
     def burst(self, node: SimNode, random: Random) -> None:
-        """Do nothing: only the clients can make the user's commands."""
+        """Propose no burst of commands, because only the clients can make the user's commands."""
 
     def read(self, node: SimNode, key: int) -> Any:
+        """Check the user's invariant on `node`, which may now serve a linearizable read."""
         machine: Any = node.machine.inner
-        self.user.look(self.cluster, node.id, machine.inner, "at a linearizable read")
+        self.user.check_invariant(self.cluster, node.id, machine.inner, "at a linearizable read")
 
 
 @dataclass(frozen=True)
 class Findings:
-    """The result of `simulate`.
+    """The result of simulating a state machine: the first failure, if any, and the totals.
 
     Attributes:
         ok: nothing was found.
@@ -219,6 +232,7 @@ class Findings:
 
     @property
     def ok(self) -> bool:
+        """Return whether no run failed and no difference between processes was found."""
         return self.failed is None
 
     def __str__(self) -> str:
@@ -289,7 +303,7 @@ def simulate(
     Raises:
         SettingError: a name is unknown, or a number is invalid.
     """
-    user = _User(machine, commands, invariant, state)
+    user = _UserScenario(machine, commands, invariant, state)
     settings = Settings(
         0,
         profile=profile,
@@ -301,7 +315,7 @@ def simulate(
     settings.check()
     seeds = list(seeds)
     total = Total()
-    compared = _compared(user, seeds[:REPLAYED_SEEDS], list(hash_seeds))
+    compared = _compare_hash_seeds(user, seeds[:REPLAYED_SEEDS], list(hash_seeds))
     if compared.difference:
         faultless = replace(settings, seed=compared.seed, only=())
         report = Report(faultless, "", 0, 0, 0.0, failure=Failure(5, compared.difference, 0))
@@ -319,8 +333,10 @@ def simulate(
     return Findings(total, None, None, compared.unchecked)
 
 
-def _compared(user: _User[Any], seeds: list[int], hash_seeds: list[int]) -> HashSeedComparison:
-    """Replay the commands of these seeds with each hash seed."""
+def _compare_hash_seeds(
+    user: _UserScenario[Any], seeds: list[int], hash_seeds: list[int]
+) -> HashSeedComparison:
+    """Replay the commands of these seeds in one process per hash seed, and compare the results."""
     if not hash_seeds:
         return HashSeedComparison(unchecked="hash_seeds is empty")
     if not all(type(it) is int and 0 <= it < 2**32 for it in hash_seeds) or len({*hash_seeds}) < 2:

@@ -38,10 +38,10 @@ BURST_MAX = 60
 
 
 class Scenario(Protocol):
-    """The state machine and the clients of a simulated group."""
+    """Defines the state machine and the clients of a simulated group, and checks their history."""
 
     def machine(self, cluster: World, node: NodeId) -> ScenarioMachine:
-        """A machine for a starting node."""
+        """Create an empty state machine for a starting node."""
         ...
 
     def workload(
@@ -53,10 +53,12 @@ class Scenario(Protocol):
         keys: int,
         think_us: int,
         timeout_us: int,
-    ) -> Workload: ...
+    ) -> Workload:
+        """Create the clients of a run. `Workload` describes the arguments."""
+        ...
 
     def problem(self, history: Sequence[Operation]) -> str:
-        """The error in the clients' history, or "".
+        """Return what is wrong with the clients' history, or "" if it is correct.
 
         Raises:
             Undecided: the check would take too long.
@@ -65,13 +67,15 @@ class Scenario(Protocol):
 
 
 class Undecided(Exception):
-    """A history whose check was given up."""
+    """Raised if checking a history would take too long, so that its correctness is unknown."""
 
 
 class KeyValue:
-    """The scenario of `ringleader simulate`: a map, whose clients' history must be linearizable."""
+    """The default scenario of `ringleader simulate`: a replicated map, whose clients' history must
+    be linearizable."""
 
     def machine(self, cluster: World, node: NodeId) -> ScenarioMachine:
+        """Create an empty map for a starting node."""
         return KeyValueMachine(cluster.padding_bytes)
 
     def workload(
@@ -84,11 +88,17 @@ class KeyValue:
         think_us: int,
         timeout_us: int,
     ) -> Workload:
+        """Create clients that read and write random keys of the map."""
         return Workload(
             cluster, seed, clients=clients, keys=keys, think_us=think_us, timeout_us=timeout_us
         )
 
     def problem(self, history: Sequence[Operation]) -> str:
+        """Return why the history is not linearizable, or "" if it is.
+
+        Raises:
+            Undecided: the search for an order took too many steps.
+        """
         verdict = check(history, RegisterModel())
         if verdict.outcome == "unknown":
             raise Undecided(str(verdict))
@@ -96,10 +106,7 @@ class KeyValue:
 
 
 class KeyValueMachine:
-    """A map of small integers to bytes.
-
-    index, chain    see `ScenarioMachine`.
-    """
+    """A state machine that maps small integers to bytes. It is a `ScenarioMachine`."""
 
     __slots__ = ("chain", "data", "index", "padding_bytes")
 
@@ -111,10 +118,12 @@ class KeyValueMachine:
         self.padding_bytes = padding_bytes
 
     def run_all(self, entries: Entries, items: Sequence[tuple[int, bytes]]) -> Sequence[Any]:
+        """Apply the commands in `items`, and return one result for each."""
         run = self.run
         return [run(command) for _, command in items]
 
     def state(self) -> object:
+        """Return the map, for comparison with other nodes."""
         return self.data
 
     def run(self, command: bytes) -> Any:
@@ -142,6 +151,7 @@ class KeyValueMachine:
         raise FormatError(f"a command of kind {op}")
 
     def snapshot(self) -> bytes:
+        """Return the map as bytes, with padding and a checksum."""
         parts = [_SNAPSHOT.pack(self.index, self.chain, len(self.data))]
         for key, value in sorted(self.data.items()):
             parts += [_PAIR.pack(key, len(value)), value]
@@ -150,7 +160,7 @@ class KeyValueMachine:
         return struct.pack("<I", zlib.crc32(body)) + body
 
     def restore(self, source: SnapshotSource) -> None:
-        """Replace the state.
+        """Replace the map with that of a snapshot.
 
         Raises:
             FormatError: the bytes did not come from `snapshot`.
@@ -171,7 +181,8 @@ class KeyValueMachine:
 
 
 class ClientCall:
-    """An operation as its client sees it. `closed` converts it for the history."""
+    """A client's operation, with its start time and, once it is answered, its result and end
+    time."""
 
     __slots__ = ("call", "client", "invoked", "key", "result", "returned")
 
@@ -184,6 +195,7 @@ class ClientCall:
         self.returned: int | None = None
 
     def closed(self) -> Operation:
+        """Return this call as an immutable `Operation` for the linearizability check."""
         return Operation(self.client, self.key, self.call, self.result, self.invoked, self.returned)
 
     def __repr__(self) -> str:
@@ -191,7 +203,11 @@ class ClientCall:
 
 
 class Attempt:
-    """One attempt of an operation; the driver calls it with the outcome."""
+    """One attempt to run a client's operation on one node. Calling it reports the outcome.
+
+    `floor` is the group's commit index when a read began, which the read must see. `settled` is set
+    once the attempt has an outcome or its node has crashed.
+    """
 
     __slots__ = ("client", "floor", "node", "operation", "serial", "settled")
 
@@ -250,7 +266,7 @@ class Attempt:
 
 
 class Client:
-    """Runs one operation at a time.
+    """A simulated client that runs one operation at a time, and retries it until it times out.
 
     serial      number of the current operation. Answers to earlier ones only enter the history.
     waiting     the pending attempt, or None.
@@ -317,12 +333,13 @@ class Client:
         self.workload.submit(pending, self.command)
 
     def retry(self) -> None:
+        """Try the current operation again after a random delay."""
         self.waiting = None
         delay_us = self.workload.retry_us
         self.clock.after(delay_us + self.rng.randrange(delay_us), self.attempt, self.serial)
 
     def settle(self, pending: Attempt, outcome: Any) -> None:
-        """Handle the outcome of an attempt."""
+        """Handle the outcome of an attempt: record the answer, retry, or give up."""
         if pending.settled:
             self.cluster.checker.violate(15, pending.node, "settles one call twice")
         pending.settled = True
@@ -344,7 +361,7 @@ class Client:
             self.give_up()
 
     def expire(self, serial: int) -> None:
-        """The operation took too long."""
+        """End operation number `serial` if it is still running, because it has timed out."""
         if serial != self.serial or self.operation is None:
             return
         self.deadline = None
@@ -356,18 +373,19 @@ class Client:
             self.give_up()
 
     def lose(self) -> None:
-        """The node that this client waits for crashed."""
+        """Give up the current operation, because the node that runs it has crashed."""
         self.cluster.checker.coverage["operations lost in a crash"] += 1
         self.give_up()
 
     def give_up(self) -> None:
-        """Leave the operation open; go on as another client."""
+        """Leave the current operation's outcome unknown, and continue under a new client name."""
         if self.command is None and self.operation is not None:
             self.workload.forget(self.operation)  # a read without an answer says nothing
         self.name += self.workload.clients_max
         self.next()
 
     def next(self) -> None:
+        """Finish the current operation, and schedule the next one after a random pause."""
         if self.deadline is not None:
             self.deadline.cancel()
             self.deadline = None
@@ -379,7 +397,7 @@ class Client:
 
 
 class Workload:
-    """The clients, and the history of what they did.
+    """The clients of a simulated group, and the history of their operations.
 
     Args:
         clients: number of clients.
@@ -423,7 +441,7 @@ class Workload:
             cluster.clock.after(rng.randrange(1, 2 * think_us), client.begin)
 
     def client(self, number: int, seed: int) -> Client:
-        """A client of this workload's kind."""
+        """Create one client. A subclass overrides this to use its own kind of client."""
         return Client(self, number, seed)
 
     def burst(self, node: SimNode, random: Random) -> None:
@@ -451,12 +469,13 @@ class Workload:
         node.propose_all(commands, done)
 
     def stop(self) -> None:
-        """Start no more operations."""
+        """Tell all clients to start no more operations."""
         for client in self.clients:
             client.stopped = True
 
     def draw(self, client: Client) -> tuple[int, tuple[Any, ...], bytes | None]:
-        """A client's next operation: key, call and command (None for a read)."""
+        """Draw a client's next operation. Return its key, its call for the linearizability model,
+        and its command, which is None for a read."""
         rng = client.rng
         key = rng.randrange(self.keys)
         kind = rng.random()
@@ -479,6 +498,7 @@ class Workload:
         return key, call, encode(op, key, client.number, client.serial, value, expected)
 
     def invoke(self, client: Client, key: int, call: tuple[Any, ...]) -> ClientCall:
+        """Add an operation that a client starts now to the history, and return its record."""
         operation = ClientCall(client.name, key, call, self.cluster.clock.now_us)
         self.history[id(operation)] = operation
         if client.command is not None:
@@ -486,11 +506,12 @@ class Workload:
         return operation
 
     def forget(self, operation: ClientCall) -> None:
-        """Drop an operation that never happened or carries no information."""
+        """Remove an operation from the history, because it never happened or shows nothing."""
         self.history.pop(id(operation), None)
 
     def submit(self, pending: Attempt, command: bytes | None) -> None:
-        """Hand an attempt to its node; one that is down refuses the connection."""
+        """Send an attempt to its node, as a read if `command` is None. If the node is down, the
+        client retries."""
         node = self.cluster.nodes.get(pending.node)
         if node is None or not node.up:
             pending.settled = True
@@ -502,7 +523,7 @@ class Workload:
             pending.propose(node, command)
 
     def answer(self, pending: Attempt, outcome: Any) -> None:
-        """An operation was answered, in time or after its client gave it up."""
+        """Check and record the result of an operation, even if its client has given it up."""
         operation = pending.operation
         call = operation.call
         if call[0] == "get":
@@ -527,13 +548,13 @@ class Workload:
         operation.returned = self.cluster.clock.now_us
 
     def read(self, node: SimNode, key: int) -> Any:
-        """Read a key, now that the node may serve it."""
+        """Return the value of `key` on `node`, which may now serve a linearizable read."""
         machine: Any = node.machine.inner
         value = self.seen[key] = machine.data.get(key)
         return value
 
     def withdraw(self, pending: Attempt) -> None:
-        """A late refusal of an operation that its client had given up."""
+        """Remove a write from the history, because it was refused after its client gave up."""
         if pending.operation.call[0] != "get":
             self.forget(pending.operation)
 

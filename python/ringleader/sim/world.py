@@ -48,7 +48,8 @@ _EXPECTED_REJECTIONS = frozenset(
 
 
 class _Crash(BaseException):
-    """Crashes the node. Not an `Exception`, so that other handlers do not catch it."""
+    """Raised inside an event to crash the node. It is not an `Exception`, so that the handlers in
+    the driver do not catch it."""
 
 
 class Undoable(Protocol):
@@ -73,13 +74,18 @@ class Load(Protocol):
 
 
 class SimNode:
-    """One node: its process, and the id, disk and clock that outlive crashes.
+    """One simulated node: its process, and the id, disk and clock that outlive crashes.
 
-    fuse        number of steps until it crashes inside an event; -1 for never.
-    lost        its disk is damaged, and it never restarts.
-    bare        it is a witness, or is joining as one, and has no state machine.
-    rollback    the fault that has put its disk back, until the node knows of that.
-    waiting     the clients' attempts that have no outcome yet.
+    Attributes:
+        boot: the number of times that its process has started.
+        busy: an event of this node is running.
+        crash_countdown: the number of steps until it crashes inside an event, or -1 for never.
+        crash_down_us: how long it stays down after that crash.
+        power: its next crash is a power failure, which loses unsynced data.
+        lost: its disk is damaged or erased, and it never restarts.
+        is_witness: it is a witness, or is joining as one, and has no state machine.
+        rollback: the fault that has reverted its disk, until the node notices the loss.
+        waiting: the clients' attempts that have no outcome yet.
     """
 
     __slots__ = (
@@ -154,18 +160,18 @@ class SimNode:
 
     @property
     def damaged(self) -> bool:
-        """Whether the node is lost, will be once it reads damaged data, or lacks entries."""
+        """Return whether the node is lost, has a flipped bit on its disk, or needs repair."""
         return self.lost or bool(self.disk.flipped) or self.needs_repair
 
     @property
     def needs_repair(self) -> bool:
-        """Whether the node's disk was put back, and the node does not vote yet."""
+        """Return whether the node's disk was reverted, and the node may not vote again yet."""
         return self.rollback is not None or self.checker.abstains(self.id)
 
     # --- start and stop ----------------------------------------------------------------------
 
     def start(self) -> None:
-        """Start the process from the data on disk."""
+        """Start the node's process from the data on its disk."""
         cluster = self.cluster
         self.boot += 1
         inner = GroupStorage(
@@ -208,7 +214,7 @@ class SimNode:
         cluster.on_start(self)
 
     def stop(self) -> None:
-        """Kill the process at once."""
+        """Kill the node's process at once. The clients that wait for it give up."""
         self.up = False
         self.busy = False
         self.crash_countdown = -1
@@ -227,7 +233,7 @@ class SimNode:
                     pending.client.lose()
 
     def crash_point(self) -> None:
-        """Count one step towards the crash that the nemesis set."""
+        """Count one step towards the crash that the nemesis scheduled, and crash if it is due."""
         self.crash_countdown -= 1
         if self.crash_countdown < 0:
             self.checker.coverage["crashes inside a step"] += 1
@@ -236,7 +242,7 @@ class SimNode:
     # --- events ------------------------------------------------------------------------------
 
     def receive(self, message: Any) -> None:
-        """A message arrives: the hot path of the simulator."""
+        """Pass a message to the driver, and check the node. This is the simulator's hot path."""
         if self.leases:
             self.catch_up()
             if not self.up:
@@ -254,21 +260,22 @@ class SimNode:
         try:
             self.driver.receive(message)
         except BaseException as error:
-            self.raised(error)
+            self._on_error(error)
             return
         self.busy = False
         self.checker.after(self.id, core)
         if len(core.rejected) != self.rejected or self.driver.failed:
-            self.look()
+            self._check_driver()
 
     def _receive_pre_vote(self, message: Any) -> None:
+        """Pass a pre-vote request to the driver, and check that the term does not change."""
         core = self.core
         term = core.term
         self.driver.receive(message)
         self.checker.after_pre_vote(self.id, core, term, message)
 
     def receive_envelope(self, envelope: Envelope) -> None:
-        """Receive the messages for all groups of this node."""
+        """Pass an envelope, which holds messages for all groups of this node, to the driver."""
         if self.leases:
             self.catch_up()
         if not self.up:
@@ -279,8 +286,8 @@ class SimNode:
         cluster.digest_words += (now_us, self.number, -2, len(envelope))
         self.run(self.driver.receive, envelope)
 
-    def post(self) -> None:
-        """Send the messages of all groups of this node."""
+    def _send_envelopes(self) -> None:
+        """Send the pending messages of all groups of this node, in one envelope per peer."""
         assert self.groups is not None
         for envelope in self.groups.take_messages().values():
             if self.crash_countdown >= 0:
@@ -290,7 +297,8 @@ class SimNode:
             self.port.send((envelope,))
 
     def run(self, call: Callable[[Any], object], argument: Any) -> None:
-        """Run a call as an event of this node, unless it is down."""
+        """Run `call(argument)` as an event of this node, and check the invariants afterwards. If
+        the node is down, do nothing."""
         if not self.up:
             return
         if self.busy:  # nested in the current event
@@ -301,17 +309,17 @@ class SimNode:
         try:
             call(argument)
             if self.groups is not None:
-                self.post()
+                self._send_envelopes()
         except BaseException as error:
-            self.raised(error)
+            self._on_error(error)
             return
         self.busy = False
         self.checker.after(self.id, core)
         if len(core.rejected) != self.rejected or self.driver.failed:
-            self.look()
+            self._check_driver()
 
-    def raised(self, error: BaseException) -> None:
-        """An event ended in an exception."""
+    def _on_error(self, error: BaseException) -> None:
+        """Handle an exception that ended an event: crash the node, or report a violation."""
         self.busy = False
         if isinstance(error, _Crash):
             self.checker.died(self.id, self.core)
@@ -326,30 +334,31 @@ class SimNode:
             except InvariantViolation as violation:
                 raise violation from error
 
-    def look(self) -> None:
-        """Handle a rejected message or a failed disk."""
+    def _check_driver(self) -> None:
+        """Report a message that the core rejected wrongly, and stop the node if its disk failed."""
         core = self.core
         self.rejected = len(core.rejected)
-        if strange := set(core.rejected) - _EXPECTED_REJECTIONS:
+        if unexpected := set(core.rejected) - _EXPECTED_REJECTIONS:
             self.checker.violate(
-                14, self.id, f"rejects an honest peer's message: {sorted(strange)}"
+                14, self.id, f"rejects an honest peer's message: {sorted(unexpected)}"
             )
         if self.driver.failed:
             self.checker.coverage["nodes stopped by their disk"] += 1
             self.exit()
 
     def exit(self) -> None:
-        """End the process after a disk failure. The page cache survives."""
+        """End the process after a disk failure, and restart it later. The page cache survives."""
         self.power = False
         self.cluster.crash(self, self.cluster.disk_restart_us)
 
     def fail(self, error: StorageError) -> None:
-        """The disk failed: stop the node after the current event."""
+        """Stop the node after the current event, because its log has reported a disk error."""
         self.checker.coverage["nodes stopped by their disk"] += 1
         boot = self.boot
         self.cluster.clock.after(0, lambda _: self.exit() if self.boot == boot else None)
 
     def tick(self, count: int) -> None:
+        """Advance the driver's clock by `count` ticks."""
         self.run(self._tick, count)
 
     def _tick(self, count: int) -> None:
@@ -360,6 +369,7 @@ class SimNode:
 
     @property
     def has_lease(self) -> bool:
+        """Return whether the node holds a leader lease, so that it may serve reads locally."""
         return bool(self.driver.core.has_lease)  # this core's clock is up to date
 
     def catch_up(self) -> None:
@@ -370,13 +380,15 @@ class SimNode:
     # --- requests ----------------------------------------------------------------------------
 
     def propose_all(self, commands: Sequence[bytes], done: Callable[[Any], None]) -> None:
-        """Commands that no client waits for."""
+        """Propose commands that no client waits for, and call `done` with their outcome."""
         self.run(lambda _: self.driver.propose(commands, done), None)
 
     def take_snapshot(self) -> None:
+        """Ask the driver to snapshot the state machine and compact the log."""
         self.run(lambda _: self.driver.take_snapshot(), None)
 
     def transfer(self, to: NodeId) -> None:
+        """Ask this node to transfer its leadership to `to`. A refusal is only counted."""
         self.run(self._transfer, to)
 
     def _transfer(self, to: NodeId) -> None:
@@ -387,6 +399,7 @@ class SimNode:
             self.checker.coverage["transfers refused"] += 1
 
     def change_config(self, change: ConfChange) -> None:
+        """Ask this node to propose a membership change. A refusal is only counted."""
         self.note("change", self.id, change)
         self.run(self._change, change)
 
@@ -460,7 +473,7 @@ class World(ABC):
             self.checker.coverage["groups with witnesses"] += 1
         if self.config.quorum is not Majority:
             self.checker.coverage["groups with flexible quorums"] += 1
-        #: Each is called once, after the next election.
+        #: Callbacks that run once, after the next election.
         self.on_leader: list[Callable[[None], None]] = []
         self.on_start: Callable[[SimNode], None] = lambda _: None
         self.trace = self.checker.trace
@@ -479,14 +492,15 @@ class World(ABC):
         self.members = self._with_data(self.initial)
         election_us = self.config.election_ticks * profile.tick_us
         self.election_us = self.disk_restart_us = election_us
-        #: Time limit for a healed group to make progress.
+        #: The time limit for a healed group to make progress.
         self.recovery_timeout_us = 10_000_000 + 60 * election_us
         is_shared = self._draws("neighbours", faults.groups.shared_rate)
         #: Whether each node runs the group in a `RaftGroups`, next to other groups.
         self.has_neighbours = is_shared and self.family.shared and not plain and core is None
 
     def _draws(self, what: str, rate: float) -> bool:
-        """Draw whether this run has the feature `what`."""
+        """Return True in the share `rate` of all runs. `what` names the feature and seeds the
+        draw."""
         return rate > 0 and Random(f"{self.seed}:has {what}").random() < rate
 
     @abstractmethod
@@ -500,6 +514,7 @@ class World(ABC):
     # --- nodes -------------------------------------------------------------------------------
 
     def crash(self, node: SimNode, down_us: int) -> None:
+        """Crash `node` if it is up, and restart it after `down_us`."""
         if not node.up:
             return
         self.note("crash", node.id, "power" if node.power else "process")
@@ -515,6 +530,11 @@ class World(ABC):
         )
 
     def restart(self, node: SimNode) -> None:
+        """Start a node that is down, unless it is lost.
+
+        If its disk hangs or is full, the start is tried again later. If recovery refuses a damaged
+        disk, the node is lost.
+        """
         if node.lost or node.up:
             return
         if node.disk.hangs:  # the node would hang reading its log
@@ -559,11 +579,12 @@ class World(ABC):
         joined.start()
 
     def fresh_ids(self, count: int) -> list[NodeId]:
+        """Return `count` node ids that no node has had yet."""
         first = len(self.nodes) + 1
         return list(range(first, first + count))
 
     def leader(self) -> SimNode | None:
-        """The leader of the highest term, if it is up."""
+        """Return the running leader with the highest term, or None if no running node leads."""
         found: SimNode | None = None
         for node in self.nodes.values():
             if (
@@ -575,39 +596,43 @@ class World(ABC):
         return found
 
     def _elected(self) -> None:
+        """Schedule the callbacks in `on_leader`, because a node has won an election."""
         for call in self.on_leader:
             self.clock.after(0, call)
         self.on_leader.clear()
 
     def _known_members(self) -> tuple[NodeId, ...]:
+        """Return the members that clients can use, according to the leader if there is one."""
         leader = self.leader()
         if leader is None:
             return self.members
         return self._with_data(leader.core.membership)
 
     def _with_data(self, membership: Membership) -> tuple[NodeId, ...]:
-        """The members that clients can use."""
+        """Return the members that clients can use, which are all except the witnesses."""
         return tuple(node for node in membership.members if not membership.is_witness(node))
 
     def may_lose(self, node: NodeId) -> bool:
-        """Whether every active configuration keeps its quorums and a possible leader without
-        `node`."""
+        """Return whether the group survives the permanent loss of `node`. Every configuration that
+        can still decide something must keep its quorums and a possible leader."""
         if any(other.needs_repair for other in self.nodes.values()):
             return False  # a repair needs an answer from every voter
-        in_force = [other.core.membership for other in self.nodes.values() if other.up]
+        active = [other.core.membership for other in self.nodes.values() if other.up]
         return all(
             self._keeps_quorum(each, node)
-            and self.checker.has_successor(self._left((*each.voters, *each.outgoing), node))
-            for each in (*in_force, *self.checker.configurations(), self.initial)
+            and self.checker.has_successor(
+                self._intact_voters((*each.voters, *each.outgoing), node)
+            )
+            for each in (*active, *self.checker.configurations(), self.initial)
             if each.members
         )
 
     def may_become(self, membership: Membership) -> bool:
-        """Whether a configuration has its quorums without the lost nodes."""
+        """Return whether `membership` would have its quorums without the damaged nodes."""
         return self._keeps_quorum(membership, None)
 
-    def _left(self, voters: Iterable[NodeId], node: NodeId | None) -> list[NodeId]:
-        """The voters with intact disks, except `node`."""
+    def _intact_voters(self, voters: Iterable[NodeId], node: NodeId | None) -> list[NodeId]:
+        """Return the voters whose disks are intact, except `node`."""
         return [
             voter
             for voter in voters
@@ -615,8 +640,9 @@ class World(ABC):
         ]
 
     def _keeps_quorum(self, membership: Membership, node: NodeId | None) -> bool:
+        """Return whether `membership` can elect and commit without `node` and the damaged nodes."""
         for voters in (membership.voters, membership.outgoing):
-            left = self._left(voters, node)
+            left = self._intact_voters(voters, node)
             if len(left) == len(voters):
                 continue
             system = self.config.quorum(voters)
@@ -629,15 +655,15 @@ class World(ABC):
     # --- reports from clients and machines ----------------------------------------------------
 
     def acknowledged(self, node: NodeId) -> None:
-        """A write was answered: from now on every read sees it."""
+        """Record that `node` has answered a write, which every later read must see."""
         index = self.nodes[node].machine.index
         self.checker.acknowledge(index)
         if self.config.lease:
             self._check_leases(index)
 
     def _check_leases(self, index: int) -> None:
-        """A lease holder may serve reads at once, so it must know the write at `index` (invariant
-        9). This check needs no client to read at that moment."""
+        """Check that every lease holder has committed the write at `index` (invariant 9), because
+        it may serve reads at once. This check needs no client to read at that moment."""
         for node in self.nodes.values():
             if not node.up or node.busy or node.core.role != "leader":
                 continue
@@ -654,7 +680,8 @@ class World(ABC):
     def executed(
         self, last: int, items: Sequence[tuple[int, bytes]], results: Sequence[Any]
     ) -> None:
-        """Record the results of commands up to `last`, from the first node to apply them."""
+        """Record the results of a batch of commands that ends at index `last`, if this is the first
+        node to apply them. A command that is committed twice breaks invariant 15."""
         if last <= self._executed:
             return
         known = self.results
@@ -675,12 +702,14 @@ class World(ABC):
         self.digest_words += (now_us, int(node), len(kind), -1)
 
     def _feed(self) -> None:
+        """Add the buffered events to the digest, and empty the buffer."""
         words = self.digest_words
         if words:
             self._digest.update(struct.pack(f"<{len(words)}q", *words))
             words.clear()
 
     def digest(self) -> str:
-        """A hash of all events so far. The same seed gives the same hash on every machine."""
+        """Return a hash of all events so far. The same seed gives the same hash on every
+        machine."""
         self._feed()
         return self._digest.hexdigest()

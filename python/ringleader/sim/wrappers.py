@@ -1,4 +1,5 @@
-"""A simulated node's storage, transport and machine: each step is checked, and may crash."""
+"""Wrappers around a simulated node's storage, transport and state machine. They report each step to
+the checker, and let the node crash between any two steps."""
 
 from __future__ import annotations
 
@@ -33,7 +34,7 @@ class WrappedNode(Protocol):
 
 
 class ScenarioMachine(Protocol):
-    """A scenario's state machine.
+    """The state machine that a scenario replicates on each simulated node.
 
     index, chain    the last applied index, and the checker's CRC of all commands up to it.
                     Snapshots include both, so a wrong state is detected on restore.
@@ -47,11 +48,16 @@ class ScenarioMachine(Protocol):
         ...
 
     def state(self) -> object:
-        """A value that is equal on all nodes that applied the same commands."""
+        """Return a value that is equal on all nodes that applied the same commands."""
         ...
 
-    def snapshot(self) -> bytes: ...
-    def restore(self, source: SnapshotSource) -> None: ...
+    def snapshot(self) -> bytes:
+        """Return the whole state as bytes, including `index` and `chain`."""
+        ...
+
+    def restore(self, source: SnapshotSource) -> None:
+        """Replace the whole state with that of a snapshot."""
+        ...
 
 
 #: Receives the last applied index, the (index, command) pairs of a batch, and their results.
@@ -59,7 +65,8 @@ OnApplied = Callable[[int, Sequence[tuple[int, bytes]], Sequence[Any]], None]
 
 
 class SimStorage:
-    """Wraps a node's storage for checks and crashes."""
+    """Wraps a node's log storage, reports its writes to the checker, and adds crash points. `dead`
+    is set when the node crashes, and later confirmations are then dropped."""
 
     __slots__ = ("_confirmed", "_driver_done", "dead", "inner", "node")
 
@@ -72,10 +79,12 @@ class SimStorage:
     failed = property(attrgetter("inner.failed"))  # read at every tick
 
     def load(self) -> Recovered:
+        """Return the log, hard state and snapshot that were recovered from the disk."""
         loaded: Recovered = self.inner.load()
         return loaded
 
     def write(self, ready: Ready, done: Callable[[Ready], None]) -> None:
+        """Write the entries and hard state of `ready`, and call `done` when they are durable."""
         node = self.node
         if node.crash_countdown >= 0:
             node.crash_point()
@@ -90,6 +99,7 @@ class SimStorage:
             self.node.run(self._confirm, ready)
 
     def _confirm(self, ready: Ready) -> None:
+        """Tell the checker and then the driver that the oldest pending write is durable."""
         node = self.node
         node.checker.synced(node.id, ready)
         done = self._driver_done.popleft()
@@ -99,14 +109,18 @@ class SimStorage:
 
     @property
     def takes_snapshots(self) -> bool:
+        """Return whether the storage can begin to save a snapshot now."""
         return bool(self.inner.takes_snapshots)
 
     def save_snapshot(self, snapshot: Snapshot, keep_from: int, done: Callable[[], None]) -> None:
+        """Save a snapshot, discard the log before `keep_from`, and then call `done`."""
         self.save_pieces(snapshot, None, keep_from, done)
 
     def save_pieces(
         self, snapshot: Snapshot, pull: Pull | None, keep_from: int, done: Callable[[], None]
     ) -> None:
+        """Save a snapshot whose data `pull` delivers in pieces, or else the snapshot's own data.
+        Then discard the log before `keep_from`, and call `done`."""
         node = self.node
         if node.crash_countdown >= 0:
             node.crash_point()
@@ -122,12 +136,13 @@ class SimStorage:
         self.inner.save_pieces(snapshot, pull, keep_from, saved)
 
     def open_snapshot(self) -> SnapshotSource:
+        """Return a reader for the latest saved snapshot."""
         source: SnapshotSource = self.inner.open_snapshot()
         return source
 
 
 class SimTransport:
-    """Wraps a node's port for checks and crashes."""
+    """Wraps a node's network port, shows each message to the checker, and adds crash points."""
 
     __slots__ = ("_send", "_sent", "node")
 
@@ -137,6 +152,7 @@ class SimTransport:
         self._sent = node.checker.sent
 
     def send(self, messages: Sequence[Any]) -> None:
+        """Check and send messages. If a crash is scheduled, it may come between any two."""
         node = self.node
         if node.crash_countdown >= 0:
             # A crash may lose the last messages.
@@ -150,7 +166,7 @@ class SimTransport:
 
 
 class SimMachine:
-    """Wraps the scenario's state machine for checks and crashes."""
+    """Wraps a scenario's state machine, reports its steps to the checker, and adds crash points."""
 
     __slots__ = ("_on_applied", "inner", "is_torn", "node")
 
@@ -162,14 +178,17 @@ class SimMachine:
         self.is_torn = False
 
     def check_whole(self, use: str) -> None:
+        """Report a violation if a restore is in progress. `use` says what the node tried to do."""
         if self.is_torn:
             self.node.checker.violate(5, self.node.id, f"{use} a half-restored state")
 
     @property
     def index(self) -> int:
+        """Return the index of the last applied entry."""
         return self.inner.index
 
     def apply(self, entries: Entries) -> Sequence[Any]:
+        """Check and apply committed entries, and return one result per command."""
         node = self.node
         if node.crash_countdown >= 0:
             node.crash_point()
@@ -184,8 +203,10 @@ class SimMachine:
         return results
 
     def snapshot(self) -> bytes:
+        """Return a snapshot of the wrapped machine."""
         return self.inner.snapshot()
 
     def restore(self, source: SnapshotSource) -> None:
+        """Restore the wrapped machine from a snapshot, and check the restored state."""
         self.inner.restore(source)
         self.node.checker.restored(self.node.id, self.inner.index, self.inner.chain)

@@ -1,4 +1,4 @@
-"""The measurements of `ringleader compare consensus`, the same for Raft and Multi-Paxos.
+"""Measures Raft and Multi-Paxos in the same way, for `ringleader compare consensus`.
 
     algorithms      the algorithms, geometries and quorums to compare
     group           a group in virtual time: the simulator's clock, network and disks, counted

@@ -1,4 +1,4 @@
-"""The algorithms, geometries and quorums to compare."""
+"""Defines what is compared: the algorithms, the quorum systems, and the layouts of datacenters."""
 
 from __future__ import annotations
 
@@ -20,10 +20,11 @@ from ringleader.sim.profiles import MS, PROFILES, Profile
 
 @dataclass(frozen=True)
 class Algorithm:
-    """
-    make            a core: make(id, voters, recovered=..., config=..., seed=...).
+    """A consensus algorithm, with the functions that the measurements need to run it.
+
+    make            creates a core: make(id, voters, recovered=..., config=..., seed=...).
     config          makes its settings.
-    encode          a message as bytes.
+    encode          returns a message as bytes.
     owned_ballots   each of its ballots belongs to one proposer, so that two election quorums need
                     not meet.
     """
@@ -38,6 +39,7 @@ class Algorithm:
 
 @cache
 def raft() -> Algorithm:
+    """Return Raft as an algorithm to compare."""
     from ringleader.consensus.raft import Config, Raft
     from ringleader.consensus.raft.wire import encode
 
@@ -51,6 +53,7 @@ def raft() -> Algorithm:
 
 @cache
 def paxos() -> Algorithm:
+    """Return Multi-Paxos as an algorithm to compare."""
     from ringleader.consensus.paxos import Config, MultiPaxos
     from ringleader.consensus.paxos.wire import encode
 
@@ -63,7 +66,7 @@ def paxos() -> Algorithm:
 
 
 def algorithms() -> tuple[Algorithm, ...]:
-    """The compared algorithms, in the order of the tables."""
+    """Return the compared algorithms, in the order of the tables."""
     return raft(), paxos()
 
 
@@ -75,8 +78,8 @@ MakeSystem = Callable[[Mapping[NodeId, str], bool], QuorumSystem]
 
 @dataclass(frozen=True)
 class Arrangement:
-    """Replication and election quorums. `make` raises `QuorumError` if the algorithm cannot use
-    them."""
+    """A named choice of replication and election quorums. `make` builds the quorum system, and
+    raises `QuorumError` if the algorithm cannot use it."""
 
     name: str
     make: MakeSystem
@@ -90,6 +93,8 @@ MAJORITY = Arrangement("majority", _majority)
 
 
 def by_count(replication: int, election: int) -> Arrangement:
+    """Return quorums in which any `replication` voters commit, and any `election` voters elect."""
+
     def make(dcs: Mapping[NodeId, str], owned: bool) -> QuorumSystem:
         return Flexible(dcs, replication=replication, election=election, owned_ballots=owned)
 
@@ -97,6 +102,9 @@ def by_count(replication: int, election: int) -> Arrangement:
 
 
 def by_datacenter(replication: int, election: int) -> Arrangement:
+    """Return quorums in which majorities of `replication` datacenters commit, and majorities of
+    `election` datacenters elect."""
+
     def make(dcs: Mapping[NodeId, str], owned: bool) -> QuorumSystem:
         return Flexible.by_datacenter(
             nodes_of(dcs), replication=replication, election=election, owned_ballots=owned
@@ -107,6 +115,8 @@ def by_datacenter(replication: int, election: int) -> Arrangement:
 
 
 def _grid(dcs: Mapping[NodeId, str], owned: bool) -> QuorumSystem:
+    """Return quorums in which a whole datacenter commits, and one node of each datacenter
+    elects."""
     rows = zip(*nodes_of(dcs).values(), strict=True)
     return Flexible.by_grid(rows, owned_ballots=owned)
 
@@ -116,7 +126,7 @@ GRID = Arrangement("a datacenter commits, one node of each elects", _grid)
 
 
 def nodes_of(dcs: Mapping[NodeId, str]) -> dict[str, list[NodeId]]:
-    """The nodes of each datacenter."""
+    """Group the nodes by their datacenter."""
     found: dict[str, list[NodeId]] = {}
     for node, dc in dcs.items():
         found.setdefault(dc, []).append(node)
@@ -126,8 +136,8 @@ def nodes_of(dcs: Mapping[NodeId, str]) -> dict[str, list[NodeId]]:
 def losses_survived(
     groups: Sequence[Sequence[NodeId]], still_works: Callable[[frozenset[NodeId]], bool]
 ) -> int:
-    """The largest n such that `still_works` holds after the loss of any n groups, or -1 if it never
-    holds."""
+    """Return the largest n such that `still_works` holds after the loss of any n of these groups of
+    nodes, or -1 if it does not even hold without a loss."""
     every = frozenset(node for group in groups for node in group)
     for count in range(len(groups) + 1):
         for lost in combinations(groups, count):
@@ -137,8 +147,8 @@ def losses_survived(
 
 
 def floor_us(system: QuorumSystem, leader: NodeId, rtt_us: Mapping[NodeId, int]) -> int:
-    """The lowest possible commit latency: the round trip from `leader` to the farthest member of
-    the nearest quorum, without jitter, disk or CPU time."""
+    """Return the lowest possible commit latency: the round trip from `leader` to the farthest
+    member of the nearest quorum, without jitter, disk or CPU time."""
     for reach_us in sorted({0, *rtt_us.values()}):
         if system.has_quorum([leader, *(node for node in rtt_us if rtt_us[node] <= reach_us)]):
             return reach_us
@@ -150,8 +160,8 @@ def floor_us(system: QuorumSystem, leader: NodeId, rtt_us: Mapping[NodeId, int])
 
 @dataclass(frozen=True)
 class Geometry:
-    """Nodes in datacenters, their leader, and the quorums to try. The client is in the leader's
-    datacenter."""
+    """A layout of nodes in datacenters, with its leader and the quorums to try. The client is in
+    the leader's datacenter."""
 
     name: str
     description: str
@@ -161,12 +171,12 @@ class Geometry:
 
     @property
     def dcs(self) -> dict[NodeId, str]:
-        """The datacenter of each node."""
+        """Return the datacenter of each node."""
         return dict(enumerate(self.profile.nodes, 1))
 
     @property
     def rtt_us(self) -> dict[NodeId, int]:
-        """Round trips from the leader to each other node, without jitter."""
+        """Return the round trip from the leader to each other node, without jitter."""
         profile = self.profile
         home = self.dcs[self.leader]
         found: dict[NodeId, int] = {}
@@ -223,7 +233,8 @@ GEOMETRIES: tuple[Geometry, ...] = (
 
 
 def geometry(name: str) -> Geometry:
-    """
+    """Return the layout of nodes that has this name, such as "wan-3dc".
+
     Raises:
         SettingError: no geometry has this name.
     """

@@ -1,4 +1,4 @@
-"""A group on the simulator's clock, network and disks, with counters.
+"""Runs a consensus group on the simulator's clock, network and disks, and counts its messages.
 
 Unlike `ringleader.sim.cluster`, it draws no settings, checks no invariants and restarts no nodes.
 Runs differ only by their seed.
@@ -31,24 +31,27 @@ TIMEOUT_US = 60 * SECOND
 
 
 def command(number: int) -> bytes:
+    """Return a command of `COMMAND_BYTES` bytes, which repeats `number`."""
     return number.to_bytes(8, "little") * (COMMAND_BYTES // 8)
 
 
 class _Machine:
-    """Applies nothing, since state machines are not measured."""
+    """A state machine that keeps no state, because state machines are not measured."""
 
     def apply(self, entries: Entries) -> Sequence[Any]:
+        """Ignore the entries, and return a placeholder result for each."""
         return range(len(entries))
 
     def snapshot(self) -> bytes:
+        """Return an empty snapshot."""
         return b""
 
     def restore(self, source: SnapshotSource) -> None:
-        pass
+        """Ignore a snapshot, because there is no state to restore."""
 
 
 class Tally:
-    """Messages and syncs of all nodes together.
+    """Counts the messages, bytes and entries that all nodes of a group have sent.
 
     entries     entries sent, counted once for each message that has them.
     """
@@ -63,11 +66,12 @@ class Tally:
 
     @property
     def messages(self) -> int:
+        """Return the number of messages of all kinds."""
         return self.kinds.total()
 
 
 class _Transport:
-    """A port whose messages are counted."""
+    """Wraps a node's network port, and counts the messages that it sends."""
 
     __slots__ = ("_encode", "_port", "_tally")
 
@@ -77,6 +81,7 @@ class _Transport:
         self._encode = encode
 
     def send(self, messages: Sequence[Any]) -> None:
+        """Count messages, with their entries and their encoded size, and send them."""
         tally = self._tally
         for message in messages:
             tally.kinds[type(message).__name__] += 1
@@ -89,7 +94,7 @@ class _Transport:
 
 
 class Node:
-    """A node that never restarts."""
+    """One node of a measured group, with its core, driver and disk. It never restarts."""
 
     __slots__ = ("core", "dc", "disk", "driver", "group", "id", "ticker", "up")
 
@@ -124,6 +129,7 @@ class Node:
             self.ticker = Ticker(NodeClock(clock), profile.tick_us, self.driver.tick)
 
     def receive(self, message: Any) -> None:
+        """Pass a message to the driver, or to the group's `watch` function if one is set."""
         watch = self.group.watch
         if watch is None:
             self.driver.receive(message)
@@ -140,7 +146,7 @@ class Node:
 
 
 class Group:
-    """A group with a leader.
+    """A simulated consensus group for measurements, which has elected its leader once it is built.
 
     Args:
         algorithm, arrangement, profile: see `ringleader.sim.comparison.algorithms`.
@@ -206,7 +212,7 @@ class Group:
 
     @property
     def syncs(self) -> int:
-        """Syncs of all disks."""
+        """Return the number of syncs that all disks have finished."""
         return sum(node.disk.syncs for node in self.nodes.values())
 
     def run_until(
@@ -234,7 +240,7 @@ class Group:
             raise SettingError(f"{node.core!r} does not commit: {outcomes[0]!r}")
 
     def settle(self, us: int) -> None:
-        """Run for `us` microseconds."""
+        """Run the group for `us` microseconds of virtual time."""
         self.clock.run(self.clock.now_us + us)
 
 
@@ -254,15 +260,17 @@ class Clients:
         self._clients = clients
 
     def run(self) -> None:
+        """Run the group until all commands are committed."""
         for _ in range(self._clients):
-            self._ask()
+            self._propose_next()
         self.group.run_until(
             lambda: len(self.latencies_us) == self._wanted,
             "all commands are committed",
             TIMEOUT_US + self._wanted * SECOND,
         )
 
-    def _ask(self) -> None:
+    def _propose_next(self) -> None:
+        """Propose the next batch, if any is left, and propose another when it is applied."""
         if self._begun == self._wanted:
             return
         first = self._begun * self.batch
@@ -274,7 +282,7 @@ class Clients:
             if outcome.kind != "applied":
                 raise SettingError(f"a command ended as {outcome.kind} in a run without faults")
             self.latencies_us.append(clock.now_us - asked_us)
-            self._ask()
+            self._propose_next()
 
         commands = [command(first + at) for at in range(self.batch)]
         self.group.leader.driver.propose(commands, done)

@@ -33,7 +33,7 @@ SHARED = ("core", "progress", "message", "wire", "config", "status", "constants"
 
 
 def code_lines(source: str) -> int:
-    """How many lines of `source` hold code."""
+    """Count the lines of Python source that are not blank, comments or docstrings."""
     documented: set[int] = set()
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
@@ -52,7 +52,7 @@ def code_lines(source: str) -> int:
 
 
 def module_lines(package: str, module: str) -> int:
-    """Count the lines of `package.module`. Its source is installed beside the compiled form."""
+    """Count the lines of code in `package.module`, whose source is installed even if compiled."""
     spec = find_spec(package)
     assert spec is not None
     assert spec.submodule_search_locations

@@ -1,4 +1,4 @@
-"""A group in one thread with no I/O, to measure the cost of the cores alone.
+"""Runs a consensus group in one thread with no I/O, to measure the cost of the cores alone.
 
 A loop handles each `Ready`. The core's log is the only storage, and messages are not encoded. The
 state machine counts the commands and computes their CRC32C.
@@ -22,36 +22,39 @@ from ringleader.hashing import crc32c
 from ringleader.sim.comparison.algorithms import Algorithm
 
 PAYLOAD_BYTES = 64
-#: Target length of one contestant's turn.
+#: The target duration of one timing of one algorithm.
 TURN_NS = 30_000_000
 
 
 def payloads(count: int) -> list[bytes]:
-    """The commands to propose. Each is its sequence number, repeated eight times."""
+    """Return `count` commands to propose. Each is its sequence number, repeated eight times."""
     return [number.to_bytes(8, "little") * (PAYLOAD_BYTES // 8) for number in range(count)]
 
 
 class Machine:
-    """Base of the state machines here. It keeps only a count and a checksum."""
+    """The base class of the measured state machines, which keep only a count and a checksum."""
 
     def __init__(self) -> None:
         self.count = 0
         self.crc = 0
 
     def apply(self, entries: Entries) -> Sequence[Any]:
+        """Add committed entries to the count and the checksum, and return one result for each."""
         raise NotImplementedError
 
     def snapshot(self) -> bytes:
+        """Return an empty snapshot, because the measurements never restore one."""
         return b""
 
     def restore(self, source: SnapshotSource) -> None:
-        pass
+        """Ignore a snapshot, because no node of the measured group falls behind."""
 
 
 class Columns(Machine):
-    """Reads all payloads of a batch at once, in place."""
+    """A state machine that reads all payloads of a batch at once, without copying them."""
 
     def apply(self, entries: Entries) -> Sequence[Any]:
+        """Count the entries, and add their payloads to the checksum as one buffer."""
         count = len(entries)
         self.count += count
         self.crc = crc32c(entries.data, self.crc)
@@ -59,9 +62,10 @@ class Columns(Machine):
 
 
 class Commands(Machine):
-    """Takes each command as a separate `bytes` object."""
+    """A state machine that takes each command as a separate `bytes` object."""
 
     def apply(self, entries: Entries) -> Sequence[Any]:
+        """Count the commands and add them to the checksum. Each command is its own result."""
         commands = entries.commands()
         self.count += len(commands)
         self.crc = crc32c(b"".join(commands), self.crc)
@@ -69,8 +73,11 @@ class Commands(Machine):
 
 
 class LoopGroup:
-    """A group with an elected leader. `propose()` returns when every node has applied the commands.
-    With eager_commit=False, followers apply them after `settle()`."""
+    """A group of bare cores in one thread, with an elected leader.
+
+    `propose()` returns when every node has applied the commands. With eager_commit=False, followers
+    apply them only after `settle()`.
+    """
 
     def __init__(
         self,
@@ -96,6 +103,7 @@ class LoopGroup:
         assert self.leader.role == "leader"
 
     def work(self) -> None:
+        """Handle each core's `Ready` and deliver its messages, until no core has any work left."""
         busy = True
         while busy:
             busy = False
@@ -111,6 +119,7 @@ class LoopGroup:
                         other.step(message)
 
     def propose(self, commands: list[bytes]) -> None:
+        """Propose commands on the leader, and run the group until it is idle."""
         self.leader.propose(commands)
         self.work()
 
@@ -120,7 +129,7 @@ class LoopGroup:
         self.work()
 
     def forget(self) -> None:
-        """Compact all logs, as a snapshot does."""
+        """Compact every node's log up to its last applied entry, as a snapshot does."""
         for core in self.cores:
             index = core.last_applied
             membership = core.membership_at(index)
@@ -128,7 +137,8 @@ class LoopGroup:
 
 
 class Lap:
-    """`count` proposals in batches, on a warm group with the methods of `LoopGroup`."""
+    """A repeatable measurement that proposes `count` commands in batches. `group` is a running
+    group with the methods of `LoopGroup`."""
 
     def __init__(self, group: Any, batch: int, count: int) -> None:
         commands = payloads(count)
@@ -136,22 +146,25 @@ class Lap:
         self.batches = [commands[at : at + batch] for at in range(0, count, batch)]
 
     def prepare(self) -> None:
+        """Compact the logs and reset the machines' counters, before the next timed run."""
         self.group.settle()
         self.group.forget()
         for machine in self.group.machines:
             machine.count = machine.crc = 0
 
     def run(self) -> None:
+        """Propose all batches, one after the other."""
         propose = self.group.propose
         for commands in self.batches:
             propose(commands)
 
     def run_and_settle(self) -> None:
+        """Propose all batches, and then let the followers apply the last of them."""
         self.run()
         self.group.settle()
 
     def seen(self) -> tuple[int, int]:
-        """Return (entries, checksum), which must be the same on every node."""
+        """Return the count and the checksum of the applied commands, which all nodes must share."""
         sums = {(machine.count, machine.crc) for machine in self.group.machines}
         assert len(sums) == 1, f"the nodes differ: {sums}"
         return sums.pop()
@@ -166,7 +179,8 @@ def race(
     turn_ns: int = TURN_NS,
     clock_ns: Callable[[], int] = perf_counter_ns,
 ) -> list[list[float]]:
-    """Return each contestant's nanoseconds per proposal, for each round.
+    """Time the algorithms in `contestants`, and return each one's nanoseconds per proposal for each
+    round.
 
     The contestants take turns in rotating order, so per-round ratios hold on a noisy machine.
     """
@@ -201,7 +215,7 @@ def race(
 
 
 def spread(values: Sequence[float]) -> tuple[float, float, float]:
-    """Lower quartile, median, upper quartile."""
+    """Return the lower quartile, the median and the upper quartile of `values`."""
     if len(values) == 1:
         return values[0], values[0], values[0]
     low, _, high = quantiles(values, n=4, method="inclusive")

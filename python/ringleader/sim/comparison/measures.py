@@ -1,4 +1,4 @@
-"""The measurements and their results.
+"""Measures the cost, latency, failover time, throughput and code size of consensus algorithms.
 
 All but `throughput` run in virtual time and depend only on the seed, not on the machine. Names of
 times end with their unit.
@@ -38,7 +38,7 @@ PERCENTILES = (*range(101),)
 
 
 def percentile(ordered: Sequence[float], percent: float) -> float:
-    """A percentile of ascending values, with linear interpolation."""
+    """Return a percentile of ascending values, with linear interpolation."""
     at = (len(ordered) - 1) * percent / 100
     low = int(at)
     high = min(low + 1, len(ordered) - 1)
@@ -46,6 +46,7 @@ def percentile(ordered: Sequence[float], percent: float) -> float:
 
 
 def percentiles(values: Sequence[float]) -> list[float]:
+    """Return the percentiles 0 to 100 of `values`, rounded to three decimals."""
     ordered = sorted(values)
     return [round(percentile(ordered, percent), 3) for percent in PERCENTILES]
 
@@ -55,10 +56,12 @@ def percentiles(values: Sequence[float]) -> list[float]:
 
 @dataclass(frozen=True)
 class CostWorkload:
+    """A load under which the cost of a commit is measured: the clients and their batch size."""
+
     name: str
     clients: int
     batch: int
-    #: Followers hear of a commit at once, or with the next entries.
+    #: If set, followers learn of a commit at once, and otherwise with the next entries.
     eager: bool = True
 
 
@@ -90,6 +93,7 @@ class Cost:
 
 
 def cost(algorithm: Algorithm, nodes: int, workload: CostWorkload, commits: int) -> Cost:
+    """Measure the messages, bytes and syncs per commit of a group in one datacenter."""
     profile = PROFILES[f"lan-{nodes}"]
     group = Group(
         algorithm, MAJORITY, profile, ticking=False, counts_bytes=True, eager_commit=workload.eager
@@ -125,7 +129,7 @@ def cost(algorithm: Algorithm, nodes: int, workload: CostWorkload, commits: int)
 
 @dataclass(frozen=True)
 class Quorums:
-    """The latency floor and fault tolerance of an arrangement in a geometry.
+    """The lowest commit latency and the fault tolerance of a quorum system in a layout of nodes.
 
     floor_us                see `algorithms.floor_us`.
     followers_spared        number of lost followers that writes always survive, as long as
@@ -142,9 +146,10 @@ class Quorums:
 
 
 def quorums(geometry: Geometry, system: QuorumSystem) -> Quorums:
+    """Compute the lowest commit latency of a quorum system, and the losses that it survives."""
     leader = geometry.leader
 
-    def comes_back(nodes: frozenset[NodeId]) -> bool:
+    def can_recover(nodes: frozenset[NodeId]) -> bool:
         return system.can_elect(nodes) and system.has_quorum(nodes)
 
     return Quorums(
@@ -153,14 +158,14 @@ def quorums(geometry: Geometry, system: QuorumSystem) -> Quorums:
             [[node] for node in geometry.dcs if node != leader],
             lambda nodes: system.has_quorum(nodes | {leader}),
         ),
-        losses_survived([[node] for node in geometry.dcs], comes_back),
-        losses_survived(list(nodes_of(geometry.dcs).values()), comes_back),
+        losses_survived([[node] for node in geometry.dcs], can_recover),
+        losses_survived(list(nodes_of(geometry.dcs).values()), can_recover),
     )
 
 
 @dataclass(frozen=True)
 class CommitLatency:
-    """Time from a proposal until the leader applies it, with one client.
+    """The measured time from a proposal until the leader applies it, with one client.
 
     If the algorithm cannot use these quorums, `refused` has the reason, and there are no figures.
     """
@@ -175,16 +180,19 @@ class CommitLatency:
 
     @property
     def p50_us(self) -> float:
+        """Return the median commit latency."""
         return self.percentiles_us[50]
 
     @property
     def p99_us(self) -> float:
+        """Return the 99th percentile of the commit latency."""
         return self.percentiles_us[99]
 
 
 def latency(
     algorithm: Algorithm, geometry: Geometry, arrangement: Arrangement, commits: int, seed: int
 ) -> CommitLatency:
+    """Measure the latency of `commits` consecutive commits, with these nodes and quorums."""
     try:
         group = Group(algorithm, arrangement, geometry.profile, leader=geometry.leader, seed=seed)
     except QuorumError as error:
@@ -207,7 +215,7 @@ def latency(
 
 @dataclass(frozen=True)
 class Recovery:
-    """Time from the leader's crash to the next commit, for each seed, and its parts.
+    """The measured time from a leader's crash to the next commit, with its phases, for each seed.
 
     noticed_us      until a node campaigns.
     elected_us      from there to a leader, whose first command is the next commit.
@@ -228,7 +236,8 @@ class Recovery:
 def recovery(
     algorithm: Algorithm, geometry: Geometry, arrangement: Arrangement, seeds: Sequence[int]
 ) -> Recovery:
-    """
+    """Crash the leader once for each seed, and measure the time until the next commit.
+
     Raises:
         QuorumError: the algorithm may not use this arrangement.
     """
@@ -245,6 +254,8 @@ def recovery(
 def _recover(
     algorithm: Algorithm, geometry: Geometry, arrangement: Arrangement, seed: int
 ) -> tuple[int, int, int, int]:
+    """Crash the leader once. Return the times to notice that, to elect and to commit, and the
+    number of campaigns."""
     group = Group(algorithm, arrangement, geometry.profile, leader=geometry.leader, seed=seed)
     profile, clock = geometry.profile, group.clock
     heartbeat_us = profile.heartbeat_ticks * profile.tick_us
@@ -297,7 +308,8 @@ def _recover(
 
 @dataclass(frozen=True)
 class GapCase:
-    """Messages are lost and overtaken, while one command is proposed every `every_us`."""
+    """A network that loses and reorders messages, on which one command is proposed every
+    `every_us`."""
 
     profile: str
     loss_rate: float
@@ -314,7 +326,7 @@ GAP_CASES = (
 
 @dataclass(frozen=True)
 class Gaps:
-    """Entries that reach a follower out of order.
+    """The measured effect of entries that reach a follower out of order.
 
     early           entries that arrived before an earlier entry, per thousand commands.
     kept            the fraction of these that the follower accepted.
@@ -334,7 +346,8 @@ class Gaps:
 
 
 class _GapWatch:
-    """Watches the messages that each follower receives."""
+    """Delivers each message, counts the entries that arrive before an earlier one, and measures how
+    long they wait for the gap to close."""
 
     def __init__(self, group: Group) -> None:
         self.group = group
@@ -354,7 +367,7 @@ class _GapWatch:
                 waiting.setdefault(index, now_us)
             self.early += len(block)
             node.driver.receive(message)
-            self.kept += _held(node.core, block.first, block.last)
+            self.kept += _count_held(node.core, block.first, block.last)
         else:
             node.driver.receive(message)
         if waiting:
@@ -363,8 +376,8 @@ class _GapWatch:
                 self.waits_us.append(now_us - waiting.pop(index))
 
 
-def _held(core: Any, first: int, last: int) -> int:
-    """How many of these entries `core` holds, in its log or aside."""
+def _count_held(core: Any, first: int, last: int) -> int:
+    """Return how many of the entries `first` to `last` a core holds, in its log or aside."""
     held = set(range(first, min(last, core.log.last) + 1))
     for block in getattr(core, "aside", ()):
         held |= set(range(max(first, block.first), min(last, block.last) + 1))
@@ -372,6 +385,7 @@ def _held(core: Any, first: int, last: int) -> int:
 
 
 def gaps(algorithm: Algorithm, case: GapCase, commits: int, seed: int) -> Gaps:
+    """Measure how an algorithm handles entries that arrive out of order on a lossy network."""
     group = Group(
         algorithm,
         MAJORITY,
@@ -417,13 +431,13 @@ def gaps(algorithm: Algorithm, case: GapCase, commits: int, seed: int) -> Gaps:
         early=round(1000 * watch.early / commits / followers, 2),
         kept=round(watch.kept / max(1, watch.early), 4),
         sent=round((group.tally.entries - entries) / commits / followers, 4),
-        wait_ms=_two(watch.waits_us),
-        latency_ms=_two(latencies_us),
+        wait_ms=_p50_and_p99_ms(watch.waits_us),
+        latency_ms=_p50_and_p99_ms(latencies_us),
     )
 
 
-def _two(values_us: Sequence[int]) -> tuple[float, float]:
-    """p50 and p99, in milliseconds."""
+def _p50_and_p99_ms(values_us: Sequence[int]) -> tuple[float, float]:
+    """Return the median and the 99th percentile of some microseconds, in milliseconds."""
     ordered = sorted(values_us) or [0]
     return round(percentile(ordered, 50) / MS, 3), round(percentile(ordered, 99) / MS, 3)
 
@@ -433,8 +447,11 @@ def _two(values_us: Sequence[int]) -> tuple[float, float]:
 
 @dataclass(frozen=True)
 class Throughput:
-    """Real nanoseconds until every node has applied a proposal, for bare cores in one process.
-    `ratio` is relative to Raft: the median over the rounds."""
+    """The measured real time per proposal, for bare cores in one process.
+
+    `ns` is the median over the rounds, and `ns_low` and `ns_high` are the quartiles. `ratio` is the
+    median of the time relative to Raft's.
+    """
 
     algorithm: str
     nodes: int
@@ -451,7 +468,7 @@ BATCHES = (1, 10, 100, 1000)
 def throughput(
     contestants: Sequence[Algorithm], nodes: int, batch: int, rounds: int, turn_ns: int
 ) -> list[Throughput]:
-    """Ratios are relative to the first contestant."""
+    """Measure each algorithm's real time per proposal, also as a ratio to the first algorithm's."""
     times = race(contestants, nodes, batch, rounds=rounds, turn_ns=turn_ns)
     rows = []
     for algorithm, own in zip(contestants, times, strict=True):
@@ -463,7 +480,7 @@ def throughput(
 
 @dataclass(frozen=True)
 class Lines:
-    """Lines of code of a part."""
+    """The lines of code of one part of the implementation, in Raft and in Multi-Paxos."""
 
     part: str
     raft: int
@@ -471,6 +488,7 @@ class Lines:
 
 
 def lines() -> list[Lines]:
+    """Count the lines of code that both algorithms share, and those of each of their own parts."""
     shared = sum(module_lines("ringleader.consensus", name) for name in SHARED)
     return [
         Lines("the base of both", shared, shared),
@@ -494,7 +512,8 @@ def _own_lines() -> list[Lines]:
 
 @dataclass(frozen=True)
 class Effort:
-    """How much is measured.  Commits for each figure; seeds for each recovery."""
+    """The size of a comparison: the commits for each figure, the seeds for each failover, and the
+    rounds of each timing."""
 
     cost_commits: int = 2_000
     latency_commits: int = 5_000
@@ -511,7 +530,8 @@ QUICK = Effort(
 
 @dataclass
 class Comparison:
-    """All results. Unless `compiled`, the throughput is that of plain Python."""
+    """The results of all measurements of Raft and Multi-Paxos. Unless `compiled` is set, the
+    throughput is that of plain Python."""
 
     quick: bool
     seed: int
@@ -525,7 +545,8 @@ class Comparison:
 
     @classmethod
     def from_dict(cls, data: Mapping[str, Any]) -> Comparison:
-        """Load the result of `dataclasses.asdict`, also from JSON.
+        """Rebuild a comparison from the output of `dataclasses.asdict`, also after a trip through
+        JSON.
 
         Raises:
             FormatError: `data` has another form.
@@ -566,14 +587,15 @@ def compare(
     quick: bool = False,
     seed: int = 1,
     contestants: Sequence[Algorithm] | None = None,
-    progress: Progress = lambda done, total, words: None,
+    progress: Progress = lambda done, total, name: None,
 ) -> Comparison:
-    """Run all measurements."""
+    """Run all measurements, by default on Raft and Multi-Paxos, and return their results.
+    `progress` is called before each measurement and at the end."""
     chosen = tuple(contestants) if contestants is not None else algorithms()
     result = Comparison(quick=quick, seed=seed, compiled=not kernels.PURE)
     steps = list(_steps(result, effort, chosen))
-    for number, (words, step) in enumerate(steps):
-        progress(number, len(steps), words)
+    for number, (name, step) in enumerate(steps):
+        progress(number, len(steps), name)
         step()
     progress(len(steps), len(steps), "")
     return result
@@ -582,6 +604,7 @@ def compare(
 def _steps(
     result: Comparison, effort: Effort, chosen: Sequence[Algorithm]
 ) -> Iterator[tuple[str, Callable[[], object]]]:
+    """Yield the name of each measurement, and a function that adds its figures to `result`."""
     for nodes in (3, 5):
         for workload in WORKLOADS:
             for each in chosen:
@@ -626,6 +649,7 @@ def _latency_and_recovery(
     where: Geometry,
     arrangement: Arrangement,
 ) -> None:
+    """Measure the commit latency and, if the algorithm can use these quorums, the failover time."""
     measured = latency(algorithm, where, arrangement, effort.latency_commits, result.seed)
     result.latencies.append(measured)
     if not measured.refused:

@@ -1,4 +1,4 @@
-"""Conclusions from the measurements, as sentences.
+"""Turns the measurements of Raft and Multi-Paxos into conclusions, written as sentences.
 
 The figures select each sentence, so another machine or version may give other conclusions.
 """
@@ -30,11 +30,14 @@ THROUGHPUT_MAX = 1.2
 
 @dataclass(frozen=True)
 class Conclusion:
+    """A question about Raft and Multi-Paxos, and the answer that the measurements give."""
+
     question: str
     answer: str
 
 
 def verdicts(found: Comparison) -> list[Conclusion]:
+    """Answer the standard questions about Raft and Multi-Paxos from the measurements."""
     return [
         Conclusion("Which, when?", _which(found)),
         Conclusion("What does a commit cost?", _cost(found)),
@@ -49,12 +52,14 @@ def verdicts(found: Comparison) -> list[Conclusion]:
 
 
 def same(one: float, other: float) -> bool:
+    """Return whether two figures differ by at most the share `SAME` of the larger one."""
     return abs(one - other) <= SAME * max(abs(one), abs(other))
 
 
 def find_latency(
     found: Comparison, algorithm: str, geometry: str, quorums: str = MAJORITY.name
 ) -> CommitLatency:
+    """Return the commit latency of this algorithm, geometry and quorums, or raise `KeyError`."""
     for row in found.latencies:
         if (row.algorithm, row.geometry, row.quorums) == (algorithm, geometry, quorums):
             return row
@@ -62,7 +67,7 @@ def find_latency(
 
 
 def find_recovery(found: Comparison, like: CommitLatency) -> Recovery:
-    """The recovery with the same algorithm, geometry and quorums."""
+    """Return the failover times for the same algorithm, geometry and quorums as `like`."""
     for row in found.recoveries:
         if (row.algorithm, row.geometry, row.quorums) == (
             like.algorithm,
@@ -74,7 +79,8 @@ def find_recovery(found: Comparison, like: CommitLatency) -> Recovery:
 
 
 def gain(found: Comparison, row: CommitLatency) -> float:
-    """How many times as fast as majority Raft in the same geometry, at p50."""
+    """Return how many times as fast the median commit of `row` is as that of Raft with majorities
+    in the same geometry."""
     return find_latency(found, "raft", row.geometry).p50_us / row.p50_us
 
 
@@ -94,6 +100,7 @@ def times_as(value: float) -> str:
 
 
 def _pair(found: Comparison, nodes: int, workload: str) -> tuple[Cost, Cost]:
+    """Return the costs of a commit in Raft and in Multi-Paxos, for one group size and workload."""
     rows = {
         row.algorithm: row for row in found.costs if (row.nodes, row.workload) == (nodes, workload)
     }
@@ -101,6 +108,7 @@ def _pair(found: Comparison, nodes: int, workload: str) -> tuple[Cost, Cost]:
 
 
 def _cost(found: Comparison) -> str:
+    """Describe how many messages, bytes and syncs a commit takes in each algorithm."""
     pairs = [_pair(found, nodes, workload.name) for nodes in (3, 5) for workload in WORKLOADS]
     raft, paxos = _pair(found, 3, WORKLOADS[0].name)
     lean, _ = _pair(found, 3, WORKLOADS[1].name)
@@ -122,6 +130,7 @@ def _cost(found: Comparison) -> str:
 
 
 def _latency(found: Comparison) -> str:
+    """Describe how the commit latencies of the algorithms compare with majority quorums."""
     pairs = [
         (find_latency(found, "raft", where.name), find_latency(found, "paxos", where.name))
         for where in GEOMETRIES
@@ -143,6 +152,7 @@ def _latency(found: Comparison) -> str:
 
 
 def _flexible(found: Comparison) -> str:
+    """Describe where flexible quorums speed up commits, and what fault tolerance that costs."""
     helped, idle = [], []
     for row in found.latencies:
         if row.algorithm != "paxos" or row.quorums == MAJORITY.name or row.refused:
@@ -154,7 +164,7 @@ def _flexible(found: Comparison) -> str:
             idle.append((times, row))
     helped.sort(key=lambda pair: -pair[0])
 
-    def told(pairs: list[tuple[float, CommitLatency]]) -> str:
+    def listed(pairs: list[tuple[float, CommitLatency]]) -> str:
         return "; ".join(
             f"{row.geometry}, {row.quorums}: {times_as(times)}" for times, row in pairs
         )
@@ -163,10 +173,10 @@ def _flexible(found: Comparison) -> str:
     if helped:
         parts.append(
             f"Where a replication quorum lies nearer to the leader than a majority does "
-            f"(p50 against majority Raft): {told(helped)}."
+            f"(p50 against majority Raft): {listed(helped)}."
         )
     if idle:
-        parts.append(f"Elsewhere they help little or not at all: {told(idle)}.")
+        parts.append(f"Elsewhere they help little or not at all: {listed(idle)}.")
     fragile = [row for _, row in helped if row.system is not None and row.system.dcs_spared == 0]
     if fragile:
         parts.append(
@@ -177,14 +187,15 @@ def _flexible(found: Comparison) -> str:
 
 
 def _owned(found: Comparison) -> str:
+    """Describe the quorum systems that Multi-Paxos can use and Raft cannot."""
     refused = [row for row in found.latencies if row.refused]
     if not refused:
         return "Nothing here: Raft can use every quorum system that was tried."
-    told = []
+    listed = []
     for row in refused:
         other = find_latency(found, "paxos", row.geometry, row.quorums)
         usual = find_latency(found, "paxos", row.geometry)
-        told.append(
+        listed.append(
             f"{row.geometry}, {row.quorums}: a commit takes {ms(other.p50_us)} "
             f"({ms(usual.p50_us)} with majorities), the loss of a leader "
             f"{ms(median(find_recovery(found, other).total_us))} "
@@ -192,17 +203,17 @@ def _owned(found: Comparison) -> str:
         )
     return (
         "Each ballot has one proposer, so election quorums need not intersect. Raft cannot use "
-        f"these: {'; '.join(told)}."
+        f"these: {'; '.join(listed)}."
     )
 
 
 def tail_us(row: Recovery) -> float:
-    """The p95 of the recovery time."""
+    """Return the 95th percentile of the time from a leader's crash to the next commit."""
     return percentile(sorted(row.total_us), 95)
 
 
 def recovery_pairs(found: Comparison) -> list[tuple[Recovery, Recovery]]:
-    """The recoveries of Raft and Multi-Paxos, for all quorums that both can use."""
+    """Return the failover times of Raft and Multi-Paxos, for all quorums that both can use."""
     pairs = []
     for row in found.latencies:
         if row.algorithm == "raft" and not row.refused:
@@ -212,11 +223,13 @@ def recovery_pairs(found: Comparison) -> list[tuple[Recovery, Recovery]]:
 
 
 def sooner(found: Comparison) -> int:
-    """The number of cases in which Multi-Paxos recovers faster at p95."""
+    """Return the number of cases in which Multi-Paxos fails over clearly faster than Raft, at the
+    95th percentile."""
     return sum(tail_us(paxos) < (1 - SAME) * tail_us(raft) for raft, paxos in recovery_pairs(found))
 
 
 def _recovery(found: Comparison) -> str:
+    """Describe how long a failover takes in each algorithm."""
     pairs = recovery_pairs(found)
     raft, paxos = pairs[0]
     text = (
@@ -262,6 +275,7 @@ def _rivals(row: Recovery, title: str, rule: str) -> str:
 
 
 def _gaps(found: Comparison) -> str:
+    """Describe how each algorithm handles entries that arrive out of order."""
     rows = {(row.algorithm, row.profile): row for row in found.gaps}
     parts = []
     for profile in dict.fromkeys(row.profile for row in found.gaps):
@@ -279,6 +293,7 @@ def _gaps(found: Comparison) -> str:
 
 
 def _throughput(found: Comparison) -> str:
+    """Describe how the CPU time of the Multi-Paxos core compares with that of the Raft core."""
     ours = [row for row in found.throughputs if row.algorithm == "paxos"]
     best, worst = min(ours, key=lambda row: row.ratio), max(ours, key=lambda row: row.ratio)
     within = "within" if worst.ratio <= THROUGHPUT_MAX else "not within"
@@ -291,10 +306,12 @@ def _throughput(found: Comparison) -> str:
 
 
 def _totals(found: Comparison) -> tuple[int, int]:
+    """Return the total lines of code of Raft and of Multi-Paxos."""
     return sum(row.raft for row in found.lines), sum(row.paxos for row in found.lines)
 
 
 def _lines(found: Comparison) -> str:
+    """Describe how much code each algorithm has."""
     raft, paxos = _totals(found)
     return (
         f"{raft:,} lines of code in Raft, {paxos:,} in Multi-Paxos, over the same log and driver."
@@ -302,6 +319,7 @@ def _lines(found: Comparison) -> str:
 
 
 def _which(found: Comparison) -> str:
+    """Recommend an algorithm for each kind of deployment, based on the measurements."""
     few, many = sorted(_totals(found))
     equal = all(
         same(
