@@ -34,6 +34,7 @@ from ringleader.runtime.datadir.level import NEWEST, Level
 from ringleader.runtime.peers import auth, cpace
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.auth import Credentials, Handshake
+from ringleader.runtime.peers.reader import FrameReader
 from ringleader.runtime.peers.rpc import PeerCheck, RpcHandler, rpc_call
 
 
@@ -52,7 +53,7 @@ def settings(*passwords: str, level: int = auth.LEVEL, **more: Any) -> dict[str,
 
 
 def parsed(data: bytes) -> tuple[int, Any]:
-    frames = c.Frames(CODEC)
+    frames = FrameReader(CODEC)
     frames.feed(data)
     found = frames.next()
     assert found is not None
@@ -180,7 +181,7 @@ def test_an_impossible_first_frame_is_refused(kind: int, value: Any) -> None:
 
 @pytest.mark.parametrize("kind", [c.CHALLENGE, c.PROOF])
 def test_a_large_frame_is_refused_by_its_head_even_from_a_peer(kind: int) -> None:
-    frames = c.Frames(CODEC)
+    frames = FrameReader(CODEC)
     frames.introduce("eu-1", "us-1")
     frames.feed(c.frame(kind, bytes(5000))[: c.HEAD_BYTES])
     with pytest.raises(FormatError, match="at most 4096"):
@@ -199,7 +200,7 @@ def test_damaged_frames_raise_only_format_errors_and_authenticate_nobody() -> No
                     control = bytearray(data[c.HEAD_BYTES :])
                     at = chance.randrange(len(control))
                     control[at : at + chance.randint(1, 2)] = chance.randbytes(chance.randrange(3))
-                    data = c._head(kind, bytes(control), 0) + control
+                    data = c.encode_head(kind, bytes(control), 0) + control
                     if (damaged := parsed(data)[1]) == whole or (
                         step == 0 and damaged.shares == whole.shares
                     ):

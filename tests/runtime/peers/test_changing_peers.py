@@ -30,9 +30,11 @@ from ringleader.errors import FormatError, RefusedError, UnreachableError
 from ringleader.limits import CELL_GROUP
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.datadir.replica_ids import REPLICA_ID_MAX
-from ringleader.runtime.peers import admin, dial
+from ringleader.runtime.peers import admin, connections
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.link import Link
+from ringleader.runtime.peers.messages import replica_id_bits
+from ringleader.runtime.peers.reader import FrameReader
 from ringleader.runtime.peers.rpc import RpcCall, RpcHandler, rpc_call
 from ringleader.runtime.peers.seal import RpcCipher
 
@@ -63,8 +65,8 @@ def test_messages_keep_their_lives(run: Any) -> None:
 
 
 def test_the_bits_of_lives_are_frozen() -> None:
-    assert c.replica_id_bits("a", "b") == 0
-    assert c.replica_id_bits("a#3", "b#5") == 2**62 + 3 * 2**41 + 5 * 2**20
+    assert replica_id_bits("a", "b") == 0
+    assert replica_id_bits("a#3", "b#5") == 2**62 + 3 * 2**41 + 5 * 2**20
 
 
 @on_uvloop
@@ -93,7 +95,7 @@ def test_a_peer_comes_and_goes(run: Any, fast: None) -> None:
 
 @on_uvloop
 def test_a_removed_peer_is_answered_for_a_while(run: Any, fast: None, monkeypatch: Any) -> None:
-    monkeypatch.setattr(dial, "CLIENT_DRAIN_SECONDS", 1.0)
+    monkeypatch.setattr(connections, "CLIENT_DRAIN_SECONDS", 1.0)
 
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
@@ -202,13 +204,13 @@ def test_damaged_frames_of_a_visit_open_nothing() -> None:
         return data[:at] + chance.choice([b"", changed])
 
     def converse(which: int) -> bytes:
-        visitor, node, frames = RpcCipher("admin", KEY), RpcCipher("admin", KEY), c.Frames(CODEC)
+        visitor, node, frames = RpcCipher("admin", KEY), RpcCipher("admin", KEY), FrameReader(CODEC)
         visitor.derive_keys(node.knock, is_client=True)
         knock = c.Knock("admin", b"", visitor.knock.public)
         for kind, value in ((c.KNOCK, knock), (c.SEALED, visitor.encrypt(b"text"))):
             control = c.frame(kind, value)[c.HEAD_BYTES :]
             control = damaged(control) if kind == which else control
-            frames.feed(c._head(kind, control, 0) + control)
+            frames.feed(c.encode_head(kind, control, 0) + control)
         node.derive_keys(frames.next()[1], is_client=False)
         return node.decrypt(frames.next()[1])
 

@@ -32,6 +32,8 @@ from ringleader.limits import (
     PEER_READ_BYTES,
 )
 from ringleader.runtime.peers import codec as c
+from ringleader.runtime.peers.messages import MessagesWriter, message_layouts
+from ringleader.runtime.peers.reader import FrameReader
 
 VECTORS = json.loads((Path(__file__).parents[2] / "vectors" / "frames.json").read_text("utf-8"))
 WIRES = {"raft": raft_wire, "paxos": paxos_wire}
@@ -110,14 +112,14 @@ plain = st.one_of(
 )
 
 
-def reader(wire: ModuleType = raft_wire, introduced: bool = True) -> c.Frames:
-    frames = c.Frames(wire.CODEC)
+def reader(wire: ModuleType = raft_wire, introduced: bool = True) -> FrameReader:
+    frames = FrameReader(wire.CODEC)
     if introduced:
         frames.introduce("eu-1", "us-1")
     return frames
 
 
-def drain(frames: c.Frames) -> list[tuple[int, Any]]:
+def drain(frames: FrameReader) -> list[tuple[int, Any]]:
     found = []
     while (frame := frames.next()) is not None:
         found.append(frame)
@@ -133,7 +135,7 @@ def read(data: bytes, wire: ModuleType = raft_wire, introduced: bool = True) -> 
 
 
 def written(wire: ModuleType, batch: list[Any]) -> bytes:
-    writer = c.MessagesWriter(wire.CODEC)
+    writer = MessagesWriter(wire.CODEC)
     for item in batch:
         if isinstance(item, bytes):
             writer.add_data(item)
@@ -263,7 +265,7 @@ def test_a_large_frame_grows_the_buffer_as_it_comes_and_gives_it_back() -> None:
 
 def test_blocks_leave_as_they_are() -> None:
     block = Block.pack(1, 1, [bytes(100_000)])
-    writer = c.MessagesWriter(raft_wire.CODEC)
+    writer = MessagesWriter(raft_wire.CODEC)
     for group in range(3):
         message = raft_messages.AppendEntries("eu-1", "us-1", 1, 0, 0, 0, 0, block)
         writer.add(group, message)
@@ -276,7 +278,7 @@ def test_hot_messages_take_the_short_way() -> None:
     short = {
         plan.kind.__name__
         for wire in WIRES.values()
-        for plan in c._plans(wire.CODEC)[1].values()
+        for plan in message_layouts(wire.CODEC)[1].values()
         if plan.ends_with_block or not plan.parts
     }
     assert short >= {"AppendEntries", "AppendReply", "Accept", "Accepted"}
@@ -321,7 +323,7 @@ def test_what_fits_no_frame_is_refused_and_leaves_the_rest() -> None:
         def __len__(self) -> int:
             return PEER_FRAME_BYTES_MAX
 
-    writer = c.MessagesWriter(raft_wire.CODEC)
+    writer = MessagesWriter(raft_wire.CODEC)
     writer.add_data(b"before")
     with pytest.raises(FormatError, match="fits no frame"):
         writer.add_data(Long())

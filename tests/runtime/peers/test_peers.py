@@ -43,8 +43,10 @@ from ringleader.runtime.peers import dial as dial_module
 from ringleader.runtime.peers import link as link_module
 from ringleader.runtime.peers import peer as peer_module
 from ringleader.runtime.peers import peers as peers_module
+from ringleader.runtime.peers.messages import MessagesWriter
 from ringleader.runtime.peers.peer import Peer, Responder
 from ringleader.runtime.peers.peers import Peers
+from ringleader.runtime.peers.reader import FrameReader
 
 Test = Callable[[], Coroutine[Any, Any, None]]
 LOOPS = {"asyncio": asyncio.new_event_loop, "uvloop": uvloop.new_event_loop}
@@ -275,7 +277,7 @@ class ByHand:
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader, self.writer = reader, writer
-        self.frames = c.Frames(CODEC)
+        self.frames = FrameReader(CODEC)
 
     @classmethod
     @asynccontextmanager
@@ -335,7 +337,7 @@ def hello(**changes: Any) -> bytes:
 def nested(depth: int) -> bytes:
     """A HELLO that is an array in an array, and so on."""
     control = b"\x91" * depth + b"\x01"
-    return c._head(c.HELLO, control, 0) + control
+    return c.encode_head(c.HELLO, control, 0) + control
 
 
 # --- what arrives -------------------------------------------------------------------------------
@@ -799,7 +801,7 @@ def test_strangers_are_bounded(
                 with suppress(ConnectionError):
                     assert await reader.read() == b""
             # The others are told to go when they have said nothing for too long.
-            await until(lambda: eu.refused["timeout"] >= 3 and not eu._strangers)
+            await until(lambda: eu.refused["timeout"] >= 3 and not eu._unidentified)
             for _, writer in pairs:
                 writer.close()
                 await asyncio.gather(writer.wait_closed(), return_exceptions=True)
@@ -1080,7 +1082,7 @@ def test_a_peer_that_dies_amid_a_frame(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "us-1") as made:
             eu = made.nodes["eu-1"]
-            writer = c.MessagesWriter(CODEC)
+            writer = MessagesWriter(CODEC)
             writer.add(1, reply("us-1", "eu-1", 1))
             first = b"".join(writer.take())
             writer.add(1, AppendReply("us-1", "eu-1", 5, 6, 2))
@@ -1121,7 +1123,7 @@ def test_damage_on_the_way_costs_one_connection(
 def test_nobody_speaks_in_anothers_name(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "us-1", "ap-1") as made:
-            writer = c.MessagesWriter(CODEC)
+            writer = MessagesWriter(CODEC)
             writer.add(1, reply("ap-1", "us-1"))
             async with ByHand.to(made.addresses["eu-1"]) as us:
                 us.say(hello() + b"".join(writer.take()))

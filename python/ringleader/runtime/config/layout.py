@@ -28,8 +28,6 @@ from ringleader.errors import PolicyError
 from ringleader.placement import HashRing, Node, Replicas
 from ringleader.runtime.config.slots import shard_ranges, shard_table
 
-VERSION = 1
-
 #: The number of replicas of each shard, by shard.
 Needs = list[int]
 

@@ -23,7 +23,6 @@ from typing import Any
 
 from ringleader.errors import IdentityError
 from ringleader.limits import DISK_ID_BYTES
-from ringleader.runtime.config import layout
 from ringleader.runtime.datadir import checksummed
 from ringleader.runtime.datadir.level import FIRST, NEWEST, Level
 from ringleader.storage import durable
@@ -31,6 +30,8 @@ from ringleader.storage.record import LogIdentity
 
 FILE_NAME = "identity.json"
 FORMAT = 1
+#: The version of the algorithm in `runtime.config.layout`. It enters the cluster id.
+LAYOUT_VERSION = 1
 #: The format of the file above the first level.
 LEVEL_FORMAT = 2
 _LEVEL = "level"
@@ -91,7 +92,7 @@ class Identity:
     def _fields(self) -> dict[str, Any]:
         return {
             "format": FORMAT,
-            "layout": layout.VERSION,
+            "layout": LAYOUT_VERSION,
             "cluster": self.cluster,
             "consensus": self.consensus,
             "shards": self.shards,

@@ -41,14 +41,14 @@ class Authenticator:
         level: Level,
         peers: Callable[[], Collection[Peer]],
         refuse: Callable[[Link[Peer], str, str], None],
-        say_hello: Callable[[Peer, Link[Peer]], None],
+        send_hello: Callable[[Peer, Link[Peer]], None],
     ) -> None:
         self.credentials = credentials
         self._name = name
         self._level = level
         self._peers = peers
         self._refuse = refuse
-        self._say_hello = say_hello
+        self._send_hello = send_hello
         self._log = structlog.get_logger("ringleader.peers").bind(node=name)
         #: Challenges that wait for their answer; oldest first.
         self._challenges: deque[tuple[Link[Peer], c.Challenge]] = deque()
@@ -111,7 +111,7 @@ class Authenticator:
         if self._begins_with_challenge(peer.name):
             self._challenge(peer, link)
         else:
-            self._say_hello(peer, link)
+            self._send_hello(peer, link)
 
     def on_ready(self, peer: Peer, link: Link[Peer]) -> None:
         """Authenticate a dialled link after the HELLOs, so that it stays when the level rises."""
@@ -176,4 +176,4 @@ class Authenticator:
         elif link.dialled and not link.ready:
             assert peer is not None
             self._older.discard(peer.name)
-            self._say_hello(peer, link)
+            self._send_hello(peer, link)

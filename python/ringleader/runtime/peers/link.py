@@ -18,7 +18,7 @@ from ringleader.errors import FormatError
 from ringleader.limits import PEER_BULK_BYTES
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.peers.auth import Handshake
-from ringleader.runtime.peers.codec import Frames
+from ringleader.runtime.peers.reader import FrameReader
 
 __all__ = ["Link"]
 
@@ -83,7 +83,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         self.done: asyncio.Future[None] = self.loop.create_future()
         self.deadline: asyncio.TimerHandle | None = None
         self.transport: Any = None
-        self._frames = Frames(codec)
+        self._frames = FrameReader(codec)
         self._closing = False
         #: Delayed writes: (due time, pieces, size).
         self._held: deque[tuple[float, list[bytes], int]] = deque()

@@ -13,9 +13,9 @@ from ringleader.limits import (
     SHARDS_MAX,
 )
 from ringleader.runtime.datadir.about import About
-from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.link import Link
+from ringleader.runtime.peers.messages import MessagesWriter
 
 #: Number of round trips kept for each peer.
 _ROUND_TRIPS = 32
@@ -70,7 +70,7 @@ class PeerCounters:
 class Peer:
     """One other node, as this one sees it."""
 
-    def __init__(self, node: PeerNode, delay_seconds: float, writer: c.MessagesWriter) -> None:
+    def __init__(self, node: PeerNode, delay_seconds: float, writer: MessagesWriter) -> None:
         self.node = node
         self.name = node.name
         self.delay_seconds = delay_seconds

@@ -50,8 +50,10 @@ from ringleader.runtime.datadir.replica_ids import node_of
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.auth import Credentials
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
-from ringleader.runtime.peers.dial import Connections, PeerConfig
+from ringleader.runtime.peers.connections import Connections
+from ringleader.runtime.peers.dial import PeerConfig
 from ringleader.runtime.peers.link import Link
+from ringleader.runtime.peers.messages import MessagesWriter, replica_id_bits
 from ringleader.runtime.peers.peer import Done, Peer, PeerCounters, Responder
 
 __all__ = ["Peers"]
@@ -161,7 +163,7 @@ class Peers(Connections):
         #: Is offered each piece of a snapshot for a later life.  True: it has taken the piece.
         self.defer_chunk: Callable[[int, SnapshotChunk], bool] = lambda group, chunk: False
         #: Stands for all nodes that the map does not have: it is never connected.
-        self._nobody = Peer(self._own, 0.0, c.MessagesWriter(self._codec))
+        self._nobody = Peer(self._own, 0.0, MessagesWriter(self._codec))
         self._nobody.trouble = "is not in the cluster map"
         self._bulk_ms = 0
         self._bulk_until_s = 0.0
@@ -215,7 +217,7 @@ class Peers(Connections):
                 if peer is None:
                     if not self.epoch:  # a group's log may be ahead of the map, or behind it
                         why = "it is not in the cluster"
-                        self._complain(str(message.to), "unknown", why, _DROPPED)
+                        self._log_refusal(str(message.to), "unknown", why, _DROPPED)
                     continue
                 if (
                     may_wait
@@ -223,7 +225,7 @@ class Peers(Connections):
                     and self.defer_chunk(group, message)
                 ):
                     continue
-                number += c.replica_id_bits(message.sender, message.to)
+                number += replica_id_bits(message.sender, message.to)
             writer = peer.writer
             if writer.bytes >= peer.room and not self._find_room(peer):
                 peer.counters.messages_dropped += 1
@@ -232,7 +234,7 @@ class Peers(Connections):
                 writer.add(number, message)
             except FormatError as error:
                 peer.counters.messages_dropped += 1
-                self._complain(peer.name, "message", str(error), _DROPPED)
+                self._log_refusal(peer.name, "message", str(error), _DROPPED)
                 continue
             if not peer.is_dirty:
                 peer.is_dirty = True
@@ -319,7 +321,7 @@ class Peers(Connections):
         made, too_large = c.frames(c.RESPONSES, responses)
         if too_large:
             peer.counters.responses_dropped += len(too_large)
-            self._complain(peer.name, "response", "it is too large for any frame", _DROPPED)
+            self._log_refusal(peer.name, "response", "it is too large for any frame", _DROPPED)
             # Send an error, so that the caller neither waits nor retries.
             more, _ = c.frames(
                 c.RESPONSES, [PeerResponse(each.id, "done", _TOO_LARGE) for each in too_large]
@@ -520,7 +522,7 @@ class Peers(Connections):
         elif kind == c.BYE:
             self._on_bye(link, value)
         elif kind == c.HELLO:
-            self._on_news(link, peer, value)
+            self._on_later_hello(link, peer, value)
         elif kind in (c.CHALLENGE, c.PROOF):
             self.auth.on_frame(link, kind, value)
         else:

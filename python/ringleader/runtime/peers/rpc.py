@@ -31,6 +31,7 @@ from ringleader.runtime.net.handshake import (
 from ringleader.runtime.peers import auth
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.link import Link
+from ringleader.runtime.peers.reader import FrameReader
 from ringleader.runtime.peers.seal import RpcCipher, label
 
 #: Reasons of a BYE that another try may not meet.
@@ -129,7 +130,7 @@ async def rpc_call(
             with original_tls_errors():
                 reader, writer = await asyncio.open_connection(*address, ssl=context)
             try:
-                seal, frames = RpcCipher(purpose, key), c.Frames(CODEC)
+                seal, frames = RpcCipher(purpose, key), FrameReader(CODEC)
                 if peer is not None:
                     await _check(peer, reader, writer, frames)
                 writer.write(c.frame(c.KNOCK, seal.knock))
@@ -154,7 +155,7 @@ async def rpc_call(
 
 
 async def _check(
-    peer: PeerCheck, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, frames: c.Frames
+    peer: PeerCheck, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, frames: FrameReader
 ) -> None:
     certificate = writer.get_extra_info("peercert")
     if certificate and peer.name not in certificate_names(certificate):
@@ -166,7 +167,7 @@ async def _check(
         raise RefusedError(auth.NOT_SHARED)
 
 
-async def _next(reader: asyncio.StreamReader, frames: c.Frames, kind: int) -> Any:
+async def _next(reader: asyncio.StreamReader, frames: FrameReader, kind: int) -> Any:
     while (frame := frames.next()) is None:
         if not (data := await reader.read(PEER_READ_BYTES)):
             hint = ": it may need TLS, or be no peer port" if kind == c.KNOCK else ""

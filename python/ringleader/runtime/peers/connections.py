@@ -1,0 +1,433 @@
+"""Checks who is at the other end of each connection between nodes, by an exchange of HELLO frames.
+
+A node that has a password and no TLS first authenticates the other side (`authenticator.py`).
+
+Both sides then send a `codec.Hello`. A peer is refused if it has another cluster name, protocol,
+consensus or shard layout, is not in the cluster, claims this node's name, is a second process under
+a connected name, does not know the active feature level, or has a certificate for another name.
+A caller must also answer at the address of its node (`dial_back.py`).
+
+With a cluster map, `Connections.use` changes the peers. Two nodes whose maps differ may refuse each
+other, or know no address of each other. `on_map_mismatch` reports that, so that the nodes can
+exchange their maps by an RPC (`rpc.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from abc import abstractmethod
+from collections.abc import Callable, Collection, Mapping
+from typing import Any
+
+from ringleader.errors import (
+    FormatError,
+    RingleaderError,
+)
+from ringleader.limits import (
+    CLIENT_DRAIN_SECONDS,
+)
+from ringleader.runtime.base.clock import NodeClock
+from ringleader.runtime.datadir.about import About
+from ringleader.runtime.datadir.disks import OF_ANOTHER_CLUSTER, UNKNOWN, Disks
+from ringleader.runtime.datadir.level import FIRST, NEWEST, Level
+from ringleader.runtime.net.handshake import (
+    certificate_names,
+)
+from ringleader.runtime.peers import auth
+from ringleader.runtime.peers import codec as c
+from ringleader.runtime.peers.authenticator import Authenticator
+from ringleader.runtime.peers.dial import LASTING_REASONS, Dialer, PeerConfig
+from ringleader.runtime.peers.link import Link
+from ringleader.runtime.peers.peer import Peer, PeerNode
+from ringleader.runtime.peers.rpc import RpcCall, RpcHandler
+from ringleader.runtime.peers.seal import label
+from ringleader.services.locks.hosting.membership import LockMembership
+
+#: Reasons for refusal that may come from an old map, on either side.
+_OF_THE_MAP = frozenset({"disk", "removed", "unknown"})
+
+
+class Connections(Dialer):
+    """Keeps a checked connection to and from every other node.
+
+    Its subclass `Peers` handles the traffic on them, and documents the arguments.
+    """
+
+    def __init__(
+        self,
+        config: PeerConfig,
+        name: str,
+        loop: asyncio.AbstractEventLoop,
+        *,
+        level: Level | None,
+        disks: Disks | None,
+        credentials: auth.Credentials | None,
+        incarnation: int | None,
+        server_ssl: ssl.SSLContext | None,
+        client_ssl: ssl.SSLContext | None,
+        verify_names: bool,
+        listen: socket.socket | None,
+        wall_ms: Callable[[], int],
+    ) -> None:
+        super().__init__(
+            config,
+            name,
+            loop,
+            server_ssl=server_ssl,
+            client_ssl=client_ssl,
+            verify_names=verify_names,
+            listen=listen,
+        )
+        self.level = Level() if level is None else level
+        self.disks = disks
+        secrets, peers = credentials or auth.Credentials(config.name), lambda: self._peers.values()
+        self.auth = Authenticator(name, secrets, self.level, peers, self._refuse, self._say_hello)
+        #: See `About.restored`.
+        self.restored: bytes | None = disks.restored if disks is not None else b""
+        #: The node sets them before `start`.
+        self.lock_membership: LockMembership | None = None
+        self.clock: NodeClock | None = None
+        self.incarnation = wall_ms() if incarnation is None else incarnation
+        #: For `About`.  Call `announce` after a change.
+        self.no_room = False
+        #: Who serves visits, by purpose.
+        self.rpc_handlers: dict[str, RpcHandler] = {}
+        #: Called, again and again, with a node that listens but may have another map.
+        self.on_map_mismatch: Callable[[PeerNode], None] = lambda node: None
+        #: Called with a sign of an earlier cluster (`runtime.datadir.prior_cluster`), and whether a
+        #: peer
+        #: gave it.  True: this node stops, so it must not connect.
+        self.on_prior_cluster: Callable[[str, bool], bool] = lambda sign, is_peer: False
+        #: Whether a caller must answer at the address of its node.  Set it before `start`.
+        self.dials_back = False
+        self._map_label = b""
+        self._removed: Collection[str] = ()
+        self._rpc_calls: dict[Link[Peer], RpcCall] = {}
+        self._wall_ms = wall_ms
+
+    # --- implemented by `Peers` ------------------------------------------------------------------
+
+    @abstractmethod
+    def _on_incarnation(self, peer: Peer) -> None:
+        """A new process has connected under the name of this peer."""
+
+    @abstractmethod
+    def _on_connect(self, peer: Peer, link: Link[Peer]) -> None:
+        """`link` is ready, and has become `peer.out`."""
+
+    # --- changes of membership -------------------------------------------------------------------
+
+    def use(
+        self,
+        config: PeerConfig,
+        *,
+        epoch: int,
+        disks: Mapping[str, bytes],
+        removed: Collection[str] = (),
+        admin_key: bytes = b"",
+    ) -> None:
+        """Follow a cluster map.  Calls to nodes that have left it end as "lost" or "unsent".
+
+        A connection that works stays if its node gets another address: the node has yet to hear
+        of that.  This node's own port changes at its next start.
+
+        A removed node may have clients, whose commands it answers before it stops.  So the
+        connection that it has dialled stays for a while, but only for requests.
+
+        Args:
+            config: has the map's nodes.  If this node is not among them, it has no peers.
+            disks: the disk of each node, as far as the map knows.
+            removed: nodes that are told so when they dial.
+            admin_key: peers whose map has another one are refused.
+        """
+        self.config, self.epoch, self._removed = config, epoch, removed
+        nodes = {node.name: node for node in config.nodes}
+        if self.name not in nodes:
+            nodes = {}
+        self._own = nodes.get(self.name, self._own)
+        if self.disks is not None:
+            self.disks.use_map({name: disks.get(name, b"") for name in nodes if name != self.name})
+        gone = [peer for peer in self._peers.values() if peer.name not in nodes]
+        # A new table, since the caller may be inside a loop over the old one.
+        self._peers = {name: peer for name, peer in self._peers.items() if name in nodes}
+        self._meet(nodes.values())
+        for peer in gone:
+            bye = c.Bye(*self._stranger(peer.name)) if nodes else c.Bye("drain")
+            self._drop(peer, bye, but=peer.incoming if bye.reason == "removed" else None)
+            self.loop.call_later(CLIENT_DRAIN_SECONDS, self._drop, peer, bye)
+        if admin_key and not self._map_label:
+            self._map_label = label(admin_key)
+            self.announce()
+        self._dial_all()
+
+    def _stranger(self, name: str) -> tuple[str, str]:
+        """Why this node is no peer, like `_problem`."""
+        if name in self._removed:
+            return "removed", f"{name!r} was removed from the cluster"
+        source = f"map of epoch {self.epoch}" if self.epoch else "file"
+        return "unknown", f"{name!r} is not in the cluster {source}"
+
+    # --- called by `Dialer` and by links ---------------------------------------------------------
+
+    def _on_dialled(self, peer: Peer, link: Link[Peer]) -> None:
+        self.auth.on_dialled(peer, link)
+
+    def on_link_lost(self, link: Link[Peer], error: Exception | None) -> None:
+        """Forget a closed connection, and the RPC that it carried, if any."""
+        self._rpc_calls.pop(link, None)
+        super().on_link_lost(link, error)
+
+    # --- HELLO and BYE --------------------------------------------------------------------------
+
+    def _about(self, peer: Peer) -> About:
+        """This node's `About` for a peer."""
+        level, disks = self.level, self.disks
+        more = {} if disks is None else disks.about(peer.name)
+        more |= {"no_room": self.no_room, "second_port": self._own.second_port}
+        more["map"] = self._map_label
+        if self.lock_membership is not None:
+            more |= {
+                "cell": self.lock_membership.id,
+                "has_cell": self.lock_membership.is_bootstrapped,
+            }
+        if self.clock is not None:
+            more["ahead_ms"] = self.clock.advertised_ahead_ms()
+        return About(
+            level.active, NEWEST, level.made_at, level.is_old, restored=self.restored, **more
+        )
+
+    def _say_hello(self, peer: Peer, link: Link[Peer]) -> None:
+        link.told = self._about(peer)
+        hello = c.Hello(
+            protocol=c.PROTOCOL,
+            cluster=self.config.name,
+            consensus=self.config.consensus,
+            name=self.name,
+            to=peer.name,
+            incarnation=self.incarnation,
+            wall_ms=self._wall_ms(),
+            cluster_id=self.config.identity().cluster_id,
+            about=link.told,
+        )
+        link.write([c.frame(c.HELLO, hello)], peer.delay_seconds)
+
+    def announce(self) -> None:
+        """If this node's `About` has changed, send it to all connected peers before anything else.
+        Releases without levels are skipped: they refuse a second HELLO."""
+        for peer in self._peers.values():
+            if peer.about.knows == FIRST:
+                continue
+            for link in (peer.out, peer.incoming):
+                if link is not None and link.told != self._about(peer):
+                    self._say_hello(peer, link)
+
+    def _on_first_frame(self, link: Link[Peer], kind: int, value: Any) -> None:
+        if link in self._rpc_calls or (kind == c.KNOCK and not link.dialled):
+            try:
+                self._on_rpc_frame(link, kind, value)
+            except FormatError as error:
+                self.on_bad_bytes(link, error)
+        elif kind in (c.CHALLENGE, c.PROOF):
+            self.auth.on_frame(link, kind, value)
+        elif kind == c.HELLO and not self.auth.trusts(link):
+            self._refuse(link, "password", auth.NOT_OFFERED)
+        elif kind == c.HELLO:
+            released = self._dial_back.released(link, value)
+            for each, hello in [(link, value), *released]:
+                self._on_hello(each, hello)
+        elif kind == c.BYE and (link.dialled or link.handshake is not None):
+            self._on_bye(link, value)
+        else:
+            self._refuse(link, "format", f"the first frame is of kind {kind}, not a HELLO")
+
+    def _on_rpc_frame(self, link: Link[Peer], kind: int, value: Any) -> None:
+        """A visitor counts as a stranger to the end, so their number is bounded."""
+        if link in self._rpc_calls:
+            self._rpc_calls[link].receive(kind, value)
+        elif (office := self.rpc_handlers.get(value.purpose)) is None:
+            self._refuse(link, "early", "this node has no cluster map in use")
+        elif office.is_for_peers and not self.auth.trusts(link):
+            self._refuse(link, "password", auth.NOT_OFFERED)
+        elif (key := office.key_for(value)) is None:
+            self._refuse(link, "secret", office.wrong_key)
+        else:
+            self._rpc_calls[link] = RpcCall(link, value, office, key)
+
+    def _on_hello(self, link: Link[Peer], hello: c.Hello) -> None:
+        peer = self._peers.get(hello.name)
+        reason, text = self._problem(link, hello, peer)
+        if reason in ("", "unknown") and self._is_outlived(link, hello):
+            reason, text = "disk", f"{hello.name!r} {OF_ANOTHER_CLUSTER}"
+        if not reason:
+            assert peer is not None
+            if self.dials_back and self._dial_back.holds(link, peer, hello):
+                self._say_hello(peer, link)  # the caller may be waiting to check this node
+                return
+            reason, text = self._heed(peer, hello.about)
+        if not reason and not self.auth.trusts(link):  # the level has risen meanwhile
+            reason, text = "password", auth.NOT_OFFERED
+        if reason:
+            self._refuse(link, reason, text)
+            return
+        assert peer is not None
+        if hello.incarnation != peer.incarnation:
+            peer.incarnation = hello.incarnation
+            self._on_incarnation(peer)
+        self._strangers.pop(link, None)
+        link.was_ready = True
+        link.introduce(peer, peer.name)
+        peer.is_draining = False
+        if link.dialled:
+            peer.forget_answers()
+            peer.out = link
+            peer.counters.connects += 1
+            peer.trouble = ""
+            self.announce()  # changes since our HELLO
+            self.auth.on_ready(peer, link)
+            clock_ms = hello.wall_ms - self._wall_ms()
+            self._log.info("connected", peer=peer.name, clock_ms=clock_ms)
+            self._on_connect(peer, link)
+            return
+        if peer.incoming is not None:  # half open: the peer gave it up
+            old, peer.incoming = peer.incoming, None
+            old.abort()
+            self._end(old, "was dialled again")
+        peer.incoming = link
+        if link.told is None:
+            self._say_hello(peer, link)
+        self.announce()
+        if peer.out is None:
+            peer.wake.set()
+
+    def _on_news(self, link: Link[Peer], peer: Peer, hello: c.Hello) -> None:
+        """Handles a further HELLO on a ready link."""
+        reason, text = self._problem(link, hello, peer)
+        if not reason and hello.incarnation != peer.incarnation:
+            reason, text = "format", "a second HELLO, from another process"
+        if not reason and self._is_outlived(link, hello):
+            reason, text = "disk", f"{hello.name!r} {OF_ANOTHER_CLUSTER}"
+        if not reason:
+            reason, text = self._heed(peer, hello.about)
+        if reason:
+            self._refuse(link, reason, text)
+        else:
+            self.announce()
+
+    def _is_outlived(self, link: Link[Peer], hello: c.Hello) -> bool:
+        """Whether this node stops, because the sender's map has another disk under its name."""
+        about = hello.about
+        if self.disks is None or hello.to != self.name or about.map in (b"", self._map_label):
+            return False
+        if about.your_disk in (b"", UNKNOWN, self.disks.id):
+            return False
+        if self.restored and about.restored != self.restored:
+            return False  # a restore is meant to replace the earlier cluster
+        names = certificate_names(link.transport.get_extra_info("peercert"))
+        if self._verify_names and hello.name not in names:
+            return False
+        sign = f"{c.printable(hello.name)} saw another disk under its name"
+        is_peer = hello.name in self._peers and about.restored == self.restored
+        return self.on_prior_cluster(sign, is_peer)
+
+    def _heed(self, peer: Peer, about: About) -> tuple[str, str]:
+        """Record a peer's `About` durably, before anything else is read from it.  Returns a reason
+        for refusal, like `_problem`."""
+        if self.restored is None:
+            self.restored = about.restored
+        if about.restored not in (None, self.restored):
+            return "cluster", (
+                f"{peer.name!r} and {self.name!r} are not of the same restore: restore all nodes "
+                "from one backup with one token, or --refetch the odd one into an empty directory"
+            )
+        if self._map_label and about.map not in (b"", self._map_label):
+            return "disk", f"{peer.name!r} {OF_ANOTHER_CLUSTER}"
+        peer.about = about
+        try:
+            problem = self.disks.record_hello(peer.name, about) if self.disks is not None else ""
+            if not problem:  # a level is for good, so a node of another cluster must not raise it
+                self.raise_level(about.level)
+        except (OSError, RingleaderError) as error:
+            return "record", f"cannot record the HELLO of {peer.name!r}: {error}"
+        if problem:
+            return "disk", f"{peer.name!r} {problem}"
+        return "", ""
+
+    def raise_level(self, to: int) -> None:
+        """Raise the level here, and tell all connected peers before anything else is sent to them.
+        From now on, peers that do not know this level are refused.
+
+        Raises:
+            RingleaderError, OSError: it could not be made durable; nothing has changed.
+        """
+        if not self.level.raise_to(to):
+            return
+        self._log.info("a higher level is in force", in_force=to)
+        for peer in self._peers.values():
+            for link in (peer.out, peer.incoming):
+                if link is not None and peer.about.knows < to:
+                    self._refuse(link, "version", self._outdated(peer.name, peer.about))
+                elif link is not None and not self.auth.trusts(link):
+                    self._refuse(link, "password", auth.NOT_OFFERED)
+        self.announce()
+
+    def _outdated(self, name: str, about: About) -> str:
+        level = self.level.active
+        return f"{name!r} knows levels up to {about.knows}, and {level} is in force: upgrade it"
+
+    def _problem(self, link: Link[Peer], hello: c.Hello, peer: Peer | None) -> tuple[str, str]:
+        """Why to refuse this connection: a word and a sentence.  Both are empty if it is fine."""
+        config = self.config
+        if hello.protocol != c.PROTOCOL:
+            return "version", f"speaks protocol {hello.protocol}, not {c.PROTOCOL}"
+        if hello.cluster != config.name:
+            return "cluster", f"belongs to the cluster {hello.cluster!r}, not {config.name!r}"
+        if hello.consensus != config.consensus:
+            return "consensus", f"runs {hello.consensus}, not {config.consensus}"
+        if hello.cluster_id != config.identity().cluster_id:
+            return "layout", f"{hello.name!r} has a cluster file that puts shards elsewhere"
+        if hello.name == self.name:
+            return "self", f"claims to be {self.name!r}, which is this node"
+        if peer is None:
+            return self._stranger(hello.name)
+        if link.peer is not None and link.peer is not peer:
+            return "misdirected", f"{hello.name!r} answers at the address of {link.peer.name!r}"
+        if hello.to != self.name:
+            return "misdirected", f"expects {hello.to!r} at this address"
+        if self._verify_names:
+            names = certificate_names(link.transport.get_extra_info("peercert"))
+            if hello.name not in names:
+                listed = ", ".join(sorted(names)) or "no name"
+                return "certificate", f"{hello.name!r} has a certificate for {listed}"
+        alive = peer.incoming or peer.out
+        if alive is not None and not link.ready and hello.incarnation != peer.incarnation:
+            return "duplicate", f"another process is still connected as {hello.name!r}"
+        if hello.about.knows < self.level.active:
+            return "version", self._outdated(hello.name, hello.about)
+        if hello.about.level > NEWEST:
+            known = f"this node knows levels up to {NEWEST}: upgrade it"
+            return "version", f"level {hello.about.level} is in force, and {known}"
+        return "", ""
+
+    def _on_bye(self, link: Link[Peer], bye: c.Bye) -> None:
+        bye = self.auth.on_bye(link, bye)
+        reason, text = c.printable(bye.reason), c.printable(bye.text)
+        peer = link.peer
+        is_trusted = self.auth.trusts(link)  # otherwise its reason is only logged
+        if reason == "drain" and is_trusted:
+            if peer is not None:
+                peer.is_draining = True
+            why = "is being stopped"
+        else:
+            why = f"refused us ({reason}): {text}"
+            link.slow = is_trusted and reason in LASTING_REASONS
+            if link.dialled and peer is not None:
+                self.refused["by peer"] += 1
+                self._complain(peer.name, f"by peer: {reason}", text)
+                if is_trusted and reason == "removed" and not (self.epoch or self.restored):
+                    self.on_prior_cluster(f"{peer.name} says that it was removed", False)
+            if is_trusted and peer is not None and reason in _OF_THE_MAP:
+                self.on_map_mismatch(peer.node)
+        link.close()
+        self._end(link, why)

@@ -1,0 +1,375 @@
+"""Encodes and decodes MESSAGES frames, which carry the consensus messages of all groups to a peer.
+
+The control part is one flat array of integers for all groups, encoded by one call of msgspec. Each
+message contributes its group, a kind word (its kind's number in `consensus.wire.Codec.kinds`, with
+flags in the higher bits), its integers in the order of `FIELDS`, and a description of each of its
+byte strings in the tail. The connection implies sender and receiver, so no peer can pose as
+another. A block of log entries goes from the log to the socket unchanged.
+"""
+
+from __future__ import annotations
+
+import operator
+from collections.abc import Callable
+from functools import cache, lru_cache
+from typing import Any
+
+import msgspec
+
+from ringleader.consensus.log import Block
+from ringleader.consensus.membership import NodeId
+from ringleader.consensus.message import Message
+from ringleader.consensus.wire import Codec
+from ringleader.errors import FormatError
+from ringleader.kernels import hashing
+from ringleader.limits import (
+    BLOCK_ENTRIES_MAX,
+    GROUP_ID_MAX,
+    PEER_CONTROL_BYTES_MAX,
+    PEER_FRAME_BYTES,
+    PEER_FRAME_BYTES_MAX,
+)
+from ringleader.runtime.datadir.replica_ids import (
+    REPLICA_ID_BITS,
+    REPLICA_ID_MAX,
+    member,
+    replica_id_of,
+)
+from ringleader.runtime.peers.codec import HEAD_BYTES, MESSAGES, Int64, encode_head
+
+#: A tail up to this size is joined into one piece: copying costs less than separate writes.
+_JOINED_BYTES = 2**15
+#: Limit of integers in a frame.  Even at 9 bytes each, one more message fits.
+_INTS_MAX = PEER_CONTROL_BYTES_MAX // 9 - 32
+_TAIL_BYTES_MAX = PEER_FRAME_BYTES_MAX - PEER_CONTROL_BYTES_MAX - HEAD_BYTES
+#: Approximate size of a message without its tail.
+_MESSAGE_BYTES = 20
+_FLAGS = frozenset({"pre", "transfer", "granted", "refused", "installed", "probe"})
+_BYTES = frozenset({"membership", "data", "context"})
+#: In a message's word, the flags are above the number of its kind.
+_FLAG_SHIFT = 8
+_NUMBER_MASK = 2**_FLAG_SHIFT - 1
+#: In place of a kind: opaque node data, of no group.
+_NODE_DATA = 0
+#: With this bit, a message's group has the lives of sender and receiver above `_GROUP_BITS`.
+_HAS_REPLICA_IDS = 1 << 62
+_GROUP_BITS = 62 - 2 * REPLICA_ID_BITS
+
+_encoder = msgspec.msgpack.Encoder()
+_decode_ints = msgspec.msgpack.Decoder(list[Int64]).decode
+
+
+@lru_cache(maxsize=2**14)
+def replica_id_bits(sender: NodeId, to: NodeId) -> int:
+    """What to add to the group of a message between these members; 0 for founding replicas."""
+    both = replica_id_of(sender) << REPLICA_ID_BITS | replica_id_of(to)
+    return both and _HAS_REPLICA_IDS | both << _GROUP_BITS
+
+
+@lru_cache(maxsize=2**14)
+def _with_replica_ids(number: int, ends: tuple[NodeId, NodeId]) -> tuple[int, NodeId, NodeId]:
+    """The group, sender and receiver of a message between these nodes."""
+    both, group = divmod(number - _HAS_REPLICA_IDS, 1 << _GROUP_BITS)
+    if both <= 0:
+        raise FormatError(f"there is no group {number}")
+    return (
+        group,
+        member(str(ends[0]), both >> REPLICA_ID_BITS),
+        member(str(ends[1]), both & REPLICA_ID_MAX),
+    )
+
+
+class MessageLayout:
+    """How the fields of one kind of message are written; derived from its `FIELDS`."""
+
+    __slots__ = (
+        *("count", "flags", "inserts", "kind", "mask", "numbers", "parts", "word"),
+        "ends_with_block",
+    )
+
+    def __init__(self, number: int, kind: Any) -> None:
+        names = list(kind.FIELDS[2:])  # sender and receiver are the connection's
+        numbers = [name for name in names if name not in _FLAGS and not _is_part(name)]
+        flags = [name for name in names if name in _FLAGS]
+        get: Any = operator.attrgetter(*numbers)
+        self.kind = kind
+        self.word = number
+        self.numbers: Callable[[Any], tuple[int, ...]] = (
+            get if len(numbers) > 1 else lambda message: (get(message),)
+        )
+        self.count = len(numbers)
+        self.flags = tuple((name, 1 << _FLAG_SHIFT + i) for i, name in enumerate(flags))
+        self.mask = sum(bit for _, bit in self.flags)
+        self.parts = tuple(name for name in names if _is_part(name))
+        #: Only integers and then a block.  Most bytes travel like this, so it has a fast path.
+        self.ends_with_block = not flags and names == [*numbers, "block"]
+        #: The fields to insert among the integers: (position, a flag's bit or 0, name).
+        bits = dict(self.flags)
+        self.inserts = tuple(
+            (position, bits.get(name, 0), name)
+            for position, name in enumerate(names)
+            if name not in numbers
+        )
+
+
+def _is_part(name: str) -> bool:
+    return name in _BYTES or name in ("block", "payloads")
+
+
+@cache
+def message_layouts(codec: Codec) -> tuple[dict[type, MessageLayout], dict[int, MessageLayout]]:
+    by_number = {number: MessageLayout(number, kind) for number, kind in codec.kinds.items()}
+    return {layout.kind: layout for layout in by_number.values()}, by_number
+
+
+class MessagesWriter:
+    """Collects the messages for one peer, and encodes them as frames.
+
+    Args:
+        codec: the consensus core's codec, which numbers the kinds of messages.
+    """
+
+    __slots__ = ("_core", "_done", "_ints", "_layouts", "_tail", "_tail_bytes", "bytes", "count")
+
+    def __init__(self, codec: Codec) -> None:
+        self._core = codec.core
+        self._layouts = message_layouts(codec)[0]
+        self._ints: list[int] = []
+        self._tail: list[bytes] = []
+        self._done: list[bytes] = []
+        #: Size of the current frame's tail.
+        self._tail_bytes = 0
+        #: Messages and pieces of node data since `take`.
+        self.count = 0
+        #: Their approximate size.
+        self.bytes = 0
+
+    def __len__(self) -> int:
+        return self.count
+
+    def add(self, group: int, message: Message) -> None:
+        """Adds one message.  O(its fields); a block is not copied.
+
+        Raises:
+            FormatError: its kind is unknown, or it is too large for any frame.  Nothing was added.
+        """
+        layout = self._layouts.get(type(message))
+        if layout is None:
+            raise FormatError(
+                f"{type(message).__name__} has no number among {self._core}'s messages"
+            )
+        word = layout.word
+        if layout.ends_with_block:
+            self._add_with_block(group, word, layout, message)
+            return
+        for name, bit in layout.flags:
+            if getattr(message, name):
+                word |= bit
+        if layout.parts:
+            self._add_with_parts(group, word, layout, message)
+        else:
+            self._ints += (group, word, *layout.numbers(message))
+            if len(self._ints) > _INTS_MAX:
+                self._close()
+        self.count += 1
+        self.bytes += _MESSAGE_BYTES
+
+    def add_data(self, data: bytes) -> None:
+        """Adds opaque node data.
+
+        Raises:
+            FormatError: it is too large for any frame.
+        """
+        self._make_room(len(data), 4)
+        self._ints += (0, _NODE_DATA, len(data), hashing.crc32c(data))
+        self._tail.append(data)
+        self._tail_bytes += len(data)
+        self.bytes += len(data)
+        self.count += 1
+
+    def _add_with_block(self, group: int, word: int, layout: MessageLayout, message: Any) -> None:
+        block = message.block
+        numbers = layout.numbers(message)
+        if block is None:
+            self._ints += (group, word, *numbers, 0)
+            if len(self._ints) > _INTS_MAX:
+                self._close()
+            size = 0
+        else:
+            data = bytes(block)  # does not copy a Block
+            size = len(data)
+            self._make_room(size, layout.count + 3)
+            self._ints += (group, word, *numbers, size)
+            self._tail.append(data)
+            self._tail_bytes += size
+        self.count += 1
+        self.bytes += size + _MESSAGE_BYTES
+
+    def _add_with_parts(self, group: int, word: int, layout: MessageLayout, message: Any) -> None:
+        ints = [group, word, *layout.numbers(message)]
+        tail: list[bytes] = []
+        for name in layout.parts:
+            value = getattr(message, name)
+            if name == "block":
+                data = b"" if value is None else bytes(value)  # does not copy a Block
+                ints.append(len(data))
+                tail.append(data)
+            elif name == "payloads":
+                ints.append(len(value))
+                for payload in value:
+                    ints += (len(payload), hashing.crc32c(payload))
+                tail += value
+            else:
+                ints += (len(value), hashing.crc32c(value))
+                tail.append(value)
+        size = sum(map(len, tail))
+        self._make_room(size, len(ints))
+        self._ints += ints
+        self._tail += tail
+        self._tail_bytes += size
+        self.bytes += size
+
+    def _make_room(self, size: int, ints: int) -> None:
+        """Closes the current frame if `size` more bytes or `ints` more integers overfill it."""
+        if size > _TAIL_BYTES_MAX or ints > _INTS_MAX:
+            raise FormatError(f"a message of {size} bytes in {ints} integers fits no frame")
+        if self._tail_bytes + size > PEER_FRAME_BYTES or len(self._ints) + ints > _INTS_MAX:
+            self._close()
+
+    def _close(self) -> None:
+        if not self._ints:
+            return
+        control = _encoder.encode(self._ints)
+        head = encode_head(MESSAGES, control, self._tail_bytes)
+        if self._tail_bytes <= _JOINED_BYTES:
+            self._done.append(b"".join((head, control, *self._tail)))
+        else:
+            self._done.append(head + control)
+            self._done += filter(None, self._tail)
+        self._ints = []
+        self._tail = []
+        self._tail_bytes = 0
+
+    def take(self) -> list[bytes]:
+        """The pieces to send, in their order: frames, or parts of them; O(messages)."""
+        self._close()
+        done, self._done = self._done, []
+        self.count = self.bytes = 0
+        return done
+
+
+def read_messages(
+    layouts: dict[int, MessageLayout],
+    ends: tuple[NodeId, NodeId],
+    control: memoryview,
+    tail: memoryview,
+) -> tuple[list[tuple[int, Message]], list[bytes]]:
+    """The messages of one frame with their groups, and the pieces of node data."""
+    ints = _decode_ints(control)
+    end = len(ints)
+    at = 0
+    reader = _Tail(tail)
+    messages: list[tuple[int, Message]] = []
+    data: list[bytes] = []
+    while at < end:
+        if end - at < 3:
+            raise FormatError("a frame ends inside a message")
+        group, word = ints[at], ints[at + 1]
+        at += 2
+        if 0 <= group <= GROUP_ID_MAX:
+            sender, to = ends
+        else:
+            group, sender, to = _with_replica_ids(group, ends)
+        layout = layouts.get(word & _NUMBER_MASK)
+        if layout is None:
+            if word != _NODE_DATA:
+                raise FormatError(f"kind {word} is not a message of this cluster's algorithm")
+            at = reader.bytes(ints, at)
+            data.append(reader.value)
+            continue
+        stop = at + layout.count
+        if stop > end:
+            raise FormatError("a frame ends inside a message")
+        if not layout.inserts:
+            if word != layout.word:
+                raise FormatError(f"{word:#x} has flags that its kind does not have")
+            messages.append((group, layout.kind(sender, to, *ints[at:stop])))
+            at = stop
+            continue
+        if layout.ends_with_block and word == layout.word:
+            if stop == end:
+                raise FormatError("a frame ends inside a message")
+            size = ints[stop]
+            block = Block(reader.take(size)) if size else None
+            messages.append((group, layout.kind(sender, to, *ints[at:stop], block)))
+            at = stop + 1
+            continue
+        if word & ~layout.mask != layout.word:
+            raise FormatError(f"{word:#x} has flags that its kind does not have")
+        fields: list[Any] = ints[at:stop]
+        at = stop
+        for position, bit, name in layout.inserts:
+            if bit:
+                fields.insert(position, word & bit != 0)
+                continue
+            if name == "block":
+                at = reader.block(ints, at)
+            elif name == "payloads":
+                at = reader.payloads(ints, at)
+            else:
+                at = reader.bytes(ints, at)
+            fields.insert(position, reader.value)
+        messages.append((group, layout.kind(sender, to, *fields)))
+    if reader.at != len(tail):
+        raise FormatError(f"a frame has {len(tail) - reader.at} bytes that no message describes")
+    return messages, data
+
+
+class _Tail:
+    """Reads byte strings from a frame's tail, with bounds checks.
+
+    Each method reads a description from `ints` at `at`, stores the result in `value`, and returns
+    the position of the next description.
+    """
+
+    __slots__ = ("at", "data", "value")
+
+    def __init__(self, data: memoryview) -> None:
+        self.data = data
+        self.at = 0
+        self.value: Any = None
+
+    def take(self, size: int) -> bytes:
+        start, end = self.at, self.at + size
+        if size < 0 or end > len(self.data):
+            raise FormatError(f"a string of {size} bytes is outside the frame's tail")
+        self.at = end
+        return bytes(self.data[start:end])
+
+    def block(self, ints: list[int], at: int) -> int:
+        if at >= len(ints):
+            raise FormatError("a frame ends inside a message")
+        size = ints[at]
+        self.value = Block(self.take(size)) if size else None
+        return at + 1
+
+    def bytes(self, ints: list[int], at: int) -> int:
+        if at + 2 > len(ints):
+            raise FormatError("a frame ends inside a message")
+        value = self.take(ints[at])
+        if hashing.crc32c(value) != ints[at + 1]:
+            raise FormatError("a byte string is damaged: its checksum differs")
+        self.value = value
+        return at + 2
+
+    def payloads(self, ints: list[int], at: int) -> int:
+        count = ints[at] if at < len(ints) else -1
+        at += 1
+        if not 0 <= count <= min(BLOCK_ENTRIES_MAX, (len(ints) - at) // 2):
+            raise FormatError("a frame ends inside its payloads, or has too many")
+        payloads = []
+        for _ in range(count):
+            at = self.bytes(ints, at)
+            payloads.append(self.value)
+        self.value = tuple(payloads)
+        return at

@@ -1,0 +1,233 @@
+"""Cuts the byte stream of a connection between nodes into frames, and checks and decodes them."""
+
+from __future__ import annotations
+
+import mmap
+from collections.abc import Callable
+from typing import Annotated, Any
+
+import msgspec
+from msgspec import Meta
+
+from ringleader.consensus.membership import NodeId
+from ringleader.consensus.wire import Codec
+from ringleader.errors import BlockError, FormatError, VersionError
+from ringleader.kernels import hashing
+from ringleader.limits import (
+    PEER_CONTROL_BYTES_MAX,
+    PEER_FRAME_BYTES_MAX,
+    PEER_HELLO_BYTES_MAX,
+    PEER_READ_BYTES,
+    PEER_REQUESTS_MAX,
+    PEER_RPC_BYTES_MAX,
+)
+from ringleader.runtime.peers.codec import (
+    BYE,
+    CHALLENGE,
+    CRC,
+    HEAD,
+    HEAD_BYTES,
+    HELLO,
+    KNOCK,
+    MAGIC,
+    MESSAGES,
+    PING,
+    PONG,
+    PROOF,
+    REQUESTS,
+    RESPONSES,
+    SEALED,
+    VERSION,
+    Bye,
+    Challenge,
+    Hello,
+    Knock,
+    PeerRequest,
+    PeerResponse,
+    Ping,
+    Pong,
+    Tag,
+)
+from ringleader.runtime.peers.messages import message_layouts, read_messages
+
+#: Frames of these kinds stay small, also between nodes that trust each other.
+_SMALL = frozenset({HELLO, CHALLENGE, PROOF})
+#: With less free space than this, the buffer's content is moved to its front.
+_ROOM_BYTES = 2**14
+#: Outcomes that only the caller's own node may report.
+_LOCAL = frozenset({"lost", "unsent"})
+
+_DECODE: dict[int, Callable[[Any], Any]] = {
+    HELLO: msgspec.msgpack.Decoder(Hello).decode,
+    REQUESTS: msgspec.msgpack.Decoder(
+        Annotated[list[PeerRequest], Meta(max_length=PEER_REQUESTS_MAX)]
+    ).decode,
+    RESPONSES: msgspec.msgpack.Decoder(
+        Annotated[list[PeerResponse], Meta(max_length=PEER_REQUESTS_MAX)]
+    ).decode,
+    PING: msgspec.msgpack.Decoder(Ping).decode,
+    PONG: msgspec.msgpack.Decoder(Pong).decode,
+    BYE: msgspec.msgpack.Decoder(Bye).decode,
+    KNOCK: msgspec.msgpack.Decoder(Knock).decode,
+    SEALED: msgspec.msgpack.Decoder(bytes).decode,
+    CHALLENGE: msgspec.msgpack.Decoder(Challenge).decode,
+    PROOF: msgspec.msgpack.Decoder(Tag).decode,
+}
+
+
+class FrameReader:
+    """The frames in a stream of bytes that comes in arbitrary pieces.
+
+    Call `feed(data)`, or let the socket write into `room()` and call `wrote(count)`.  Then call
+    `next()` until it returns None.  The results share no memory with the stream.
+
+    The buffer is at most twice as large as the arriving frame, or `limits.PEER_READ_BYTES`.  An
+    oversized frame is refused as soon as its head arrives.
+
+    Args:
+        codec: the consensus core's codec.
+    """
+
+    __slots__ = (
+        "_buffer",
+        "_bytes_max",
+        "_end",
+        "_names",
+        "_layouts",
+        "_start",
+        "_view",
+        "_wanted",
+    )
+
+    def __init__(self, codec: Codec) -> None:
+        self._layouts = message_layouts(codec)[1]
+        self._names: tuple[NodeId, NodeId] | None = None
+        self._bytes_max = PEER_HELLO_BYTES_MAX
+        self._buffer: bytearray | mmap.mmap = bytearray(PEER_READ_BYTES)
+        self._view = memoryview(self._buffer)
+        #: The unread bytes are buffer[start:end].
+        self._start = 0
+        self._end = 0
+        #: Size of the frame at `start`; `HEAD_BYTES` until its head is read.
+        self._wanted = HEAD_BYTES
+
+    def introduce(self, sender: NodeId, to: NodeId) -> None:
+        """Set the names of both ends.  From now on, all kinds and sizes of frames are allowed."""
+        self._names = sender, to
+        self._bytes_max = PEER_FRAME_BYTES_MAX
+
+    def trust(self) -> None:
+        """From now on, the large frames of a visit are allowed."""
+        self._bytes_max = PEER_RPC_BYTES_MAX
+
+    @property
+    def wanted_bytes(self) -> int:
+        """The size of the frame that is arriving, once its head is read."""
+        return self._wanted
+
+    def room(self) -> memoryview:
+        """The space for the next bytes; never empty."""
+        if len(self._buffer) - self._end < _ROOM_BYTES or self._wanted > len(self._buffer):
+            self._make_room()
+        return self._view[self._end :]
+
+    def wrote(self, count: int) -> None:
+        """`count` bytes were written into `room()`."""
+        self._end += count
+
+    def feed(self, data: bytes | bytearray | memoryview) -> None:
+        """Append any number of bytes.  Copies them; O(len(data))."""
+        rest = memoryview(data)
+        while rest:
+            room = self.room()
+            count = min(len(room), len(rest))
+            room[:count] = rest[:count]
+            self._end += count
+            rest = rest[count:]
+
+    def next(self) -> tuple[int, Any] | None:
+        """The next frame's kind and value, or None when it has not arrived completely.
+
+        The value of MESSAGES is a list of (group, message) and a list of node data.  REQUESTS and
+        RESPONSES give a list, and other kinds one object.
+
+        Raises:
+            VersionError: a newer version wrote it.
+            FormatError: the frame is invalid, damaged or too large.  The stream is now unusable.
+        """
+        start = self._start
+        have = self._end - start
+        if have < HEAD_BYTES:
+            if not have:
+                self._reset()
+            return None
+        magic, version, kind, zero, control_bytes, tail_bytes = HEAD.unpack_from(
+            self._buffer, start
+        )
+        if magic != MAGIC:
+            if magic.startswith(b"\x16\x03"):  # a record of a TLS handshake
+                raise FormatError("it speaks TLS, and this node has tls.peers = false")
+            raise FormatError("not a frame: it does not begin with 'RLPF'")
+        if version > VERSION:
+            raise VersionError(
+                f"a frame of version {version}; this ringleader reads up to {VERSION}: upgrade it"
+            )
+        if version != VERSION or zero:
+            raise FormatError(f"version {version}, flags {zero:#x}: not a frame")
+        total = HEAD_BYTES + control_bytes + tail_bytes
+        bytes_max = PEER_HELLO_BYTES_MAX if kind in _SMALL else self._bytes_max
+        if total > bytes_max:
+            raise FormatError(f"a frame of {total} bytes: at most {bytes_max}")
+        if have < total:
+            self._wanted = total
+            return None
+        after = start + HEAD_BYTES + control_bytes
+        control = self._view[start + HEAD_BYTES : after]
+        (crc,) = CRC.unpack_from(self._buffer, start + HEAD.size)
+        head_crc = hashing.crc32c(self._view[start : start + HEAD.size])
+        if hashing.crc32c(control, head_crc) != crc:
+            raise FormatError("a frame is damaged: its checksum differs")
+        self._start = start + total
+        self._wanted = HEAD_BYTES
+        try:
+            if kind == MESSAGES:
+                if self._names is None:
+                    raise FormatError("a peer sent messages before its HELLO")
+                if control_bytes > PEER_CONTROL_BYTES_MAX:
+                    raise FormatError(f"a control part of {control_bytes} bytes")
+                tail = self._view[after : start + total]
+                return kind, read_messages(self._layouts, self._names, control, tail)
+            decode = _DECODE.get(kind)
+            if decode is None:
+                raise FormatError(f"unknown frame kind {kind}")
+            if tail_bytes:
+                raise FormatError(f"a frame of kind {kind} must have no tail")
+            value = decode(control)
+        except BlockError as error:
+            raise FormatError(f"a message with a damaged block: {error}") from error
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            raise FormatError(f"a frame of kind {kind} is malformed: {error}") from error
+        if kind == RESPONSES and any(response.status in _LOCAL for response in value):
+            raise FormatError("a peer sent a status that only this node can set")
+        return kind, value
+
+    def _reset(self) -> None:
+        """Rewind the empty buffer, and shrink it if a long frame made it grow."""
+        self._start = self._end = 0
+        if len(self._buffer) > PEER_READ_BYTES:
+            self._buffer = bytearray(PEER_READ_BYTES)
+            self._view = memoryview(self._buffer)
+
+    def _make_room(self) -> None:
+        """Moves the unread bytes to the front.  If the buffer is still full, enlarges it."""
+        used = self._end - self._start
+        if self._start:
+            self._view[:used] = self._view[self._start : self._end]
+            self._start, self._end = 0, used
+        if used == len(self._buffer):
+            # A mapping gets its pages as the bytes arrive, so a large frame is never moved.
+            size = self._wanted if self._wanted > used else 2 * used
+            larger = mmap.mmap(-1, size, access=mmap.ACCESS_COPY)
+            larger[:used] = self._view[:used]
+            self._buffer = larger
+            self._view = memoryview(larger)
