@@ -819,7 +819,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "read context used again",
         {9, 13},
         "after a restart reads are numbered from 1 again, so that an answer to a read of the "
-        "earlier life meets one of this life",
+        "earlier boot meets one of this boot",
         OWN,
         _in(
             DRIVER,
@@ -1131,7 +1131,7 @@ so no other vote can be there before |
 short log all the same; it is a bug together with voters that do not (above) |
 | a probe that was lost is not released by the next heartbeat | the heartbeat goes to the same \
 place in the log and asks for an answer: that answer goes on |
-| a voter does not reset its election timer | more elections are split; with timeouts drawn anew \
+| a voter does not reset its election timer | more elections are split; with timeouts drawn again \
 each time the group still gets a leader in time |
 
 ### What is not covered

@@ -138,7 +138,7 @@ RETURNS = changes_in(
     ),
 )
 
-#: Followers' disks are put back to older images, and a leader that is cut off goes on leading.
+#: Followers' disks are reverted to older images, and a leader that is cut off goes on leading.
 ROLLED_BACK = Setting(
     profile="lan-3",
     faults=faults("rollback"),

@@ -171,7 +171,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "ballot used again",
         {1, 2},
         "a proposer numbers its ballot after the last entry of its log, and forgets those that it "
-        "used in vain",
+        "used without success",
         "Paxos Made Simple §2.2, §2.5 (no two proposals have the same number)",
         _in(
             CORE,

@@ -99,7 +99,7 @@ def test_syncs_wait_for_each_other_and_for_their_bytes() -> None:
     assert done[2] - done[1] >= SYNC_NVME.min_us
 
 
-def test_a_crash_takes_the_callbacks_of_that_life() -> None:
+def test_a_crash_takes_the_callbacks_of_that_boot() -> None:
     clock, disk = disk_of()
     disk.create("a")
     synced(clock, disk)

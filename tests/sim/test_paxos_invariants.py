@@ -92,7 +92,7 @@ def test_the_table_is_numbered_without_gaps() -> None:
     assert all(invariant.text and invariant.source for invariant in INVARIANTS)
 
 
-def test_a_life_without_faults_passes(group: Group) -> None:
+def test_a_run_without_faults_passes(group: Group) -> None:
     leader = group.elect(1, 1)
     first = ballot(1, 1)
     group.replicate(1, [b"a", b"b"], to=(2,))

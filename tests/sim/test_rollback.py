@@ -1,4 +1,4 @@
-"""Groups keep all invariants while the disks of their followers are put back to older images."""
+"""Groups keep all invariants while the disks of their followers are reverted to older images."""
 
 from __future__ import annotations
 

@@ -236,12 +236,14 @@ def _replica_counts(policy: Replicas) -> int | Mapping[str, int]:
 
 
 def _replicas_text(replicas: int | Mapping[str, int]) -> str:
+    """Format numbers of replicas as `--replicas` takes them, such as "3" or "eu=2,us=1"."""
     if isinstance(replicas, int):
         return str(replicas)
     return ",".join(f"{dc}={count}" for dc, count in sorted(replicas.items()))
 
 
 def _wan_text(wan: Mapping[frozenset[str], float]) -> str:
+    """Format round trips as `--wan` takes them, in a fixed order."""
     return ",".join(f"{'-'.join(sorted(pair))}={wan[pair]:g}" for pair in sorted(wan, key=sorted))
 
 

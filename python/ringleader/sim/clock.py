@@ -204,6 +204,8 @@ class Ticker:
             self._fire(self._event)
 
     def _fire(self, event: int) -> None:
+        """Schedule the next tick, and report the periods that have passed. Ignore a stale
+        `event`."""
         # 40 % of all events are ticks, so `NodeClock.now_us` and `NodeClock.after` are inlined.
         if event != self._event:
             return

@@ -165,6 +165,7 @@ class NeighbourGroups:
                     node.run(self._propose, (node, group, b"%d" % self._commands))
 
     def _propose(self, argument: tuple[SimNode, int, bytes]) -> None:
+        """Propose a (node, group, command) inside an event of that node, and ignore a refusal."""
         node, group, command = argument
         assert node.groups is not None
         with suppress(NotLeader, ProposalRefused):

@@ -35,14 +35,14 @@ _MAIN = (
 
 _HASH_ADVICE = """\
 The machine depends on hash() of a string or of bytes, or on the order of a set. Both differ from
-one Python process to the next, so real nodes would disagree. To mend it:
+one Python process to the next, so real nodes would disagree. To fix it:
   - Use sorted(items) or min(items) where you iterate over a set or pop from it, also in snapshot().
     Or use a dict, which keeps the order of insertion.
   - Use zlib.crc32(text.encode()) or hashlib in place of hash(text)."""
 _PROCESS_ADVICE = """\
 The machine differs from one process to the next, even with the same hash seed, so real nodes would
 disagree. It may use the clock, random numbers, a file, the process id, or id() or hash() of an
-object. To mend it, let the client put such values into the command."""
+object. To fix it, let the client put such values into the command."""
 
 
 class Step(NamedTuple):
@@ -215,6 +215,7 @@ def _record(steps: Iterable[Step]) -> tuple[list[object], str]:
 
 
 def _are_equal(one: object, other: object) -> bool:
+    """Return whether two values are equal, or False if comparing them raises."""
     try:
         return bool(one == other)
     except Exception:

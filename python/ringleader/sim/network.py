@@ -308,6 +308,7 @@ class Network:
         Port(self, message.sender).send((message,))
 
     def _deliver(self, message: Any) -> None:
+        """Hand an arriving message to its node, or count it as lost if that node is down."""
         receive = self._receivers.get(message.to)
         if receive is None:
             self.counters.down += 1

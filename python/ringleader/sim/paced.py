@@ -51,6 +51,7 @@ class SimPacer:
         self.soon(lambda: done([piece] if (piece := cut.read()) else []))
 
     def _run(self, call: Callable[[], None]) -> None:
+        """Run `call` as an event of the node, unless the node has restarted meanwhile."""
         if self.node.boot == self.boot:
             if self.node.leases:
                 self.node.catch_up()

@@ -72,12 +72,16 @@ class PaxosChecker(PaxosLedger):
         }
 
     def _votes(self, message: Any) -> bool:
+        """Return whether `message` is a promise, or a prepare that is not a probe."""
         return isinstance(message, Promise) or (isinstance(message, Prepare) and not message.probe)
 
     def _acknowledges(self, message: Any) -> bool:
+        """Return whether `message` tells a leader that its proposals are accepted."""
         return isinstance(message, Accepted)
 
     def _forget_campaigns(self, node: NodeId, after: int) -> None:
+        """Drop the ballots above `after` that `node` prepared and never led, so it may reuse
+        them."""
         for ballot, (owner, _) in list(self.prepared.items()):
             if ballot > after and owner == node and ballot not in self.leaders:
                 del self.prepared[ballot]
@@ -499,6 +503,7 @@ class PaxosChecker(PaxosLedger):
         self.leaders[ballot] = s.id
 
     def _was_transferee(self, s: PaxosShadow, term: int) -> bool:
+        """Return whether the ballot `term` was started by a leadership transfer."""
         return term in self.transfers
 
     def _check_committed(self, s: PaxosShadow, commit: int) -> None:

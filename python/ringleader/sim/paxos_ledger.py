@@ -351,6 +351,7 @@ class PaxosLedger(Checker[PaxosShadow]):
         return slot < len(words) and record.values.get(words[slot] & TERM_MASK) == record.value
 
     def _command(self, index: int) -> tuple[int, bytes] | None:
+        """Return (slot, payload) of the command chosen at `index`, or None for a control entry."""
         value = self.slots[index].value
         assert value is not None
         return None if value[0] else (index, value[1])

@@ -134,12 +134,15 @@ class RaftChecker(Checker[RaftShadow]):
         return [shadow.configs[-1][1] for shadow in self.shadows.values() if shadow.configs]
 
     def _votes(self, message: Any) -> bool:
+        """Return whether `message` asks for a vote or grants one."""
         return isinstance(message, RequestVote) or getattr(message, "granted", False)
 
     def _acknowledges(self, message: Any) -> bool:
+        """Return whether `message` is a follower's reply to a leader's entries or snapshot."""
         return isinstance(message, AppendReply | SnapshotReply)
 
     def _forget_campaigns(self, node: NodeId, after: int) -> None:
+        """Drop a node's votes for itself in terms above `after` that had no leader."""
         for term, voters in self.grants.items():
             if term > after and voters.get(node) == node and term not in self.leaders:
                 del voters[node]
@@ -637,6 +640,7 @@ class RaftChecker(Checker[RaftShadow]):
             )
 
     def _was_transferee(self, s: RaftShadow, term: int) -> bool:
+        """Return whether the previous term's leader told this node to campaign in `term`."""
         return (term - 1, s.id) in self.transferees
 
     def _observe_commit(self, s: RaftShadow, core: Any) -> None:
@@ -741,6 +745,8 @@ class RaftChecker(Checker[RaftShadow]):
         return self._apply(s, first, last, items)
 
     def _command(self, index: int) -> tuple[int, bytes] | None:
+        """Return (index, payload) of the command committed at `index`, or None for a control
+        entry."""
         word = self.ledger[index]
         if word & CONTROL_BIT:
             return None

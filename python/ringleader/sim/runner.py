@@ -111,6 +111,7 @@ class Settings:
 
 
 def _seconds(time_us: int) -> str:
+    """Format microseconds as a command line argument in seconds, such as `1.5s`."""
     return f"{time_us / SECOND:.6f}".rstrip("0").rstrip(".") + "s"
 
 
@@ -209,6 +210,7 @@ def _simulation(
 
 
 def _run(settings: Settings, core: CoreFactory | None, scenario: Subject | None) -> Report:
+    """Build and run one simulation, and turn any exception of the run into the report's failure."""
     begun = time.perf_counter()
     cluster = _simulation(settings, core, scenario)
     failure: Failure | None = None

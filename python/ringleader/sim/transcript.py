@@ -582,6 +582,7 @@ class Scene:
         self._print(f"{id}: {_membership(core.membership)} since {core.membership_index}")
 
     def _core(self, id: str) -> Raft:
+        """Return the core of a node, or raise `SettingError` if the node is down."""
         core = self._nodes[int(id)].core
         if core is None:
             raise SettingError(f"{id} is down")
@@ -691,6 +692,7 @@ def _writes(ready: Ready) -> str:
 
 
 def _membership(membership: Membership) -> str:
+    """Return a membership as text, such as `voters=1,2 learners=3`."""
     parts = []
     for name in ("voters", "outgoing", "learners", "witnesses"):
         if nodes := getattr(membership, name):
@@ -702,6 +704,7 @@ def _membership(membership: Membership) -> str:
 
 
 def _ids(text: str) -> list[int]:
+    """Parse node ids that are separated by commas."""
     return [int(word) for word in text.split(",") if word]
 
 

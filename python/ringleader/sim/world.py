@@ -362,6 +362,7 @@ class SimNode:
         self.run(self._tick, count)
 
     def _tick(self, count: int) -> None:
+        """Tick the driver. Every 16 ticks, also let the log mark its durable position."""
         self.driver.tick(count)
         self.ticks += count
         if self.ticks % 16 == 0:
@@ -523,6 +524,7 @@ class World(ABC):
         self._restart_later(node, down_us)
 
     def _restart_later(self, node: SimNode, down_us: int) -> None:
+        """Restart `node` after `down_us`, unless it has started again by then."""
         boot = node.boot
         self.clock.after(
             down_us + 1,

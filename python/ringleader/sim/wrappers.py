@@ -95,6 +95,7 @@ class SimStorage:
             node.crash_point()
 
     def _done(self, ready: Ready) -> None:
+        """Confirm a finished write as an event of the node, unless the node has crashed."""
         if not self.dead:
             self.node.run(self._confirm, ready)
 
