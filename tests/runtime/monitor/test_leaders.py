@@ -26,11 +26,11 @@ def test_leaders_come_and_go() -> None:
         return [f"{call.args[0]}: {call.kwargs['why']}" for call in logger.calls]
 
     assert said(None, 0, 0) == []
-    assert said("b", 1, 1) == ["new leader: the first since this node started"]
+    assert said("b", 1, 1) == ["new leader: it is the first leader since this node started"]
     assert said("a", 2, 2) == ["new leader: a is preferred to b"]
     assert said("a", 3, 3) == ["new leader: it was elected again"]
-    assert said(None, 3, 4) == ["election: a handed over, or heartbeats came too late"]
-    assert said("a", 3, 5) == ["new leader: it is heard again"]
+    assert said(None, 3, 4) == ["election: a transferred leadership, or its heartbeats were late"]
+    assert said("a", 3, 5) == ["new leader: it is reachable again"]
     down.update("ab")
     assert said(None, 3, 10) == ["election: a is down"]
     assert said(None, 4, 14) == []

@@ -39,7 +39,10 @@ def first_line(seen: dict[str, Any]) -> str:
     ("changes", "words"),
     [
         ({"failed": "no space"}, "failed: no space"),
-        ({"disk_short": True, "disk_free_bytes": 2**21}, "the disk is nearly full: 2 MiB free"),
+        (
+            {"disk_short": True, "disk_free_bytes": 2**21},
+            "the disk is nearly full: 2 MiB free; free up space or enlarge the disk",
+        ),
         ({"certificate_left_s": -1}, "its certificate or authority has expired: renew it"),
         ({"shards": [FIRST]}, "it lacks shard 1"),
         ({"shards": [FIRST, {"id": 1, "failed": "torn"}]}, "shard 1 failed: torn"),
@@ -58,8 +61,14 @@ def test_a_problem_comes_first_and_fails_the_check(changes: dict[str, Any], word
     ("changes", "words"),
     [
         ({"timing_warning": "too short"}, "too short"),
-        ({"disk_low": True, "disk_free_bytes": 2**30}, "disk space is low: 1,024 MiB free"),
-        ({"certificate_left_s": 86_400}, "its certificate or authority expires in 1.0 days"),
+        (
+            {"disk_low": True, "disk_free_bytes": 2**30},
+            "disk space is low: 1,024 MiB free; free up space or enlarge the disk",
+        ),
+        (
+            {"certificate_left_s": 86_400},
+            "its certificate or authority expires in 1.0 days: renew it",
+        ),
     ],
 )
 def test_a_warning_passes_the_check(changes: dict[str, Any], words: str) -> None:

@@ -90,25 +90,25 @@ def test_without_the_password_there_is_no_data(read_only: bool) -> None:
     before, random = lone.contents(), Random(1)
     lone.is_stuck = read_only
     lone.wait(3)
-    stranger = lone.connect(read_only=read_only)
-    stranger.do(f.auth("ann:sesame"), f.auth("super:"), f.auth("", "ip"))
+    anonymous = lone.connect(read_only=read_only)
+    anonymous.do(f.auth("ann:sesame"), f.auth("super:"), f.auth("", "ip"))
     ops = {*range(-12, 110), Op.CACHE, Op.UNCACHE} - {Op.PING, Op.AUTH, Op.CLOSE}
     requests = [f.pack(op, "/a", 1) for op in ops]
     requests += [f.random_request(random, ["/a"]) for _ in range(100)]
     requests = [each for each in requests if int.from_bytes(each[:4]) not in SET_WATCHES]
-    stranger.send(*requests)
-    assert stranger.received == jute.reply(1, stranger.zxid, Code.NO_AUTH) * len(requests)
-    stranger.received.clear()
-    stranger.send(f.auth("default:wrong"), f.auth("default:sesame"), f.get("/a"))
-    assert [code for code, _ in stranger.replies()] == [Code.AUTH_FAILED]
-    assert stranger.is_closed
+    anonymous.send(*requests)
+    assert anonymous.received == jute.reply(1, anonymous.zxid, Code.NO_AUTH) * len(requests)
+    anonymous.received.clear()
+    anonymous.send(f.auth("default:wrong"), f.auth("default:sesame"), f.get("/a"))
+    assert [code for code, _ in anonymous.replies()] == [Code.AUTH_FAILED]
+    assert anonymous.is_closed
     assert (lone.contents(), lone.cell.watches.count) == (before, 0)
     assert list(lone.machine.sessions) == [owner.session]
     for secret in (b"sesame", acl.digest(b"default:sesame").rpartition(b":")[2]):
         assert secret not in b"".join(lone.log)
 
 
-def test_strangers_cannot_use_up_the_sessions_by_reconnecting() -> None:
+def test_unauthenticated_clients_cannot_use_up_the_sessions_by_reconnecting() -> None:
     lone = Lone(password=b"sesame", bounds=c.Bounds(sessions_max=2))
     for _ in range(2):
         first = lone.connect()

@@ -88,7 +88,7 @@ def test_a_ping_waits_until_the_recorded_deadline_is_removed(lone: Lone) -> None
 
 
 def test_no_session_expires_while_the_log_is_stuck(lone: Lone, ann: Client) -> None:
-    """A sole replica still confirms news then, but no client can reconnect."""
+    """A sole replica still confirms heartbeats then, but no client can reconnect."""
     with lone.losing(c.Checkpoint):
         ann.close()
         lone.wait(10)

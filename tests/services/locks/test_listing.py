@@ -24,7 +24,7 @@ def claim(lone: Lone, lock: bytes, number: int, who: bytes = b"", acl: bytes = b
     add(lone, b"%b/x__lock__%010d" % (lock, number), who, acl, kind=EPHEMERAL, owner=number + 1)
 
 
-def surveyed(lone: Lone, part: bytes = b"", between: Any = lambda: None) -> LockListing:
+def listed(lone: Lone, part: bytes = b"", between: Any = lambda: None) -> LockListing:
     steps = list_locks(lone.machine, lone.cell.tracker, part)
     try:
         while True:
@@ -41,7 +41,7 @@ def test_age_decides_and_a_placeholder_only_delays() -> None:
     add(lone, b"/b/delayed__lock__0000000000", kind=PLACEHOLDER)
     claim(lone, b"/b", 1, b"next")
     add(lone, b"/member", kind=EPHEMERAL, owner=1)
-    found = {it.path: [(c.state, c.who) for c in it.claims] for it in surveyed(lone).locks}
+    found = {it.path: [(c.state, c.who) for c in it.claims] for it in listed(lone).locks}
     assert found == {
         "/a": [("holds", "first\\xff"), ("waits", "made up")],
         "/b": [("delays", ""), ("waits", "next")],
@@ -53,16 +53,16 @@ def test_acls_hide_locks_also_from_a_search() -> None:
     add(lone, b"/shut", acl=PRIVATE), add(lone, b"/shut/below"), add(lone, b"/open")
     claim(lone, b"/shut", 0), claim(lone, b"/shut/below", 1)
     claim(lone, b"/open", 2, b"secret", PRIVATE)
-    seen = surveyed(lone)
+    seen = listed(lone)
     assert [(it.path, it.claims[0].who) for it in seen.locks] == [("/open", "")]
     nothing = LockListing([], 0, 2, [], 0, True, lone.time_ms())
-    assert surveyed(lone, b"shut") == surveyed(lone, b"other") == nothing
+    assert listed(lone, b"shut") == listed(lone, b"other") == nothing
 
 
 def test_locks_that_the_password_opens_are_shown() -> None:
     lone, acl = Lone(), encode([(31, b"digest", b"default:*")])
     add(lone, b"/a", acl=acl), claim(lone, b"/a", 0, b"me", acl)
-    assert [(it.path, it.claims[0].who) for it in surveyed(lone).locks] == [("/a", "me")]
+    assert [(it.path, it.claims[0].who) for it in listed(lone).locks] == [("/a", "me")]
 
 
 def test_it_is_bounded_and_bears_changes_between_steps() -> None:
@@ -71,7 +71,7 @@ def test_it_is_bounded_and_bears_changes_between_steps() -> None:
         add(lone, b"/%d" % number), claim(lone, b"/%d" % number, 0)
     for number in range(1, 1000):
         claim(lone, b"/7", number, b"%d" % number)
-    seen = surveyed(lone)
+    seen = listed(lone)
     assert (seen.count, len(seen.locks)) == (300, LOCKS_SHOWN)
     longest = seen.locks[0]
     assert (longest.path, longest.count, len(longest.claims)) == ("/7", 1000, CLAIMS_SHOWN)
@@ -84,5 +84,5 @@ def test_it_is_bounded_and_bears_changes_between_steps() -> None:
         if len(steps) % 2 and doomed:
             tree.remove(doomed.pop(0))
 
-    assert all(it.claims[0].state == "holds" for it in surveyed(lone, between=release).locks)
+    assert all(it.claims[0].state == "holds" for it in listed(lone, between=release).locks)
     assert len(steps) > 1000

@@ -72,13 +72,13 @@ def test_an_acl_that_has_the_digest_itself_still_opens() -> None:
 
 
 @pytest.mark.parametrize(("asks", "after_s"), [(False, 1.25), (True, 0.25)])
-def test_strangers_give_up_their_sessions_when_these_get_scarce(asks: bool, after_s: float) -> None:
+def test_unauthenticated_sessions_end_when_sessions_get_scarce(asks: bool, after_s: float) -> None:
     lone = Lone(password=b"sesame", bounds=c.Bounds(sessions_max=10))
     ann, slow = logged_in(lone), lone.connect()
     lone.wait(15)
     slow.do(f.auth("default:sesame"))  # there was room, so it could take its time
-    for stranger in [lone.connect() for _ in range(8)]:
-        assert not asks or stranger.code(f.get("/")) == Code.NO_AUTH
+    for anonymous in [lone.connect() for _ in range(8)]:
+        assert not asks or anonymous.code(f.get("/")) == Code.NO_AUTH
     assert lone.connect().is_closed
     lone.wait(after_s)
     assert list(lone.machine.sessions) == [ann.session, slow.session]

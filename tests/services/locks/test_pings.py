@@ -1,4 +1,4 @@
-"""When pings are answered, and when a connection without confirmed news is closed."""
+"""When pings are answered, and when a connection without a confirmed heartbeat is closed."""
 
 from __future__ import annotations
 

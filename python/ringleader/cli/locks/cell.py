@@ -1,4 +1,4 @@
-"""`ringleader cell`: looks at the tree of the lock service, and changes it."""
+"""`ringleader cell`: shows and changes the znodes of the lock service."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ _version = click.option("--version", type=int, help="Refuse unless the znode has
 
 
 class _Group(click.Group):
+    """A command group that exits with code 3 if the outcome of a write is unknown."""
+
     def invoke(self, ctx: click.Context) -> Any:
+        """Run the subcommand, and turn `OutcomeUnknown` into a message and exit code 3."""
         try:
             return super().invoke(ctx)
         except OutcomeUnknown as error:  # not a refusal, which promises that nothing has changed
@@ -73,7 +76,7 @@ def get(connect: Connector, path: str, as_json: bool) -> None:
 @_version
 @cell_options
 def set_(connect: Connector, path: str, data: str, version: int | None) -> None:
-    """Write a znode, or create it.  DATA "-" is standard input."""
+    """Set the data of a znode, or create it. If DATA is "-", read standard input."""
     raw = sys.stdin.buffer.read(CELL_DATA_BYTES_MAX + 1) if data == "-" else os.fsencode(data)
     with connect() as client:
         client.set(path, raw, version=version)
@@ -81,13 +84,13 @@ def set_(connect: Connector, path: str, data: str, version: int | None) -> None:
 
 @cell.command()
 @click.argument("path")
-@click.option("-r", "--recursive", is_flag=True, help="Also all below it, one after the other.")
+@click.option("-r", "--recursive", is_flag=True, help="Also delete its descendants, one by one.")
 @_version
 @cell_options
 def rm(connect: Connector, path: str, recursive: bool, version: int | None) -> None:
     """Delete a znode."""
     if recursive and (path == "/" or version is not None):
-        raise click.UsageError("--recursive takes neither / nor --version.")
+        raise click.UsageError("--recursive cannot be used on / or with --version.")
     with working("listing") as bar, connect() as client:
         paths = [path]
         for each in paths if recursive else ():
@@ -102,13 +105,13 @@ def rm(connect: Connector, path: str, recursive: bool, version: int | None) -> N
 
 @cell.command()
 @click.argument("path")
-@click.option("--count", type=click.IntRange(1), help="End after so many changes.")
+@click.option("--count", type=click.IntRange(1), help="Exit after this number of changes.")
 @json_option
 @cell_options
 def watch(connect: Connector, path: str, count: int | None, as_json: bool) -> None:
     """Print a line for each change at or below a path.
 
-    "unknown" says that changes may have been missed.
+    A line with "unknown" means that changes may have been missed.
     """
     changes: Queue[Change] = Queue(1000)
     with connect() as client, client.watch(path, changes.put):
@@ -159,7 +162,7 @@ def sessions(connect: Connector, as_json: bool) -> None:
 def check(
     connect: Connector, sequencer: str, path: str | None, exclusive: bool, as_json: bool
 ) -> None:
-    """Exit with 0 if a sequencer holds its lock, else with 1.
+    """Exit with 0 if a sequencer (a fencing token) holds its lock, else with 1.
 
     With PATH, it must be a sequencer of that lock.
     """
@@ -175,14 +178,16 @@ def check(
 
 
 def _text(data: bytes) -> str:
+    """Decode a znode's data for display, with escapes for bytes that are not UTF-8."""
     return data.decode(errors="backslashreplace")
 
 
 def _show(headers: Sequence[str], rows: Sequence[Sequence[object]], as_json: bool) -> None:
+    """Print rows as an aligned table, or as a JSON list of objects."""
     if as_json:
         print_json([dict(zip(headers, row, strict=True)) for row in rows])
         return
-    # Other clients chose the data: it must not steer the terminal.
+    # Other clients chose the data, so it must not send control characters to the terminal.
     lines = [[str(x) if str(x).isprintable() else repr(x) for x in row] for row in (headers, *rows)]
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     for line in lines:

@@ -24,7 +24,7 @@ EXIT_TAKEN = 75
 @click.command()
 @click.argument("path")
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND...")
-@click.option("--shared", is_flag=True, help="Hold it together with other shared holders.")
+@click.option("--shared", is_flag=True, help="Take a shared lock instead of an exclusive one.")
 @click.option(
     "--wait", type=duration, metavar="TIME", help="Give up after this time; 0: try only once."
 )
@@ -34,7 +34,7 @@ EXIT_TAKEN = 75
     metavar="TIME",
     help="If a holder's session expires, the lock stays taken for this time; at most 60s.",
 )
-@click.option("--data", help="What `cell holders` shows.  [default: HOSTNAME:PID]")
+@click.option("--data", help="Text for `cell holders` to show.  [default: HOSTNAME:PID]")
 @click.option(
     "--like",
     type=click.Choice(list(NAMES)),
@@ -53,9 +53,9 @@ def lock(
 ) -> None:
     """Run a command while holding the lock at PATH.
 
-    The command gets RINGLEADER_SEQUENCER in its environment, and the signals of this process.  If
+    The command gets RINGLEADER_SEQUENCER in its environment, and the signals of this process. If
     the lock is in doubt, the command and its children get SIGTERM, and SIGKILL a sixth of --timeout
-    later, before another can hold the lock.  So do children that outlive the command.  If
+    later, before another can hold the lock. So do children that outlive the command. If
     the processes of ringleader are killed, the command and its children get SIGKILL at once.
 
     Exit codes: the command's, or 128 and its signal; 2 refused; 75 not acquired within --wait; 76

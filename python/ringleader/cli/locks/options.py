@@ -1,4 +1,4 @@
-"""How the commands find their cell."""
+"""The options by which `ringleader lock` and `ringleader cell` find and reach the lock service."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _UNITS = {"ms": 0.001, "s": 1, "": 1, "m": 60, "h": 3600}
 
 
 class Connector(NamedTuple):
-    """What the options say about the cell.  Call it to open a session."""
+    """The connection settings from the command line. Call the object to open a session."""
 
     hosts: str
     timeout: float
@@ -30,7 +30,8 @@ class Connector(NamedTuple):
     tls: ssl.SSLContext | None
 
     def __call__(self, *, chroot: bool = True, wait: float | None = None) -> locks.Cell:
-        """A short `wait` ends the attempts early, but not before each server has had one."""
+        """Open a session. A short `wait` ends the attempts to connect early, but not before each
+        server was tried once. Without `chroot`, a path after the hosts is ignored."""
         if wait is not None:
             wait = min(self.timeout, max(wait, round_s(parse_hosts(self.hosts)[0], self.timeout)))
         return locks.connect(
@@ -43,7 +44,7 @@ class Connector(NamedTuple):
 
 
 def duration(given: str) -> float:
-    """The type of an option that is a time."""
+    """Parse the value of an option such as 30s, 500ms or 2m, and return it in seconds."""
     parts = re.fullmatch(r"([0-9]*\.?[0-9]+)(ms|s|m|h|)", str(given))
     if not parts:
         raise click.BadParameter(f"{given!r} is not a time such as 30s, 500ms or 2m.")
@@ -51,7 +52,8 @@ def duration(given: str) -> float:
 
 
 def cell_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the options that name a cell.  The command gets a `Connector` as its first argument."""
+    """Add the options for connecting to the lock service to a command. The command gets a
+    `Connector` as its first argument."""
 
     @dir_option
     @config_option
@@ -102,7 +104,8 @@ def cell_options(command: Callable[..., None]) -> Callable[..., None]:
 def _from_cluster_file(
     directory: str | None, file: str | None, password: str | None, ca: str | None
 ) -> tuple[str, str | None, str | None]:
-    """The hosts of a cluster's cell, and its password and authority unless they are given."""
+    """Return the hosts of a cluster's lock service, and its password and certificate authority
+    unless these are given."""
     with needed("node", "reading a cluster file"):
         from ringleader.cli.cluster.finding import cluster_of
 
@@ -124,10 +127,13 @@ def _from_cluster_file(
 
 
 def _tls(ca: str) -> ssl.SSLContext:
+    """Return a TLS context that trusts the authority in the file `ca`, or those of the system if
+    `ca` is empty."""
     if not ca:
         return ssl.create_default_context()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False  # as in `bench`: a cluster's own authority names nodes
+    # A cluster's own authority certifies node names, not host names.
+    context.check_hostname = False
     try:
         context.load_verify_locations(ca)
     except OSError as error:

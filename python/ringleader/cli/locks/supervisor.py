@@ -1,9 +1,9 @@
-"""The process between `ringleader lock` and its command.
+"""The supervisor process between `ringleader lock` and its command.
 
-It is told again and again until when the lock is safe, and ends the command when that time has
-come.  So the command also ends in time if `ringleader lock` is killed or stopped.  The command
-stays in our process group, and so keeps its terminal.  If both processes are killed, `watchdog`
-kills the command.
+`ringleader lock` keeps telling the supervisor until when the lock is safe, and the supervisor ends
+the command when that time has come. So the command also ends in time if `ringleader lock` is killed
+or stopped. The command stays in our process group, and so keeps its terminal. If both processes are
+killed, `watchdog` kills the command.
 """
 
 from __future__ import annotations
@@ -32,17 +32,22 @@ _PR_SET_CHILD_SUBREAPER = 36
 
 
 def on_signals(names: Sequence[str], handler: Callable[[int], object]) -> None:
+    """Install a handler for the named signals, except for those that are ignored."""
     for number in map(signal.Signals.__getitem__, names):
         if signal.getsignal(number) != signal.SIG_IGN:  # what nohup ignores stays ignored
             signal.signal(number, lambda number, _: handler(number))
 
 
 class Supervisor:
-    """Forks, so make it before the session has a thread."""
+    """A child process that runs a command, and ends it when its lock is no longer safe.
+
+    The constructor forks, so call it before the session starts a thread.
+    """
 
     def __init__(self, command: Sequence[str]) -> None:
         self._watchdog = Watchdog()  # before this process adopts orphans, so it is no descendant
-        self._unrelated = _descendants()  # of a shell that this process has replaced
+        # Children of a shell that this process has replaced by exec are not the command's.
+        self._unrelated = _descendants()
         self._pipe, other = Pipe()
         self._pid = os.fork()
         _adopt_orphans()
@@ -60,11 +65,12 @@ class Supervisor:
         other.close()
 
     def run(self, held: Held, timeout_s: float) -> int:
-        """Run the command.  Returns the exit code when it and its children are gone."""
+        """Run the command while the lock is held, and pass signals on to it. Return the exit code
+        once the command and its children are gone. `timeout_s` is the session's timeout."""
         signals: list[int] = []
         on_signals(PASSED_ON, lambda number: None if _was_typed(number) else signals.append(number))
         with suppress(ConnectionError):
-            # Half of the time between doubt and expiry is the command's, to end by itself.
+            # The command gets half of the time between doubt and expiry to end by itself.
             self._pipe.send((held.sequencer, timeout_s * (1 - SAFE) / 2, now() + held.remaining))
             while not self._pipe.poll(_STEP_S):
                 now_s, left_s = now(), held.remaining  # in this order, a pause does no harm
@@ -80,6 +86,8 @@ class Supervisor:
 
 
 def _supervise(pipe: Connection, command: Sequence[str], watchdog: Watchdog) -> int:
+    """Run in the supervisor process: start the command once the lock is held, and end it and its
+    descendants when the lock's deadline passes. Return the exit code."""
     on_signals((*PASSED_ON, "SIGTSTP", "SIGTTIN"), lambda number: None)
     sequencer, notice_s, safe_until = pipe.recv()
     environment = {**os.environ, "RINGLEADER_SEQUENCER": sequencer, watchdog.mark: "1"}
@@ -108,7 +116,8 @@ def _supervise(pipe: Connection, command: Sequence[str], watchdog: Watchdog) -> 
 
 
 def _end_all(kill_s: float, spared: Set[int] = frozenset()) -> None:
-    """Ask all descendants to end, kill them at `kill_s`, and wait until they are gone."""
+    """Send SIGTERM to all descendants, SIGKILL from the time `kill_s` on, and wait until they are
+    gone."""
     _signal(left := _descendants(spared), signal.SIGTERM)
     while left:
         if now() >= kill_s:
@@ -119,7 +128,10 @@ def _end_all(kill_s: float, spared: Set[int] = frozenset()) -> None:
 
 
 def _descendants(spared: Set[int] = frozenset()) -> set[int]:
-    """Not a process group: `timeout`, for one, leaves its group."""
+    """Return the ids of all descendants of this process, without the subtrees of `spared`.
+
+    A process group would not do, because programs such as `timeout` leave theirs.
+    """
     children: dict[int, list[int]] = {}
     for pid, parent in _parents().items():
         if pid not in spared:
@@ -131,6 +143,7 @@ def _descendants(spared: Set[int] = frozenset()) -> set[int]:
 
 
 def _parents() -> dict[int, int]:
+    """Return the parent's id for each process on this machine."""
     if sys.platform != "linux":
         with subprocess.Popen(["ps", "-A", "-opid=", "-oppid="], stdout=subprocess.PIPE) as ps:
             rows = map(bytes.split, ps.communicate()[0].splitlines())
@@ -144,13 +157,13 @@ def _parents() -> dict[int, int]:
 
 
 def _adopt_orphans() -> None:
-    """A descendant whose parent ends stays a descendant.  Only Linux can do that."""
+    """Become the parent of descendants whose own parent ends. Only Linux can do that."""
     if sys.platform == "linux":
         ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
 
 
 def _reap() -> dict[int, int]:
-    """The status of each child that has ended."""
+    """Collect the children that have ended, and return their wait statuses by process id."""
     ended = []
     with suppress(ChildProcessError):
         while (child := os.waitpid(-1, os.WNOHANG))[0]:
@@ -159,13 +172,14 @@ def _reap() -> dict[int, int]:
 
 
 def _signal(pids: set[int], number: int) -> None:
+    """Send a signal to processes, and skip those that are gone or belong to another user."""
     for pid in pids:
         with suppress(ProcessLookupError, PermissionError):
             os.kill(pid, number)
 
 
 def _was_typed(number: int) -> bool:
-    """Whether the terminal has probably sent this signal to the command already."""
+    """Return whether the terminal has probably sent this signal to the command already."""
     with suppress(OSError), open(os.ctermid(), "rb", buffering=0) as terminal:
         is_in_front = os.tcgetpgrp(terminal.fileno()) == os.getpgrp()
         return is_in_front and number in (signal.SIGINT, signal.SIGQUIT)
@@ -173,6 +187,7 @@ def _was_typed(number: int) -> bool:
 
 
 def _exit_code(status: int) -> int:
+    """Convert a wait status to an exit code as a shell does: 128 plus the signal for a signal."""
     code = os.waitstatus_to_exitcode(status)
     return code if code >= 0 else EXIT_SIGNAL - code
 

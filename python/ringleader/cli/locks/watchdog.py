@@ -1,9 +1,9 @@
 """Kills the command of `ringleader lock` if all processes of ringleader are killed.
 
-The watchdog is a shell in a session of its own.  It is not a child of ours and does not have our
-name, so a signal for a name, a process group or a tree of processes misses it.  It reads a pipe
-that only our processes hold open.  If the pipe closes before they have cancelled the watchdog, it
-kills the command.  On Linux it also kills every process that has inherited the command's `mark`.
+The watchdog is a shell in a session of its own. It is not a child of ours and does not have our
+name, so a signal for a name, a process group or a tree of processes misses it. It reads a pipe
+that only our processes hold open. If the pipe closes before they have cancelled the watchdog, it
+kills the command. On Linux it also kills every process that has inherited the command's `mark`.
 """
 
 from __future__ import annotations
@@ -32,7 +32,10 @@ exec 3<&0
 
 
 class Watchdog:
-    """`mark` is the name of a variable that the command must have in its environment."""
+    """A detached shell that kills a command if the processes that supervise it are killed.
+
+    `mark` is the name of a variable that the command must have in its environment.
+    """
 
     def __init__(self) -> None:
         #: Each run has its own name, so that a command under two locks has both.
@@ -60,10 +63,12 @@ class Watchdog:
         self._write_line(self.mark)
 
     def guard(self, pid: int) -> None:
+        """Tell the watchdog which process to kill if ringleader's processes die."""
         self._write_line(str(pid))
 
     def cancel(self) -> None:
-        """The command and its children are gone."""
+        """Let the watchdog exit without killing anything, because the command and its children are
+        gone."""
         self._write_line("cancel")
 
     def _write_line(self, line: str) -> None:

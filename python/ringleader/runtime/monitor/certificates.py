@@ -1,7 +1,7 @@
 """Checks a node's certificate against its authority, with TLS handshakes in memory.
 
 A real handshake finds every reason to refuse a certificate: for example that it has expired, or
-that its extendedKeyUsage allows servers but not clients.  A node is both, to every other node.
+that its extendedKeyUsage allows servers but not clients. A node is both, to every other node.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from ringleader.runtime.net import tls
 from ringleader.runtime.net.handshake import certificate_names
 
 _DAY_SECONDS = 86_400
-#: Messages that a handshake takes, and some more.
+#: The most round trips of a handshake in memory. A real one needs fewer.
 _TURNS_MAX = 10
 
-#: OpenSSL's numbers of what is wrong (X509_V_ERR_...), those that time or another authority do not
-#: cure, and what to do.
+#: OpenSSL's verification errors (X509_V_ERR_...), those of them that neither waiting nor another
+#: authority can fix, and the remedy for each.
 _EXPIRED, _NOT_YET, _PURPOSE = 10, 9, 26
 _LASTING = frozenset((_EXPIRED, _PURPOSE))
 _ADVICE = {
@@ -37,12 +37,12 @@ _UNSIGNED = "it must be signed by tls.ca; append intermediate certificates to it
 
 @dataclass
 class CertificateProblems:
-    """The problems of a node's certificate, in words.
+    """The problems of a node's TLS certificate, as messages for the operator.
 
     Attributes:
-        fatal: why no other node will ever accept it.
+        fatal: why no other node will ever accept the certificate.
         faults: why other nodes, or clients that check certificates, refuse it now.
-        advice: it works, but expires soon, or some clients may refuse it.
+        advice: warnings that it expires soon, or that some clients may refuse it.
         end_s: when it or its authority expires, in seconds since 1970; None if unknown.
     """
 
@@ -53,7 +53,8 @@ class CertificateProblems:
 
 
 def check_certificate(config: ClusterConfig, name: str) -> CertificateProblems:
-    """Check the certificate of this node in all its roles.
+    """Check that other nodes and clients would accept the TLS certificate of the node `name`, and
+    return the problems.
 
     Raises:
         ClusterFileError: a file of `[tls]` is unusable, or the key does not match the certificate.
@@ -85,8 +86,8 @@ def check_certificate(config: ClusterConfig, name: str) -> CertificateProblems:
 
 
 def _signers(settings: Tls) -> list[dict[str, Any]]:
-    """The authorities of `tls.ca` that vouch for the certificate.  Names do not tell: an old
-    authority and its successor often have the same."""
+    """Return the authorities in `tls.ca` that verify the node's certificate. Each is tried in a
+    handshake, because an old authority and its successor often have the same name."""
     bundle, server = _client(settings), tls.any_port(settings)
     signers: list[dict[str, Any]] = []
     for authority in bundle.get_ca_certs(binary_form=True):
@@ -103,7 +104,8 @@ def _signers(settings: Tls) -> list[dict[str, Any]]:
 def _try_as_peer(
     settings: Tls, port: ssl.SSLContext, dial: ssl.SSLContext, found: CertificateProblems
 ) -> dict[str, Any] | None:
-    """The certificate, if other nodes accept it."""
+    """Try the certificate as the server and as the client of a connection between nodes. Return it
+    if it is accepted as both. Otherwise add the reasons to `found`, and return None."""
     server = tls.any_port(settings)
     client = tls.peer_dial(settings)
     assert client is not None
@@ -127,7 +129,8 @@ def _try_as_peer(
 def _try_for_clients(
     settings: Tls, own: ssl.SSLContext, found: CertificateProblems
 ) -> dict[str, Any] | None:
-    """The certificate, if clients that trust its authority accept it."""
+    """Return the certificate if clients that trust its authority accept it. Otherwise add the
+    reason to `found`, and return None."""
     client = _client(settings)
     try:
         return _handshake(client, own)[0].getpeercert()
@@ -160,7 +163,7 @@ def _advise_for_clients(
 
 
 def _client(settings: Tls) -> ssl.SSLContext:
-    """A client that trusts the authority; where none is named, the certificate itself."""
+    """Return a client context that trusts `tls.ca`, or without one the certificate itself."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.load_verify_locations(settings.ca or settings.cert)
@@ -172,10 +175,10 @@ def _client(settings: Tls) -> ssl.SSLContext:
 def _handshake(
     client: ssl.SSLContext, server: ssl.SSLContext, host: str | None = None
 ) -> tuple[ssl.SSLObject, ssl.SSLObject]:
-    """Both sides of a connection in memory.
+    """Run a TLS handshake in memory, and return the client's and the server's end.
 
     Raises:
-        ssl.SSLError: one of them refuses the other.
+        ssl.SSLError: one side refuses the other.
     """
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
     sides = (
@@ -195,6 +198,7 @@ def _handshake(
 
 
 def _reason(error: ssl.SSLError) -> tuple[int, str]:
+    """Return OpenSSL's verification code for an error, or 0, and its description."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return error.verify_code, error.verify_message
     return 0, error.reason or str(error)
@@ -203,7 +207,7 @@ def _reason(error: ssl.SSLError) -> tuple[int, str]:
 def _check_expiry(
     what: str, certificates: Sequence[dict[str, Any]], found: CertificateProblems
 ) -> None:
-    """Whether the last of these expires soon."""
+    """Record in `found` when the last of these certificates expires, and warn if that is soon."""
     ends = [ssl.cert_time_to_seconds(each["notAfter"]) for each in certificates]
     if ends and (found.end_s is None or max(ends) < found.end_s):
         found.end_s = max(ends)

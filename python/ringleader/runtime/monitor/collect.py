@@ -1,4 +1,4 @@
-"""The status of a whole cluster, combined from the answers of all its nodes.
+"""Collects the status of all nodes over HTTP, and merges it into the status of the cluster.
 
     {"nodes": [{"name", "dc", "zone", "pid", "host", "port", "peer_port", "http_port", "alive",
                 "ready", "failed", "waiting", "started", "version", "level", "knows", "shards",
@@ -10,15 +10,16 @@
                "troubles"},
      "leaderless": [...], "serving": ...}
 
-A shard's numbers come from its leader.  If no leader answers, `leader` is None, and the numbers are
-those of its most advanced replica.  `lag` is the number of entries that each other replica lacks,
-if that is known.  `faults` has a word for each replica that is not sound; see `verdict.ClusterHealth`.
-If a node does not answer, its `version`, `level` and `knows` are None.
-A node's `problems` make `ringleader status --check` fail; its `warnings` do not.  `leaderless` has
+A shard's numbers come from its leader. If no leader answers, `leader` is None, and the numbers are
+those of its most advanced replica. `lag` is the number of entries that each other replica lacks,
+if that is known. `faults` has a word for each replica that has a problem; see
+`verdict.ClusterHealth`. If a node does not answer, its `version`, `level` and `knows` are None.
+
+A node's `problems` make `ringleader status --check` fail; its `warnings` do not. `leaderless` has
 the numbers of the groups without a leader, those of the map and the lock service included.
 `serving` is true if there is no problem, except that writes may be refused with -OOM.
 
-`locks` is None without a `[locks]` table.  `hosts` is what ZooKeeper clients connect to, and
+`locks` is None without a `[locks]` table. `hosts` is what ZooKeeper clients connect to, and
 `troubles` has the reason for each replica that does not serve.
 """
 
@@ -49,7 +50,7 @@ ANSWER_SECONDS = 2.0
 async def fetch(
     host: str, port: int, path: str = "/status", *, seconds: float = ANSWER_SECONDS
 ) -> tuple[int, bytes]:
-    """Send one GET request.  Returns the status code and the body.
+    """Send one HTTP GET request, and return the status code and the body of the response.
 
     Raises:
         OSError: there was no answer in time.
@@ -74,12 +75,13 @@ async def fetch(
     head, _, body = bytes(answer).partition(b"\r\n\r\n")
     parts = head.split(b" ", 2)
     if len(parts) < 3 or not parts[0].startswith(b"HTTP/1.") or not parts[1].isdigit():
-        raise ValueError("another program answers at this port")
+        raise ValueError("another program answers at this port: check http_port")
     return int(parts[1]), body
 
 
 async def fetch_page(node: NodeConfig, path: str, seconds: float = ANSWER_SECONDS) -> bytes | str:
-    """A page of a node, or the reason why there is none."""
+    """Fetch a path from a node's HTTP port. Return the body as bytes, or the reason for a failure
+    as a string."""
     try:
         code, body = await fetch(node.host, node.http_port, path, seconds=seconds)
     except (OSError, ValueError) as error:
@@ -92,7 +94,7 @@ async def fetch_page(node: NodeConfig, path: str, seconds: float = ANSWER_SECOND
 async def fetch_status(
     node: NodeConfig, *, seconds: float = ANSWER_SECONDS
 ) -> LocalNodeStatus | str:
-    """A node's status, or the reason why there is none."""
+    """Fetch a node's /status. Return it decoded, or the reason for a failure as a string."""
     if isinstance(body := await fetch_page(node, "/status", seconds), str):
         return body
     try:
@@ -107,11 +109,12 @@ async def fetch_status(
 async def collect_status(
     config: ClusterConfig, *, pids: Mapping[str, int] | None = None, seconds: float = ANSWER_SECONDS
 ) -> dict[str, Any]:
-    """The status of the whole cluster.  If it has a map, `config` only tells whom to ask first.
+    """Ask all nodes for their status, and return the merged status of the cluster. If the cluster
+    has a newer map, `config` only says which nodes to ask first.
 
     Args:
         pids: process ids of local nodes, shown for nodes that do not answer.
-        seconds: time to wait for the answers.  All nodes are asked at once.
+        seconds: time to wait for the answers. All nodes are asked at once.
     """
     answers: dict[str, LocalNodeStatus | str] = {}
     asked: set[tuple[str, str, int]] = set()
@@ -141,7 +144,8 @@ def merge_statuses(
     answers: Mapping[str, LocalNodeStatus | str],
     pids: Mapping[str, int] | None = None,
 ) -> dict[str, Any]:
-    """The result of `collect_status`, from each node's status, or the reason why there is none."""
+    """Merge the nodes' answers into the status of the cluster, as the module describes it. An
+    answer is a node's status, or the reason why there is none."""
     steps = merge_statuses_in_steps(config, answers, pids)
     try:
         while True:
@@ -156,7 +160,8 @@ def merge_statuses_in_steps(
     answers: Mapping[str, LocalNodeStatus | str],
     pids: Mapping[str, int] | None = None,
 ) -> Generator[None, None, dict[str, Any]]:
-    """`merge_statuses` in short steps, for a node's event loop."""
+    """Merge the nodes' answers into the status of the cluster. The generator yields between short
+    steps, so that a node's event loop can run it."""
     by_shard: dict[int, list[tuple[str, Mapping[str, Any]]]] = {}
     nodes: list[dict[str, Any]] = []
     health = yield from _health(config, answers)
@@ -243,12 +248,14 @@ def merge_statuses_in_steps(
 
 
 def _leads(shard: Mapping[str, Any]) -> bool:
+    """Return whether a replica's status says that it leads and has not failed."""
     return shard.get("role") == "leader" and shard.get("failed") is None
 
 
 def _health(
     config: ClusterConfig, answers: Mapping[str, LocalNodeStatus | str]
 ) -> Generator[None, None, ClusterHealth]:
+    """Compute the health of the cluster from the nodes' answers, in short steps."""
     groups = {spec.number: spec.replicas for spec in config.layout.shards}
     if config.cell is not None:
         groups[CELL_GROUP] = config.cell.replicas
@@ -281,6 +288,8 @@ def _health(
 def _locks(
     config: ClusterConfig, answers: Mapping[str, LocalNodeStatus | str], health: ClusterHealth
 ) -> dict[str, Any] | None:
+    """Return the lock service's part of the cluster's status, or None if there is no lock
+    service."""
     if config.cell is None:
         return None
     reports: dict[str, LocksStatus] = {}
@@ -319,7 +328,8 @@ def _locks(
 
 
 def problems(status: Mapping[str, Any]) -> list[str]:
-    """All that is wrong in the result of `collect_status`, in words.  What stops clients comes first."""
+    """Return a message for each problem in the result of `collect_status`. Groups without a leader
+    come first, because they stop clients."""
     found = (
         [f"no leader for {describe_groups(status['leaderless'])}"] if status["leaderless"] else []
     )
@@ -327,5 +337,5 @@ def problems(status: Mapping[str, Any]) -> list[str]:
 
 
 def is_serving(status: Mapping[str, Any]) -> bool:
-    """Whether the cluster has started: it has no `problems` but writes that it refuses."""
+    """Return whether the result of `collect_status` shows no problem other than refused writes."""
     return bool(status["serving"])

@@ -20,12 +20,12 @@ from ringleader.runtime.monitor import state, verdict
 from ringleader.runtime.monitor.state import Fault, NodeState, ReplicaStates
 from ringleader.runtime.monitor.verdict import Severity
 
-#: An older release gives lag only in entries.  A replica that lacks this many counts as lagging.
+#: An older release gives lag only in entries. A replica that lacks this many counts as lagging.
 LAGGING_ENTRIES = 1000
 
 
 class ShardStatus(TypedDict, total=False):
-    """One replica of one shard.
+    """The status of this node's replica of one shard.
 
     Attributes:
         id: the shard's number.
@@ -36,10 +36,10 @@ class ShardStatus(TypedDict, total=False):
         lag: for each other replica, by name, the entries that it lacks; only on the leader, and
             only as far as `known_lag` keeps it.
         has_lease: whether the leader can read without asking a quorum.
-        rests: it is idle, and shares its heartbeats with other shards.
+        rests: whether the shard is quiesced: it is idle, and shares heartbeats with other shards.
         keys, bytes: number of keys, and their approximate size with values.
         failed: why the replica has stopped for good, or None.
-        moving: it is still coming, or is going, so it need not know a leader.
+        moving: whether the replica is being added or removed, so it need not know a leader.
     """
 
     id: int
@@ -58,15 +58,17 @@ class ShardStatus(TypedDict, total=False):
 
 
 class LocksStatus(TypedDict, total=False):
-    """One replica of the lock service.  Until it has begun, only `port` and `waiting` are there.
+    """The status of this node's replica of the lock service. Until the replica has started, only
+    `port` and `waiting` are present.
 
     Attributes:
-        waiting, failed: why it has not begun, or has stopped for good; else None.
-        leader, term: as of a shard.
-        zxid, znodes, bytes, sessions: of the whole cell, as this replica has it.
-        connections, watches, requests: of this node's clients.
-        closed: connections that this node ended, by reason.
-        refused: requests and connections, by the bound that they met.
+        waiting, failed: why the replica does not serve yet, or has stopped for good; else None.
+        leader, term: the name of the leader, or None if it is unknown, and the term.
+        zxid, znodes, bytes, sessions: the last applied write and the totals of the whole cell, as
+            this replica has them.
+        connections, watches, requests: the counts for this node's clients.
+        closed: the connections that this node has closed, by reason.
+        refused: the refused requests and connections, by the limit that they exceeded.
     """
 
     port: int
@@ -86,19 +88,20 @@ class LocksStatus(TypedDict, total=False):
 
 
 class LocalNodeStatus(TypedDict, total=False):
-    """One node.  Counters begin at 0 when the node starts, and never decrease.
+    """The status that one node reports about itself at /status. Counters begin at 0 when the node
+    starts, and never decrease.
 
     Attributes:
         name, dc, pid, version: the node's name, datacenter, process id and release.
-        level: the level in force on this node; see `runtime.datadir.level`.
-        epoch: of its cluster map; 0 without one.
-        moves: replicas that are on their way, in the whole cluster.
-        knows: the highest level that it knows.
+        level: the active feature level on this node; see `runtime.datadir.level`.
+        epoch: the epoch of its cluster map; 0 without one.
+        moves: the number of replicas that are being moved in the whole cluster.
+        knows: the highest feature level that its release supports.
         host, port: the address for clients.
         started: start time, in seconds since 1970.
         ready: whether it accepts commands: it has recovered, and is not stopping.
         failed: why the node has stopped for good, or None.
-        waiting: why it does not take part in all its shards, or None.
+        waiting: why it does not vote in all its shards yet, or None.
         cut_off: whether it reaches the leader of no shard at all.
         refuses_writes: whether it lacks memory, or one of its shards disk space, for more data.
         data_bytes, memory_bytes_max, memory_full, no_room: as in `state.NodeState`.
@@ -165,7 +168,7 @@ class LocalNodeStatus(TypedDict, total=False):
 
 
 def node_state(status: LocalNodeStatus) -> NodeState:
-    """Return the state in the status of a node of any release."""
+    """Convert the status of a node of any release into the `NodeState` that health checks use."""
     return NodeState(
         ready=bool(status.get("ready")),
         failed=status.get("failed") or "",
@@ -192,7 +195,8 @@ def node_state(status: LocalNodeStatus) -> NodeState:
 
 
 def _replica_states(status: LocalNodeStatus) -> ReplicaStates:
-    """An older release reports no `replica_states`.  Its shards and locks tell most of that."""
+    """Return the states of a node's replicas. An older release does not report them, so they are
+    derived from the status of its shards and its lock service."""
     with contextlib.suppress(msgspec.ValidationError):
         return msgspec.convert(status.get("replica_states"), ReplicaStates, str_keys=True)
     found = ReplicaStates(checks_followers=False)
@@ -218,7 +222,7 @@ def _replica_states(status: LocalNodeStatus) -> ReplicaStates:
 def known_lag(lag: Mapping[str, int], last: int, targets: Container[str] = ()) -> dict[str, int]:
     """Return a leader's `lag` without the replicas that seem to lack all entries up to `last`.
 
-    A new leader knows no position until a replica answers, and that is no lag.  Only the `targets`
+    A new leader knows no position until a replica answers, and that is no lag. Only the `targets`
     of moves do lack the whole log, until their copy has arrived.
     """
     return {name: count for name, count in lag.items() if count < last or name in targets}

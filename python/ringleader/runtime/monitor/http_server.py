@@ -6,14 +6,13 @@
     GET /health     the same, if also its replicas are up to date, and its shards have leaders
     GET /health/all the same, if also memory, disk space and certificate are in order
     GET /status     the node's `status()` as JSON, which `ringleader status` collects
-    GET /layout     the cluster's nodes and shards as JSON (`cluster.outline`)
+    GET /layout     the cluster's nodes and shards as JSON (`runtime.config.outline`)
     GET /metrics    metrics for Prometheus
 
 The event loop that serves clients also serves this port, so an answer proves that the loop runs.
-Each connection has one request.  Its size, its time, and the number of connections are limited.
+Each connection has one request. Its size, its time, and the number of connections are limited.
 
-`status()` of a node returns a `LocalNodeStatus`, whose values are all from the same moment.  The probes
-show what `verdict` makes of it.
+`health.py` defines the status, and `verdict.py` computes the results of the probes from it.
 """
 
 from __future__ import annotations
@@ -36,7 +35,8 @@ from ringleader.runtime.monitor.verdict import Severity
 TEXT = "text/plain; charset=utf-8"
 JSON = "application/json"
 PROMETHEUS = "text/plain; version=0.0.4; charset=utf-8"
-#: With each answer.  A browser loads nothing from elsewhere, and turns no text into markup.
+#: The headers of every response. They keep a browser from loading anything from elsewhere, and from
+#: turning text into markup.
 _HEADERS = {
     "Cache-Control": "no-store",
     "Connection": "close",
@@ -48,12 +48,13 @@ _HEADERS = {
     "X-Content-Type-Options": "nosniff",
 }
 
-#: Status, content type and body.
+#: A response: its status, its content type and its body.
 HttpResponse: TypeAlias = tuple[HTTPStatus, str, bytes]
 
 
 class HttpRequest(NamedTuple):
-    """A GET or HEAD.  Headers are named in lower case; `peer` and `local` are socket addresses."""
+    """A GET or HEAD request. Header names are in lower case. `peer` and `local` are the socket
+    addresses of the client and of the server."""
 
     target: str
     headers: Mapping[str, str]
@@ -69,14 +70,16 @@ _CHECKS = {
 
 
 class HealthServer:
-    """The server of the port.
+    """The HTTP server for a node's health probes, status, metrics and console.
 
     Args:
-        status: the node's.
-        metrics: the page of metrics, as `metrics.Metrics.page` makes it.
-        layout: the page of that name.
+        status: returns the node's current status.
+        metrics: returns the body of /metrics.
+        layout: returns the body of /layout.
 
-    `console` is asked first.  It returns what makes the answer, or None for others' paths.
+    Attributes:
+        console: sees each request first. It returns a coroutine function that makes the response,
+            or None if the path is not the console's.
     """
 
     def __init__(
@@ -92,12 +95,12 @@ class HealthServer:
         self._status = status
         self._metrics = metrics
         self._server: asyncio.Server | None = None
-        #: As they came.
+        #: Open connections, oldest first.
         self._open: dict[_Connection, None] = {}
         self._now: LocalNodeStatus | None = None
 
     async def start(self, host: str, port: int) -> None:
-        """Listen.
+        """Start to accept HTTP connections at this address.
 
         Raises:
             OSError: the address cannot be listened on.
@@ -107,13 +110,13 @@ class HealthServer:
 
     @property
     def port(self) -> int:
-        """The port that is listened on."""
+        """The TCP port on which the started server listens."""
         assert self._server is not None
         number: int = self._server.sockets[0].getsockname()[1]
         return number
 
     async def stop(self) -> None:
-        """Stop listening, and close what is open."""
+        """Stop listening, and close all open connections."""
         if self._server is not None:
             self._server.close()
             for connection in list(self._open):
@@ -121,17 +124,19 @@ class HealthServer:
             await self._server.wait_closed()
 
     def _looked_up(self) -> LocalNodeStatus:
-        """The node's status.  Requests in the same iteration of the event loop share it."""
+        """Return the node's status. Requests in the same iteration of the event loop share it."""
         if self._now is None:
             self._now = self._status()
             asyncio.get_running_loop().call_soon(self._forget)
         return self._now
 
     def _forget(self) -> None:
+        """Drop the cached status, so that the next request computes a new one."""
         self._now = None
 
     def answer(self, method: str, path: str) -> HttpResponse:
-        """Status, content type and body of the answer to one request."""
+        """Return the status, content type and body of the response to a request for a monitoring
+        path."""
         if method not in {"GET", "HEAD"}:
             return HTTPStatus.METHOD_NOT_ALLOWED, TEXT, b"only GET and HEAD\n"
         match path.partition("?")[0]:
@@ -154,13 +159,13 @@ class HealthServer:
 
 
 def _failure(error: Exception) -> HttpResponse:
-    """The client is told; the node continues."""
+    """Return a response with status 500 that describes an error. The node keeps running."""
     words = f"{type(error).__name__}: {error}\n".encode(errors="replace")
     return HTTPStatus.INTERNAL_SERVER_ERROR, TEXT, words
 
 
 class _Connection(asyncio.Protocol):
-    """One request, one answer."""
+    """One HTTP connection, which is closed after one request and its response."""
 
     def __init__(self, server: HealthServer) -> None:
         self._server = server
@@ -171,6 +176,7 @@ class _Connection(asyncio.Protocol):
         self._task: asyncio.Task[None] | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Register the connection and start its timeout. At the limit, close the oldest one."""
         self._transport = transport = cast(asyncio.Transport, transport)
         if len(self._server._open) >= HTTP_CONNECTIONS_MAX:
             next(iter(self._server._open)).abort()  # the oldest: idle ones must not block others
@@ -178,6 +184,7 @@ class _Connection(asyncio.Protocol):
         self._timer = asyncio.get_running_loop().call_later(HTTP_SECONDS_MAX, self.abort)
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Unregister the connection, and cancel its timeout and any response in progress."""
         self._server._open.pop(self, None)
         if self._timer is not None:
             self._timer.cancel()
@@ -185,15 +192,18 @@ class _Connection(asyncio.Protocol):
             self._task.cancel()
 
     def eof_received(self) -> bool:
-        return self._task is not None  # the answer is still to come
+        """Keep the connection open after the client's EOF while the console's response is
+        pending."""
+        return self._task is not None
 
     def abort(self) -> None:
-        """Close at once, and discard unsent data."""
+        """Close the connection at once, and discard unsent data."""
         self._server._open.pop(self, None)
         if self._transport is not None:
             self._transport.abort()
 
     def data_received(self, data: bytes) -> None:
+        """Buffer the request, and respond once its headers are complete or too long."""
         if self._answered:
             return
         self._received += data
@@ -222,6 +232,7 @@ class _Connection(asyncio.Protocol):
             self._send(method, *_failure(error))
 
     def _request(self, target: str, fields: Sequence[bytes]) -> HttpRequest:
+        """Parse the header lines of a request for the console."""
         assert self._transport is not None
         pairs = (field.decode("latin-1").partition(":") for field in fields)
         headers = {name.lower(): value.strip(" \t") for name, _, value in pairs}
@@ -229,6 +240,7 @@ class _Connection(asyncio.Protocol):
         return HttpRequest(target, headers, about("peername"), about("sockname"))
 
     async def _send_later(self, method: str, make: Callable[[], Awaitable[HttpResponse]]) -> None:
+        """Wait for the console's response, and send it if the connection is still open."""
         try:
             answer = await make()
         except Exception as error:
@@ -237,6 +249,7 @@ class _Connection(asyncio.Protocol):
             self._send(method, *answer)
 
     def _send(self, method: str, status: HTTPStatus, kind: str, body: bytes) -> None:
+        """Write a response, and close the connection."""
         assert self._transport is not None
         self._answered = True
         headers = {"Content-Type": kind, "Content-Length": len(body), **_HEADERS}

@@ -1,7 +1,7 @@
-"""Logs who leads a node's groups, and why that changed.
+"""Logs the changes of leader in a node's consensus groups, with their likely causes.
 
-Consensus gives no reasons.  They are what this node knows of the old leader at that moment.
-Groups with the same news share a line: a node that dies may have led hundreds.
+Consensus gives no reasons, so a cause is what this node knows of the old leader at that moment.
+Groups with the same change share a log line, because a node that dies may have led hundreds.
 """
 
 from __future__ import annotations
@@ -19,21 +19,23 @@ _LogLine = tuple[str, dict[str, str]]
 
 @dataclass(slots=True)
 class _Group:
+    """The last known leadership of one consensus group."""
+
     spec: ShardLayout
     #: The last known leader, and its term.
     leader: str = ""
     term: int = 0
-    #: Since when there is none.
+    #: Since when the group has had no leader; None while it has one.
     lost_s: float | None = None
     is_warned: bool = False
 
 
 class LeaderChangeLogger:
-    """See the module docstring.
+    """Logs elections, new leaders and long times without a leader in a node's consensus groups.
 
     Args:
-        absence: why a node cannot lead or vote, such as "is stopping"; or "".
-        warn_after_s: a longer election gets a warning.
+        absence: returns why a node cannot lead or vote, such as "is stopping"; or "".
+        warn_after_s: an election that takes longer gets a warning.
     """
 
     def __init__(
@@ -50,18 +52,19 @@ class LeaderChangeLogger:
         self.use(specs)
 
     def use(self, specs: Iterable[ShardLayout]) -> None:
-        """These are the node's groups now."""
+        """Set the groups to observe, and keep what is known of those that were observed before."""
         known, self._groups = self._groups, {}
         for spec in specs:
             group = self._groups[spec.number] = known.get(spec.number) or _Group(spec)
             group.spec = spec
 
     def observe(self, leaders: Mapping[int, tuple[object, int]], now_s: float) -> None:
-        """Log what has changed.  `leaders` has each group's leader or None, and its term."""
+        """Log the changes of leader since the last call. `leaders` has each group's leader, or
+        None, and its term."""
         lines: dict[tuple[str, tuple[tuple[str, str], ...]], list[str]] = {}
         for number, (leader, term) in leaders.items():
             if (group := self._groups.get(number)) is None:
-                continue  # the replica is still coming, or is going
+                continue  # the replica is being added or removed
             line = (
                 self._on_leader(group, str(leader), term)
                 if leader
@@ -74,14 +77,15 @@ class LeaderChangeLogger:
             log(event, shards=",".join(labels), **dict(fields))
 
     def _on_leader(self, group: _Group, leader: str, term: int) -> _LogLine | None:
+        """Record a group's leader, and return the line to log if that is a change."""
         old = group.leader
         if leader == old and term == group.term and group.lost_s is None:
             return None
         rank = group.spec.priorities
         if not old:
-            why = "the first since this node started"
+            why = "it is the first leader since this node started"
         elif leader == old:
-            why = "it is heard again" if term == group.term else "it was elected again"
+            why = "it is reachable again" if term == group.term else "it was elected again"
         elif group.is_warned:
             why = "a majority votes again"
         elif not self._absence(old) and rank.get(leader, 0) > rank.get(old, 0):
@@ -92,6 +96,8 @@ class LeaderChangeLogger:
         return "new leader", {"leader": leader, "why": why}
 
     def _on_no_leader(self, group: _Group, now_s: float) -> _LogLine | None:
+        """Record that a group has no leader. Return a line to log when the election begins, and
+        another when it has taken too long."""
         if group.lost_s is None:
             group.lost_s = now_s
             return ("election", {"why": self._why_replaced(group.leader)}) if group.leader else None
@@ -102,9 +108,12 @@ class LeaderChangeLogger:
         return "no leader", {"why": "; ".join(absent) or "all replicas answer, but none is elected"}
 
     def _why_replaced(self, old: str) -> str:
-        return f"{old} {self._absence(old) or 'handed over, or heartbeats came too late'}"
+        """Return the likely reason why the node `old` no longer leads."""
+        return (
+            f"{old} {self._absence(old) or 'transferred leadership, or its heartbeats were late'}"
+        )
 
 
 def group_label(number: int) -> str:
-    """A group's name in the log."""
+    """Return the name of a consensus group in log lines: a shard's number, "locks" or "map"."""
     return {CELL_GROUP: "locks", SHARDS_MAX: "map"}.get(number, str(number))

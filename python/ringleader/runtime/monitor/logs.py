@@ -2,7 +2,7 @@
 
     {"time": "2026-01-02T03:04:05.678Z", "level": "warning", "event": "...", "node": "eu-1", ...}
 
-Values with a key like "password" are hidden, and long values are cut.  Messages that libraries
+Values with a key like "password" are hidden, and long values are cut. Messages that libraries
 send to `logging` appear here, too.
 """
 
@@ -33,14 +33,14 @@ LEVELS = {
 #: The value is hidden if its key contains one of these.
 _SECRETS = ("password", "passwd", "secret", "token", "authorization", "credential", "private_key")
 _HIDDEN = "(hidden)"
-#: Only holds the level.  A structlog logger would keep the one that it was made with.
+#: Only holds the level. A structlog logger would keep the one that it was made with.
 _threshold = logging.NullHandler()
 
 
 def configure(
     level: str = "info", style: str = "auto", *, stream: TextIO | None = None, **bound: Any
 ) -> Logger:
-    """Set up the log of this process.  Returns its logger, which adds `bound` to every line.
+    """Set up the log of this process, and return a logger that adds `bound` to every line.
 
     Args:
         level: "debug", "info", "warning" or "error".
@@ -92,7 +92,7 @@ def configure(
 
 
 def set_level(level: str) -> None:
-    """Change the level of all loggers, also of those that exist."""
+    """Change the level of all loggers, including those that exist already."""
     _threshold.setLevel(LEVELS[level])
     logging.getLogger().setLevel(max(LEVELS[level], logging.INFO))
 
@@ -100,20 +100,24 @@ def set_level(level: str) -> None:
 def _filtered(
     logger: Any, method: str, event: MutableMapping[str, Any]
 ) -> MutableMapping[str, Any]:
+    """Drop a log event that is below the current level."""
     if LEVELS.get(event["level"], logging.CRITICAL) < _threshold.level:
         raise structlog.DropEvent
     return event
 
 
 def _ordered(logger: Any, method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
-    """A pager cuts long lines: when and what come first."""
+    """Put the time, the level and the event first in a log line, because a pager cuts long
+    lines."""
     return {key: event.get(key) for key in ("time", "level", "event")} | dict(event)
 
 
 class _Writer(structlog.WriteLogger):
-    """Drops a line that cannot be written.  A full disk must not break off the work that logs."""
+    """Writes log lines, and drops those that cannot be written. A full disk must not break off the
+    work that logs."""
 
     def msg(self, message: str) -> None:
+        """Write one log line, and ignore errors of the output."""
         with contextlib.suppress(OSError):
             super().msg(message)
 
@@ -128,6 +132,7 @@ class _Forward(logging.Handler):
         self._logger = logger
 
     def emit(self, record: logging.LogRecord) -> None:
+        """Write a record of the standard `logging` module to the node's log."""
         level = min(max(record.levelno, logging.DEBUG), logging.CRITICAL)
         info = {"exc_info": record.exc_info} if record.exc_info else {}
         self._logger.log(level, record.getMessage(), logger=record.name, **info)
@@ -136,7 +141,7 @@ class _Forward(logging.Handler):
 def _censored(
     logger: Any, method: str, event: MutableMapping[str, Any]
 ) -> MutableMapping[str, Any]:
-    """The event with secrets hidden and long values cut."""
+    """Hide the secrets in a log event, and cut its long values."""
     for key, value in event.items():
         if key != "exc_info":
             event[key] = _hidden(key, value)
@@ -144,6 +149,8 @@ def _censored(
 
 
 def _hidden(key: str, value: Any) -> Any:
+    """Return a value as it may be logged: hidden if its key names a secret, and cut if it is
+    long."""
     if any(secret in key.lower() for secret in _SECRETS) and isinstance(value, str | bytes):
         return _HIDDEN
     if isinstance(value, bytes | bytearray | memoryview):

@@ -1,6 +1,6 @@
 """A node's metrics for Prometheus.
 
-The hot path adds to plain integers, once per batch of commands.  All other metrics are read from
+The hot path adds to plain integers, once per batch of commands. All other metrics are read from
 `Node.status()` when a page is requested, and a page is built at most twice per second.
 
     metrics.commands("write", "ok", 37, seconds)      37 writes, with this latency each
@@ -48,9 +48,9 @@ class Latencies:
     """A histogram of durations, with a bucket for each power of two of microseconds.
 
     Attributes:
-        counts: bucket i has those of at most 2**i us, and more than half of it; the last one all
-            that took longer.
-        seconds: together.
+        counts: bucket i counts the durations above 2**(i-1) and up to 2**i microseconds. The first
+            bucket also counts all shorter ones, and the last bucket all longer ones.
+        seconds: the sum of all durations.
     """
 
     __slots__ = ("counts", "seconds")
@@ -66,7 +66,8 @@ class Latencies:
         self.seconds += seconds * count
 
     def buckets(self) -> list[tuple[str, float]]:
-        """As Prometheus has it: (upper bound in seconds, how many up to it)."""
+        """Return the cumulative buckets for Prometheus: each upper bound in seconds, with the
+        number of durations up to it."""
         found, below = [], 0
         for at, count in enumerate(self.counts):
             below += count
@@ -76,10 +77,10 @@ class Latencies:
 
 
 class Metrics:
-    """The counters of one node, and the page that shows them.
+    """Collects one node's counters, and renders all its metrics for Prometheus.
 
     Args:
-        status: the node's.
+        status: returns the node's current status, from which most metrics are read.
     """
 
     def __init__(self, status: Callable[[], LocalNodeStatus]) -> None:
@@ -100,30 +101,33 @@ class Metrics:
     # --- the hot path ---------------------------------------------------------------------------
 
     def commands(self, kind: str, outcome: str, count: int, seconds: float | None = None) -> None:
-        """`count` commands of one of `KINDS` had one of `OUTCOMES`, after `seconds` each."""
+        """Count `count` client commands of one of `KINDS` with one of `OUTCOMES`. If `seconds` is
+        given, record it as the latency of each."""
         self._outcomes[kind, outcome] += count
         if seconds is not None:
             self._latencies[kind].add(seconds, count)
 
     def refused(self, reason: str, count: int = 1) -> None:
-        """Input from outside that was refused; `reason` in a few words that do not vary with it."""
+        """Count invalid input from a client or peer. `reason` becomes a label, so it must not vary
+        with the input."""
         refused = self._refused
         if reason not in refused and len(refused) >= REASONS_MAX:
             reason = "other"
         refused[reason] += count
 
     def synced(self, seconds: float) -> None:
-        """The write-ahead log made something durable."""
+        """Record how long one fsync of the write-ahead log took."""
         self._syncs.add(seconds)
 
     # --- the page -------------------------------------------------------------------------------
 
     def set_datacenters(self, datacenters: dict[str, str]) -> None:
-        """In which datacenter each node is, by name: for lag by datacenter."""
+        """Set the datacenter of each node, by name, for the `dc` label of lag and peer metrics."""
         self._dc_of = dict(datacenters)
 
     def page(self) -> bytes:
-        """Everything in Prometheus' text format; the same again when it is asked for too soon."""
+        """Return all metrics in Prometheus' text format. The result is reused for
+        `METRICS_SECONDS_MIN`."""
         now = time.monotonic()
         if now - self._page_at >= METRICS_SECONDS_MIN:
             self._page = generate_latest(self.registry)
@@ -132,12 +136,13 @@ class Metrics:
 
 
 class _Collector:
-    """The registry calls this for each page of metrics."""
+    """Converts a node's status and counters into Prometheus metrics whenever a page is built."""
 
     def __init__(self, metrics: Metrics) -> None:
         self._metrics = metrics
 
     def collect(self) -> Iterator[Metric]:
+        """Yield all metrics of the node, computed from one status."""
         status = self._metrics._status()
         yield from self._node(status)
         yield from self._health(status)
@@ -150,14 +155,17 @@ class _Collector:
         yield from self._wal(status)
 
     def _node(self, status: LocalNodeStatus) -> Iterator[Metric]:
-        about = InfoMetricFamily("ringleader_node", "Which node this is.")
+        """Yield the metrics of the process, and its view of the cluster's level and map."""
+        about = InfoMetricFamily(
+            "ringleader_node", "The node's name, datacenter, release and algorithm."
+        )
         labels = ("name", "dc", "version", "consensus")
         about.add_metric([], {key: str(status.get(key, "")) for key in labels})
         yield about
         yield _gauge("failed", "1 if the node has stopped for good.", bool(status.get("failed")))
         yield _gauge(
             "waiting",
-            "1 if the node does not take part in all its shards.",
+            "1 if the node does not vote in all its shards yet.",
             bool(status.get("waiting")),
         )
         yield _gauge(
@@ -165,22 +173,31 @@ class _Collector:
             "1 if the election timeout is too short for the measured round trips.",
             bool(status.get("timing_warning")),
         )
-        yield _gauge("level", "The level in force on the node.", status.get("level", 1))
+        yield _gauge("level", "The active feature level on the node.", status.get("level", 1))
         yield _gauge("epoch", "The epoch of the node's cluster map.", status.get("epoch", 0))
-        yield _gauge("moves", "Replicas on their way in the cluster.", status.get("moves", 0))
+        yield _gauge("moves", "Replicas being moved in the cluster.", status.get("moves", 0))
         yield _gauge("memory_bytes", "Resident memory of the process.", resident_bytes())
         yield CounterMetricFamily(
-            "ringleader_slow_turns", "Turns of the loop above 50 ms.", status.get("slow_turns", 0)
+            "ringleader_slow_turns",
+            "Iterations of the event loop that took more than 50 ms.",
+            status.get("slow_turns", 0),
         )
         yield CounterMetricFamily(
-            "ringleader_slow_turns_seconds", "Time in slow turns.", status.get("slow_turns_s", 0)
+            "ringleader_slow_turns_seconds",
+            "Total duration of the event loop's iterations above 50 ms.",
+            status.get("slow_turns_s", 0),
         )
 
     def _health(self, status: LocalNodeStatus) -> Iterator[Metric]:
+        """Yield the results of the health probes, and the counts of replicas with faults."""
         own, lags = node_state(status), status.get("lagging", [])
         for name, words, least in (
             ("ready", "1 if the node works and reaches a leader.", Severity.UNREADY),
-            ("healthy", "1 if also its replicas are up to date and led.", Severity.UNHEALTHY),
+            (
+                "healthy",
+                "1 if it is ready, and its replicas are up to date and led.",
+                Severity.UNHEALTHY,
+            ),
         ):
             yield _gauge(name, words, not verdict.probe(own, lags, least))
         faults = verdict.own_faults(own, lags)
@@ -201,17 +218,23 @@ class _Collector:
             yield _gauge(f"shards_{kind}", words, counts[kind])
 
     def _room(self, status: LocalNodeStatus) -> Iterator[Metric]:
+        """Yield the metrics of free disk space, refused writes and the certificate's expiry."""
         for key, name, words in (
-            ("refuses_writes", "refusing_writes", "1 without memory or disk space for more data."),
+            ("refuses_writes", "refusing_writes", "1 if memory or disk is too full for more data."),
             ("disk_low", "disk_low", "1 if the node warns of little disk space."),
             ("disk_free_bytes", "disk_free_bytes", "Free space on the disk of the log."),
             ("disk_size_bytes", "disk_size_bytes", "Size of the disk of the log."),
-            ("certificate_left_s", "certificate_left_seconds", "Until tls.cert or tls.ca expires."),
+            (
+                "certificate_left_s",
+                "certificate_left_seconds",
+                "Time until tls.cert or tls.ca ends.",
+            ),
         ):
             if isinstance(value := status.get(key), int | float):
                 yield _gauge(name, words, value)
 
     def _commands(self, status: LocalNodeStatus) -> Iterator[Metric]:
+        """Yield the counts and latencies of client commands, and the counts of invalid input."""
         metrics = self._metrics
         outcomes = CounterMetricFamily(
             "ringleader_commands", "Commands of clients.", labels=["kind", "outcome"]
@@ -237,6 +260,7 @@ class _Collector:
         yield refused
 
     def _shards(self, status: LocalNodeStatus) -> Iterator[Metric]:
+        """Yield the log positions, sizes and replication lag of the node's shards."""
         shards = status.get("shards", [])
         led = [shard for shard in shards if shard.get("role") == "leader"]
         yield _gauge("shards", "Shards of which the node has a replica.", len(shards))
@@ -275,13 +299,14 @@ class _Collector:
         yield by_dc
 
     def _locks(self, status: LocalNodeStatus) -> Iterator[Metric]:
+        """Yield the metrics of the lock service, if this node has a replica of it."""
         locks: dict[str, Any] = dict(status.get("locks") or {})
         if not locks:
             return
         serves = bool(locks.get("leader")) and not locks.get("failed")
         yield _gauge("locks_ready", "1 if the replica works and knows a leader.", serves)
         for key, words in (
-            ("zxid", "The last write applied on this node."),
+            ("zxid", "The zxid of the last write applied on this node."),
             ("znodes", "Znodes of the cell."),
             ("bytes", "Size of the cell's paths, data and ACLs."),
             ("sessions", "Sessions of the cell."),
@@ -294,7 +319,7 @@ class _Collector:
         )
         for key, words in (
             ("closed", "Connections of ZooKeeper clients that the node ended."),
-            ("refused", "Requests and connections that met a bound of the lock service."),
+            ("refused", "Requests and connections refused by a limit of the lock service."),
         ):
             family = CounterMetricFamily(f"ringleader_locks_{key}", words, labels=["reason"])
             for reason, count in sorted(locks.get(key, {}).items()):
@@ -302,6 +327,7 @@ class _Collector:
             yield family
 
     def _peers(self, status: LocalNodeStatus) -> Iterator[Metric]:
+        """Yield the state and the counters of the connection to each other node."""
         peers = status.get("peers", {})
         connected = GaugeMetricFamily(
             "ringleader_peer_connected", "1 if the peer is connected.", labels=["peer", "dc"]
@@ -331,6 +357,7 @@ class _Collector:
         yield from counters.values()
 
     def _clients(self, status: LocalNodeStatus) -> Iterator[Metric]:
+        """Yield the metrics of the connections of Redis clients."""
         clients = status.get("clients", {})
         yield _gauge("clients", "Connections of clients.", clients.get("connected", 0))
         yield _gauge(
@@ -351,6 +378,7 @@ class _Collector:
             yield family
 
     def _wal(self, status: LocalNodeStatus) -> Iterator[Metric]:
+        """Yield the metrics of the write-ahead log, the disk and the clock."""
         wal = status.get("wal", {})
         for key, words in (
             ("batches", "Batches written to the write-ahead log."),
@@ -379,15 +407,17 @@ class _Collector:
 
 
 def _gauge(name: str, words: str, value: float) -> Metric:
+    """Return a gauge without labels, whose name gets the prefix `ringleader_`."""
     return GaugeMetricFamily(f"ringleader_{name}", words, value=float(value))
 
 
 def _is_count(value: Any) -> bool:
+    """Return whether a value is a number, and not a boolean."""
     return isinstance(value, int | float) and not isinstance(value, bool)
 
 
 def resident_bytes() -> int:
-    """Resident memory of this process, from /proc; 0 on systems without it."""
+    """Return the resident memory of this process, or 0 on systems without /proc."""
     try:
         with open("/proc/self/statm", "rb") as file:
             return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")

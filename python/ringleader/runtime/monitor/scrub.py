@@ -1,6 +1,6 @@
-"""Reads a node's snapshots again and again, so that damage is found before a restart needs them.
+"""Rereads a node's snapshots periodically, so that damage is found before a restart needs them.
 
-A thread checks each file as a start would, at a bounded rate.  It records what it finds in
+A thread checks each file as a start would, at a bounded rate. It records what it finds in
 `SnapshotFile.damage`, which is part of the replica's state.
 """
 
@@ -23,13 +23,14 @@ PAUSE_S_MIN: Final = 10.0
 
 
 class Scrubber:
-    """See the module docstring.
+    """Verifies the checksums of a node's snapshot files in a background thread.
 
     Args:
         disk, tag: the directory of the log, and the tag of its identity.
 
     Attributes:
-        files: the newest snapshot of each group.  Replace the mapping, and do not change it.
+        files: the newest snapshot of each group. The thread reads the mapping, so replace it
+            instead of changing it.
     """
 
     def __init__(self, disk: Directory, tag: int) -> None:
@@ -39,10 +40,12 @@ class Scrubber:
         self._stopped = threading.Event()
 
     def start(self) -> None:
-        """Begin to check.  A disk that hangs stops neither the event loop nor the exit."""
+        """Start checking in a daemon thread, so that a disk that hangs blocks neither the event
+        loop nor the exit."""
         threading.Thread(target=self._run, name="scrub", daemon=True).start()
 
     def stop(self) -> None:
+        """Ask the checking thread to end, without waiting for it."""
         self._stopped.set()
 
     def _run(self) -> None:
@@ -53,12 +56,14 @@ class Scrubber:
             pause_s = max(PAUSE_S_MIN, PAUSE_FACTOR * (time.monotonic() - begun_s))
 
     def check_all(self) -> None:
-        """Check each snapshot once."""
+        """Read each snapshot once, and record in its `damage` what is wrong with it."""
         for number in list(self.files):
             if (file := self.files.get(number)) is not None:
                 self._check(number, file)
 
     def _check(self, number: int, file: SnapshotFile) -> None:
+        """Read one snapshot at a bounded rate, and set or clear its `damage`. Give up if a newer
+        snapshot replaces it."""
         try:
             again = SnapshotFile(self._disk, file.name, self._tag)
         except StorageError as error:

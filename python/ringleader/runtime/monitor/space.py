@@ -17,11 +17,12 @@ from ringleader.runtime.monitor.logs import Logger
 
 #: With less than this part of the disk free, a node warns.
 LOW_PART = 0.1
-#: A state ends only this far above its bound, or it would come and go with each file.
+#: A warning ends only when free space exceeds its threshold by this factor. Otherwise it would come
+#: and go with each file.
 RECOVERED = 1.1
-#: The disk must sync a byte this often.  Without that, only a write would show that it hangs.
+#: The disk must sync a byte this often. Without that, only a write would show that it hangs.
 PROBE_PERIOD_S = 5.0
-#: A probe may take this long before it counts.
+#: A probe that takes longer than this counts as unanswered.
 PROBE_S_MAX = 3.0
 
 
@@ -38,12 +39,12 @@ def low_bytes(total: int, reserve: int) -> float:
 
 
 class DiskMonitor:
-    """See the module docstring.
+    """Measures the free space on a node's disk, and probes whether the disk still completes writes.
 
     Attributes:
         usage: the disk's free and total bytes; None while they are unknown.
-        is_low: it is time to warn.
-        is_short: only the reserve is left: room for the log, and for snapshots in progress.
+        is_low: free space is low enough for a warning.
+        is_short: only the reserve is left, which is for the log and for snapshots in progress.
     """
 
     def __init__(self, logger: Logger) -> None:
@@ -55,14 +56,16 @@ class DiskMonitor:
         self._probing_s: float | None = None
         self._synced_s = 0.0
         self._probed_s = time.monotonic()
-        #: Why the last probe failed, if the disk is at fault.  Such a probe counts as unanswered.
+        #: Why the last probe failed, if the disk is at fault. Such a probe counts as unanswered.
         self.probe_error = ""
 
     def start(self, directory: Path) -> None:
-        """Measure in a thread: a disk that hangs must stop neither the loop nor the exit."""
+        """Start measuring in a daemon thread, so that a disk that hangs blocks neither the event
+        loop nor the exit."""
         threading.Thread(target=self._measure, args=[directory], name="space", daemon=True).start()
 
     def stop(self) -> None:
+        """Ask the measuring thread to end, without waiting for it."""
         self._stopped.set()
 
     def note_sync(self) -> None:
@@ -71,19 +74,21 @@ class DiskMonitor:
 
     @property
     def silent_s(self) -> float:
-        """Seconds for which the disk has left a probe unanswered, once that is too long; else 0."""
+        """The seconds for which a probe of the disk has been unanswered, or 0 below
+        `PROBE_S_MAX`."""
         if (probing_s := self._probing_s) is None:
             return 0.0
         waited_s = time.monotonic() - max(probing_s, self._synced_s)
         return waited_s if waited_s >= PROBE_S_MAX else 0.0
 
     def _measure(self, directory: Path) -> None:
+        """Measure periodically until `stop` is called."""
         while not self._stopped.is_set():
             self.measure(directory)
             self._stopped.wait(POLL_PERIOD_S)
 
     def measure(self, directory: Path) -> None:
-        """Read the free space, and probe the disk if that is due.  This can block."""
+        """Read the free space, and probe the disk if that is due. This can block."""
         now_s = time.monotonic()
         self._probing_s = self._probing_s or now_s
         try:
@@ -96,14 +101,16 @@ class DiskMonitor:
                     file.write(b"?")
                     os.fsync(file.fileno())
         except OSError as error:
-            # Other errors, such as a lack of space or of file descriptors, are no broken disk.
+            # Other errors, such as a lack of space or of file descriptors, do not mean that the
+            # disk is broken.
             if error.errno in (errno.EIO, errno.EROFS):
                 self.probe_error = os.strerror(error.errno)
                 return
         self._probing_s, self.probe_error = None, ""
 
     def update(self, sizes: Iterable[int]) -> None:
-        """Compare the last measurement with what groups of these sizes need, and log a change."""
+        """Update `is_low` and `is_short` from the last measurement, and log a change. `sizes` are
+        the sizes of the node's replicas, whose snapshots need room."""
         if (usage := self.usage) is None:
             return
         free, total = usage

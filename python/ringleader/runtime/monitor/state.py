@@ -1,7 +1,8 @@
-"""What a node says about itself and its replicas.  `verdict` computes health from these states.
+"""The state that a node reports about itself and its replicas, from which `verdict` computes
+health.
 
 Nodes send their state to each other, so the names of the fields and the kinds of faults are a
-format.  A reader ignores fields that it does not know, and counts an unknown kind as a problem.
+format. A reader ignores fields that it does not know, and counts an unknown kind as a problem.
 """
 
 from __future__ import annotations
@@ -33,14 +34,14 @@ LAGGING_S: Final = 5.0
 
 
 class Fault(Struct, frozen=True, omit_defaults=True):
-    """What is wrong with one replica: one of `KINDS`, and the cause if it is known."""
+    """A fault of one replica: its kind, which is one of `KINDS`, and the cause if it is known."""
 
     kind: str
     why: str = ""
 
 
 class ReplicaStates(Struct, frozen=True, omit_defaults=True):
-    """The replicas on one node, by the number of their group.  Sound replicas are not listed.
+    """The faults and leaderships of one node's replicas, by the number of their group.
 
     Attributes:
         faults: the node's own replicas that have a fault.
@@ -48,7 +49,7 @@ class ReplicaStates(Struct, frozen=True, omit_defaults=True):
         behind: for groups that it leads, the nodes whose voters are not known to be up to date,
             and for how many seconds that has been so.
         voters: for groups that it leads, the nodes of the voters, if a reader cannot know them
-            from the layout.  During a change of members, each of the sets needs a majority.
+            from the layout. During a change of members, each of the sets needs a majority.
         checks_followers: False for an older release, whose `behind` is incomplete.
     """
 
@@ -60,7 +61,8 @@ class ReplicaStates(Struct, frozen=True, omit_defaults=True):
 
 
 class NodeState(Struct, frozen=True, omit_defaults=True):
-    """One node.  The defaults are those of a node without a fault.
+    """The facts about one node that decide its health. The defaults describe a node without a
+    fault.
 
     Attributes:
         ready: it has started, and is not stopping.
@@ -100,7 +102,7 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
 
 
 def describe_error(error: BaseException) -> str:
-    """Describe an error.  The result is never empty, although `str(MemoryError())` is."""
+    """Describe an error. The result is never empty, although `str(MemoryError())` is."""
     if isinstance(error, MemoryError):
         return "the process ran out of memory (MemoryError)"
     return str(error) or type(error).__name__

@@ -1,8 +1,8 @@
-"""Finds long turns of the event loop, and what they did.
+"""Finds slow turns, which are long iterations of the event loop, and logs what ran in them.
 
-Turns are not timed.  The node's tick calls `beat`, which sets an alarm; only if the next tick is
-late does SIGALRM arrive, and its handler notes the running functions.  So lengths are exact to one
-tick.  A thread could not do this: it would not get the GIL during a long call of C code.
+Turns are not timed. The node's tick calls `beat`, which sets an alarm; only if the next tick is
+late does SIGALRM arrive, and its handler notes the running functions. So lengths are exact to one
+tick. A thread could not do this: it would not get the GIL during a long call of C code.
 """
 
 from __future__ import annotations
@@ -17,16 +17,18 @@ from ringleader.runtime.monitor.logs import Logger
 
 #: A longer turn is counted and logged.
 SLOW_S = 0.05
-#: When the first sample is taken.
+#: The first stack sample is taken this long into a turn.
 SAMPLE_S = 0.03
 #: A longer wait for the next tick is not counted as part of a turn.
 IDLE_S = 0.01
-#: The innermost functions that are named.  Their arguments never are: they hold clients' data.
+#: The number of innermost functions that a sample names. Their arguments are never logged, because
+#: they hold clients' data.
 FRAMES_MAX = 8
 
 
 class SlowTurns:
-    """See the module docstring.  `count` and `seconds` are the totals of all slow turns."""
+    """Detects iterations of the event loop that take longer than `SLOW_S`, and logs the functions
+    that ran in them. `count` and `seconds` are the totals of all such turns."""
 
     def __init__(self, logger: Logger, tick_s: float) -> None:
         self.count = 0
@@ -37,7 +39,8 @@ class SlowTurns:
         self._begin()
 
     def start(self) -> None:
-        """Take SIGALRM, if it is free.  Without it, slow turns are found but not explained."""
+        """Install the SIGALRM handler that samples the stack, if that signal is free. Without it,
+        slow turns are found but not explained."""
         if (
             hasattr(signal, "setitimer")
             and threading.current_thread() is threading.main_thread()
@@ -50,6 +53,7 @@ class SlowTurns:
         self._begin()
 
     def stop(self) -> None:
+        """Cancel the alarm, and stop sampling the stack."""
         if self._has_alarm:
             self._has_alarm = False
             signal.setitimer(signal.ITIMER_REAL, 0)
@@ -57,7 +61,8 @@ class SlowTurns:
             atexit.unregister(self.stop)
 
     def beat(self) -> None:
-        """The loop has come round."""
+        """Log a slow turn if this call comes late, and start timing the next one. The node calls
+        this at every tick."""
         took_s = time.monotonic() - self._begun_s
         if took_s > SLOW_S:
             self.count += 1
@@ -73,6 +78,7 @@ class SlowTurns:
         self._begin()
 
     def _begin(self) -> None:
+        """Start timing a turn, and set the alarm for its first stack sample."""
         if self._has_alarm:
             signal.setitimer(signal.ITIMER_REAL, self._idle_s + SAMPLE_S)
         self._begun_s = self._sampled_s = time.monotonic() + self._idle_s
@@ -81,6 +87,7 @@ class SlowTurns:
         self._samples: dict[str, float] = {}
 
     def _sample(self, number: int, frame: FrameType | None) -> None:
+        """Handle SIGALRM: charge the time since the last sample to the current stack."""
         names: list[str] = []
         while frame is not None and len(names) < FRAMES_MAX:
             module = str(frame.f_globals.get("__name__"))
@@ -93,5 +100,6 @@ class SlowTurns:
         self._samples[stack] = self._samples.get(stack, 0.0) + now_s - self._sampled_s
         self._sampled_s = now_s
         if self._has_alarm:
-            # Ever more rarely: signals fill the loop's wakeup socket, which SIGTERM needs too.
+            # Sample ever more rarely, because signals fill the loop's wakeup socket, which SIGTERM
+            # needs too.
             signal.setitimer(signal.ITIMER_REAL, max(SAMPLE_S, now_s - self._begun_s) / 4)

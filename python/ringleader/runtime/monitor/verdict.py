@@ -1,12 +1,12 @@
-"""Computes health from the states of the nodes.  Every command, probe, metric and page uses this.
+"""Computes health from the states of the nodes. Every command, probe, metric and page uses this.
 
-All functions here are pure.  `assess` judges a cluster, and `node_problems` judges one node.
+All functions here are pure. `assess` judges a cluster, and `node_problems` judges one node.
 
 1. A cluster is healthy if it has no problem above `Severity.WARNING`.
-2. A problem is charged to the node that has it.  A node's probes see only its own problems, so a
+2. A problem is charged to the node that has it. A node's probes see only its own problems, so a
    fault of one node does not fail the probes of the others.
 3. A replica is up to date if its node works, the replica has no fault, and its leader has not found
-   it behind.  Without a leader, no replica is known to be up to date.
+   it behind. Without a leader, no replica is known to be up to date.
 4. A node is safe to stop if every group keeps a majority of up-to-date voters without it.
 """
 
@@ -26,6 +26,7 @@ from ringleader.runtime.monitor.state import LAGGING_S, Fault, NodeState
 SOON_DAYS: Final = 30
 #: `assess` yields after this many groups.
 GROUPS_PER_STEP: Final = 64
+_DISK_REMEDY: Final = "free up space or enlarge the disk"
 _SERVICES: Final = {SHARDS_MAX: "the map", CELL_GROUP: "the lock service"}
 
 #: The state of each node, or the words that say why there is none.
@@ -33,11 +34,12 @@ States: TypeAlias = Mapping[str, NodeState | str]
 
 
 class Severity(IntEnum):
-    """Which checks a problem fails.  It also fails those of all lower severities.
+    """The severity of a problem, which decides the health checks that it fails. A problem also
+    fails the checks of all lower severities.
 
     WARNING     none.
     CLUSTER     `status --check` and `cluster status`.
-    CAPACITY    /health/all.  Such problems tend to hit all nodes at once, and a balancer that
+    CAPACITY    /health/all. Such problems tend to hit all nodes at once, and a balancer that
                 checks /health would remove all of them while they still serve.
     UNHEALTHY   /health.
     UNREADY     /ready: clients should use another node.
@@ -51,7 +53,8 @@ class Severity(IntEnum):
 
 
 class Problem(NamedTuple):
-    """Something that is wrong with one node.  `is_refusal`: it only refuses more data."""
+    """A problem of one node, with its message. `is_refusal` is true if the problem is only that the
+    node refuses writes that add data."""
 
     severity: Severity
     text: str
@@ -80,11 +83,11 @@ class ClusterHealth:
     Attributes:
         leaderless: the groups without a leader.
         nodes: the problems of each node.
-        unhealthy_replicas: for each group that has such replicas, the nodes whose replica is a problem, each
-            with one word: a kind of fault, "down", or "unavailable" if the node has the fault.
+        unhealthy_replicas: for each group that has any, the nodes whose replica is a problem. Each
+            has one word: a kind of fault, "down", or "unavailable" if the node has the fault.
         unchecked: the nodes of an older release, which reports too little for a safe stop.
         at_risk: the groups that need a node for an up-to-date majority, by that node and by the
-            reasons why other replicas do not count.  The node "" has those that have no such
+            reasons why other replicas do not count. The node "" has those that have no such
             majority even now.
     """
 
@@ -105,11 +108,12 @@ class ClusterHealth:
         return [it.text for it in self.nodes[node] if it.severity == Severity.WARNING]
 
     def refusals(self, node: str) -> list[str]:
-        """Return those problems of a node that only say that it refuses more data."""
+        """Return the problems of a node that only say that it refuses writes that add data."""
         return [it.text for it in self.nodes[node] if it.is_refusal]
 
     def stop_risks(self, node: str) -> list[str]:
-        """Return why it is not safe to stop a node, which need not be a member.  Empty: it is."""
+        """Return the reasons why it is not safe to stop a node, which need not be a member. The
+        list is empty if every group would keep an up-to-date majority."""
         by_reason: dict[str, set[int]] = {}
         for key in {"", node}:
             for reasons, numbers in self.at_risk.get(key, {}).items():
@@ -122,7 +126,7 @@ class ClusterHealth:
 
 
 def format_shards(numbers: Sequence[int]) -> str:
-    """Return the first of these shard numbers, for a message."""
+    """Join up to 16 shard numbers with commas for a message, with an ellipsis if there are more."""
     return ", ".join(map(str, numbers[:16])) + (", ..." if len(numbers) > 16 else "")
 
 
@@ -166,11 +170,12 @@ def _outages(state: NodeState) -> list[str]:
 
 
 def _shortages(state: NodeState) -> Iterable[Problem]:
+    """Yield a node's problems with disk space, memory, its certificate and timing."""
     free = f"{(state.disk_free_bytes or 0) // 2**20:,} MiB free"
     if state.disk_full:
-        yield Problem(Severity.CAPACITY, f"the disk is nearly full: {free}")
+        yield Problem(Severity.CAPACITY, f"the disk is nearly full: {free}; {_DISK_REMEDY}")
     elif state.disk_low:
-        yield Problem(Severity.WARNING, f"disk space is low: {free}")
+        yield Problem(Severity.WARNING, f"disk space is low: {free}; {_DISK_REMEDY}")
     if state.no_room:
         text = f"writes that add data to {describe_groups(state.no_room)} are refused with -OOM"
         yield Problem(Severity.CLUSTER, f"{text}: no majority has disk space", is_refusal=True)
@@ -184,14 +189,15 @@ def _shortages(state: NodeState) -> Iterable[Problem]:
         if left_s <= 0:
             yield Problem(Severity.CAPACITY, "its certificate or authority has expired: renew it")
         elif (days := left_s / 86_400) < SOON_DAYS:
-            text = f"its certificate or authority expires in {days:.1f} days"
+            text = f"its certificate or authority expires in {days:.1f} days: renew it"
             yield Problem(Severity.WARNING, text)
     if state.timing_warning:
         yield Problem(Severity.WARNING, state.timing_warning)
 
 
 def own_faults(state: NodeState, lags: Iterable[int]) -> dict[int, Fault]:
-    """Return the faults of a node's replicas, of which those in `lags` lag."""
+    """Return the faults of a node's replicas by group: those that it reports itself, and a lag for
+    each other group in `lags`."""
     return dict.fromkeys(lags, Fault(kinds.LAGGING)) | state.replicas.faults
 
 
@@ -200,7 +206,7 @@ def probe(state: NodeState, lags: Iterable[int], least: Severity) -> list[str]:
     faults = own_faults(state, lags)
     unled = [number for number, fault in faults.items() if fault.kind == kinds.LEADERLESS]
     found = node_problems(state, {n: it for n, it in faults.items() if it.kind != kinds.LEADERLESS})
-    # Clients could not use such a shard through another node either, so the node stays ready.  The
+    # Clients could not use such a shard through another node either, so the node stays ready. The
     # map and the lock service may have lost their majority while all shards serve.
     if shards := [number for number in unled if number not in _SERVICES]:
         text = (
@@ -215,7 +221,8 @@ def probe(state: NodeState, lags: Iterable[int], least: Severity) -> list[str]:
 def assess(
     groups: Mapping[int, Sequence[str]], states: States, away: Mapping[str, str] | None = None
 ) -> Generator[None, None, ClusterHealth]:
-    """Judge a cluster, in short steps.
+    """Compute the health of a cluster from the states of its nodes. The generator yields between
+    short steps, and returns the result.
 
     Args:
         groups: the nodes that should have a replica of each group.
@@ -261,8 +268,8 @@ def _assess_group(
     out: Container[str],
     unfit: Mapping[str, str],
 ) -> None:
-    """Add one group to `health`.  `faults` has the nodes that are up, and is corrected by what the
-    leader knows.  A deposed leader may still claim the group, so the worst claim counts."""
+    """Add one group to `health`. `faults` has the nodes that are up, and is corrected by what the
+    leader knows. A deposed leader may still claim the group, so the worst claim counts."""
     behind: dict[str, float] = {}
     voters: list[Sequence[str]] = []
     for leader in leaders:

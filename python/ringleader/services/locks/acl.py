@@ -1,6 +1,7 @@
-"""Access control lists, and the identities that they name.
+"""ZooKeeper's access control lists (ACLs), and the identities that they name.
 
-A znode keeps its ACL as it goes over the wire.  The usual one, which allows all, is kept as b"".
+A znode stores its ACL in ZooKeeper's wire encoding. The usual ACL, which allows everything to
+everybody, is stored as b"".
 """
 
 from __future__ import annotations
@@ -27,24 +28,27 @@ ADMIN: Final = 16
 OPEN: Final = b""
 #: The identity that no ACL restricts.
 SUPER: Final = b"super:"
-#: Whoever has shown the cluster's password.  No credential has this digest.
+#: The identity of every client that has given the cluster's password. No credential has this
+#: digest.
 DEFAULT: Final = b"digest:default:*"
 _DEFAULT_ID = DEFAULT.removeprefix(b"digest:")
 
-#: Permissions, scheme, id.
+#: One entry of an ACL: the permission bits, the scheme and the id.
 Entry: TypeAlias = tuple[int, bytes, bytes]
 _ENTRIES_MAX = CELL_ACL_BYTES_MAX // 16  # no valid entry is shorter
 
 
 def digest(credential: bytes) -> bytes:
-    """The identity that b"user:password" proves.  The protocol prescribes SHA-1."""
+    """Return the identity that the credential b"user:password" proves. ZooKeeper's protocol
+    prescribes SHA-1."""
     hashed = hashlib.sha1(credential, usedforsecurity=False).digest()
     return b"digest:%b:%b" % (credential.partition(b":")[0], base64.b64encode(hashed))
 
 
 @lru_cache(maxsize=1024)
 def split_identities(identities: Identities) -> tuple[tuple[bytes, ...], Identities]:
-    """The digests of the cluster's password, as ids in an ACL; and all other identities."""
+    """Split identities into the digests of the cluster's password, in the form of ACL ids, and all
+    other identities."""
     if DEFAULT not in identities:
         return (), identities
     secret = [
@@ -55,16 +59,17 @@ def split_identities(identities: Identities) -> tuple[tuple[bytes, ...], Identit
 
 
 def encode(entries: Collection[Entry]) -> bytes:
+    """Encode ACL entries in ZooKeeper's wire format."""
     return jute.INT.pack(len(entries)) + b"".join(
         jute.INT.pack(may) + jute.buffer(scheme) + jute.buffer(id) for may, scheme, id in entries
     )
 
 
 def read_from(reader: Reader) -> bytes:
-    """The bytes of the ACL in a request.
+    """Read the ACL of a request, and return its encoded bytes, or b"" for the open ACL.
 
     Raises:
-        Refused: it is too long.  The rest of the request cannot be read.
+        KeeperError: the ACL is too long. The rest of the request cannot be read.
     """
     start = reader.at
     if reader.data.startswith(jute.OPEN_ACL, start):
@@ -79,14 +84,18 @@ def read_from(reader: Reader) -> bytes:
 
 @lru_cache(maxsize=256)
 def normalize(given: bytes, identities: Identities) -> bytes | None:
-    """An ACL from `read_from`, as it is kept; None if it is invalid, or becomes too long."""
+    """Convert an ACL from a request into the form that a znode stores.
+
+    The scheme "auth" is expanded to the caller's identities, and the digest of the cluster's
+    password is replaced by `DEFAULT`. Return None if the ACL is invalid, or becomes too long.
+    """
     digests, public = split_identities(identities)
     own = [each.partition(b":") for each in public if each.startswith((b"digest:", b"x509:"))]
     if len(own) > 1:  # all clients know the cluster's password, so it would open the znode to all
         own = [each for each in own if b"".join(each) != DEFAULT]
     entries: list[Entry] = []
     for may, scheme, id in dict.fromkeys(_entries(given)):
-        if scheme == b"auth" and own and len(entries) < _ENTRIES_MAX:  # stands for whoever asks
+        if scheme == b"auth" and own and len(entries) < _ENTRIES_MAX:  # "auth" means the caller
             entries += [(may, each[0], each[2]) for each in own]
         elif scheme == b"digest" and id in digests:
             entries.append((may, scheme, _DEFAULT_ID))
@@ -99,7 +108,8 @@ def normalize(given: bytes, identities: Identities) -> bytes | None:
 
 
 def _entries(acl: bytes) -> list[Entry]:
-    """A damaged ACL grants nothing.  To raise would stop every replica at the same write."""
+    """Decode an ACL. A damaged ACL has no entries, and so grants nothing: an exception would stop
+    every replica at the same write."""
     reader = Reader(acl)
     try:
         return [(reader.int32(), reader.string(), reader.string()) for _ in range(reader.int32())]
@@ -108,6 +118,7 @@ def _entries(acl: bytes) -> list[Entry]:
 
 
 def _is_valid(scheme: bytes, id: bytes) -> bool:
+    """Return whether the scheme of an ACL entry is known, and its id is well formed."""
     match scheme:
         case b"world":
             return id == b"anyone"
@@ -121,6 +132,7 @@ def _is_valid(scheme: bytes, id: bytes) -> bool:
 
 
 def _network(text: bytes) -> ipaddress.IPv4Network | ipaddress.IPv6Network | None:
+    """Parse an IP address or a network in CIDR notation. Return None if the text is neither."""
     try:
         return ipaddress.ip_network(text.decode(), strict=False)
     except ValueError:
@@ -129,6 +141,7 @@ def _network(text: bytes) -> ipaddress.IPv4Network | ipaddress.IPv6Network | Non
 
 @lru_cache(maxsize=1024)
 def _granted(acl: bytes, identities: Identities) -> int:
+    """Return the permission bits that an ACL grants to a client with these identities."""
     granted = 0
     addresses = [_network(each[3:]) for each in identities if each.startswith(b"ip:")]
     for may, scheme, id in _entries(acl):
@@ -140,17 +153,19 @@ def _granted(acl: bytes, identities: Identities) -> int:
 
 
 def allows(acl: bytes, identities: Identities, wanted: int) -> bool:
-    """Whether the ACL grants one of the wanted permissions."""
+    """Return whether an ACL grants a client at least one of the wanted permission bits."""
     return not acl or SUPER in identities or bool(_granted(acl, identities) & wanted)
 
 
 def require(acl: bytes, identities: Identities, wanted: int) -> None:
+    """Raise ZooKeeper's NoAuth error unless an ACL grants one of the wanted permission bits."""
     if acl and not allows(acl, identities, wanted):
         raise KeeperError(Code.NO_AUTH)
 
 
 def for_reply(acl: bytes, identities: Identities) -> bytes:
-    """The ACL for a reply.  Only administrators see the hashes of passwords."""
+    """Return an ACL as `getACL` shows it to a client. Only clients with the ADMIN permission see
+    the hashes of passwords."""
     if allows(acl, identities, ADMIN):
         if (digests := split_identities(identities)[0]) and _DEFAULT_ID in acl:
             ids = {(b"digest", _DEFAULT_ID): digests[-1]}  # as the client knows it

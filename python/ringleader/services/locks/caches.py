@@ -1,18 +1,19 @@
-"""Invalidating caches: a write is answered only when no cache can give the old value any more.
+"""Invalidates clients' caches, so that a write is answered only when no cache has the old value.
 
-C1  A session says through the log which subtrees it caches.  So every replica knows whom a write
-    concerns.
-C2  When a write is applied, the nodes of these sessions send them an invalidation.  Each client
-    drops the paths and confirms the zxid, and its node tells all others.
-C3  The writer's node holds back the reply until all have confirmed, or `cache_ms` has passed.
+C1  A session registers the subtrees that it caches through the log. So every replica knows which
+    sessions a write affects.
+C2  When a write is applied, the nodes of these sessions send them an invalidation. Each client
+    drops the paths and acknowledges the zxid, and its node tells all other nodes.
+C3  The writer's node holds back the reply until all these clients have acknowledged it, or
+    `cache_ms` has passed.
 C4  A client trusts its cache until `cache_ms`, less a tenth, after it *sent* the last ping that was
-    answered, and not while its session is in doubt.  By S3, that answer comes after the
-    invalidations of all writes that were committed before the ping.
-C5  Invalidations overtake replies that are held back.  So a client caches no reply whose zxid is
+    answered, and not while its session is in doubt. The answer to a ping comes after the
+    invalidations of all writes that were committed before the ping (S3).
+C5  Invalidations overtake replies that are held back. So a client caches no reply whose zxid is
     below that of the last invalidation.
 
-No rule depends on who leads.  Unlike in Chubby, others may read the new value before the writer has
-its reply.
+No rule depends on which node leads. Unlike in Chubby, other clients may read the new value before
+the writer has its reply.
 """
 
 from __future__ import annotations
@@ -28,13 +29,14 @@ from ringleader.services.locks.group import CellSettings, ConsensusGroup
 from ringleader.services.locks.machine import CellStateMachine
 from ringleader.services.locks.tree import Change
 
-#: The share of `clients_bytes_max` for the subtrees that all sessions cache.  Watches get the rest.
+#: The share of `clients_bytes_max` for the subtrees that all sessions cache. Watches get the rest.
 _MEMORY_SHARE = 1 / 4
 
 
 @dataclass(slots=True)
 class ReplyHold:
-    """A reply that waits for the caches of `sessions`, at most until `until_s`."""
+    """The condition on which the reply to a write waits: each of `sessions` has acknowledged the
+    cache invalidation of `zxid`, or the time `until_s` has come."""
 
     zxid: int
     sessions: list[int]
@@ -42,7 +44,8 @@ class ReplyHold:
 
 
 class Caches:
-    """One node's part in C2 and C3."""
+    """Tracks on one node which clients have acknowledged cache invalidations, and releases the
+    replies that wait for them (rules C2 and C3)."""
 
     def __init__(
         self, settings: CellSettings, machine: CellStateMachine, group: ConsensusGroup
@@ -50,23 +53,28 @@ class Caches:
         self.settings = settings
         self.machine = machine
         self.group = group
-        #: Session -> the highest zxid that it has confirmed.
+        #: The highest zxid that each session has acknowledged.
         self._acked: dict[int, int] = {}
-        #: The same for this node's clients, until the others are told.
+        #: The acknowledgements of this node's clients that have not been sent to the replicas yet.
         self._unsent_acks: dict[int, int] = {}
-        #: Whom to call when a hold is over.
+        #: The replies that are held back, each under the function to call when its hold is over.
         self.waiting: dict[Callable[[], None], ReplyHold] = {}
 
     def check_memory(self, session: int, path: bytes) -> None:
-        """Refuse a new subtree before it enters the log, from where every replica must keep it."""
+        """Refuse to let a session cache another subtree if the registrations of all sessions take
+        too much memory. This is checked before the log, because every replica must keep what is in
+        it."""
         machine = self.machine
         is_new = session not in machine.cached.get(path, ())
         if is_new and machine.cached_bytes > self.settings.clients_bytes_max * _MEMORY_SHARE:
             raise KeeperError(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
 
     def affected(self, changes: list[Change]) -> dict[int, list[Change]]:
-        """The sessions that may have cached what changed, each with its changes.  Too many for one
-        invalidation become one change of the empty path, which stands for all."""
+        """Return the sessions that may have cached a changed znode, each with its changes.
+
+        If there are too many paths for one invalidation, they become one change of the empty path,
+        which stands for all paths.
+        """
         below: dict[bytes, dict[Change, None]] = {}
         for change in changes:
             for above in paths.covering(change[1], self.machine.cached):
@@ -79,29 +87,34 @@ class Caches:
         return found
 
     def hold(self, sessions: Iterable[int]) -> ReplyHold:
-        """What the write that was just applied has to wait for."""
+        """Return the hold for the reply to the write that was just applied. It lasts until these
+        sessions have invalidated their caches, or at most for their longest `cache_ms`."""
         machine, ids = self.machine, list(sessions)
         wait_s = max(machine.sessions[id].cache_ms for id in ids) / 1000
         return ReplyHold(machine.tree.zxid, ids, self.group.now_s() + wait_s)
 
     def is_over(self, hold: ReplyHold) -> bool:
+        """Return whether a held reply may be sent: each of its sessions has acknowledged the
+        invalidation or has ended, or the time is up."""
         left, alive = hold.sessions, self.machine.sessions
         while left and (left[-1] not in alive or self._acked.get(left[-1], 0) >= hold.zxid):
             left.pop()
         return not left or self.group.now_s() >= hold.until_s
 
     def confirm(self, session: int, zxid: int) -> None:
-        """A client of this node has dropped all that changed up to this zxid."""
+        """Record that a client of this node has dropped from its cache all that changed up to this
+        zxid. The next `turn` tells all replicas."""
         self._unsent_acks[session] = max(
             self._unsent_acks.get(session, 0), min(zxid, self.machine.tree.zxid)
         )
 
     def on_ack(self, message: InvalidationAck) -> None:
+        """Record the cache invalidations that the clients of some node have acknowledged."""
         for session, zxid in message.sessions.items():
             self._acked[session] = max(zxid, self._acked.get(session, 0))
 
     def turn(self) -> None:
-        """Pass on confirmations, and release replies."""
+        """Send new acknowledgements to all replicas, and release the replies whose hold is over."""
         if self._unsent_acks:
             message, self._unsent_acks = InvalidationAck(self._unsent_acks), {}
             for node in self.settings.replicas:
@@ -112,7 +125,7 @@ class Caches:
                 release()
 
     def poll(self) -> None:
-        """Forget sessions that have ended."""
+        """Forget the acknowledgements of sessions that have ended."""
         for session in self._acked.keys() - self.machine.sessions.keys():
             if self._acked[session] <= self.machine.tree.zxid:
                 del self._acked[session]

@@ -33,8 +33,11 @@ from ringleader.services.locks.watches import WatchManager
 
 
 class Cell(CellObserver):
-    """Connects the parts.  After any input, and at each tick, the owner calls `turn`, lets the
-    group propose and send, and calls `flush`."""
+    """One replica of the lock service: it serves ZooKeeper clients from a replicated state machine.
+
+    After any input, and at each tick, the owner calls `turn`, lets the consensus group propose and
+    send, and then calls `flush`.
+    """
 
     def __init__(
         self, settings: CellSettings, machine: CellStateMachine, group: ConsensusGroup
@@ -50,19 +53,21 @@ class Cell(CellObserver):
         self.shared = SharedState(
             settings, machine, group, self.forwarder, self.caches, reads, self._word
         )
-        #: Nodes that said that they have no clients: nobody there waits for a commit.
+        #: Nodes that have reported that they have no clients. Nobody there waits for a commit.
         self.nodes_without_clients: set[str] = set()
         self._leadership: object = None
         self._poll_due_s = 0.0
         machine.observer = self
 
     def _word(self, word: bytes) -> bytes:
+        """Return the reply to one of ZooKeeper's four-letter words."""
         return four_letter.answer(self.shared, word)
 
     # --- input ----------------------------------------------------------------------------------
 
     def make_room(self, clients_max: int) -> bool:
-        """Whether another connection fits.  If need be, the oldest stranger is closed."""
+        """Return whether another client connection fits within `clients_max`. At that limit, or at
+        the limit of unauthenticated connections, first close the oldest unauthenticated one."""
         connections, unauthenticated = self.shared.connections, self.shared.unauthenticated
         if unauthenticated and (
             len(unauthenticated) >= CELL_UNAUTHENTICATED_MAX or len(connections) >= clients_max
@@ -73,14 +78,16 @@ class Cell(CellObserver):
     def accept(
         self, transport: ClientTransport, identities: c.Identities, address: str = ""
     ) -> ClientConnection:
-        """A new connection.  Call its `feed` with what arrives, and its `close` when it ends."""
+        """Register a new client connection, and return it. Call its `feed` with the bytes that
+        arrive, and its `close` when the socket closes."""
         return ClientConnection(self.shared, transport, identities, address)
 
     def receive(self, node: str, message: c.Message) -> None:
-        """A message from a replica."""
+        """Handle a message of the lock service from a replica, which may be this one."""
         if isinstance(message, c.Forward):
             self.nodes_without_clients.discard(node)
-            if self.machine.term:  # the first `Lead` brings the bounds; then all is sent again
+            # The first `Lead` sets the bounds. After it, the nodes send their commands again.
+            if self.machine.term:
                 self.group.propose(message.commands)
         elif isinstance(message, c.SessionHeartbeat):
             (
@@ -95,7 +102,8 @@ class Cell(CellObserver):
             self.caches.on_ack(message)
 
     def reconfigure(self, replicas: tuple[str, ...], config: bytes, epoch: int) -> None:
-        """The cell is on these nodes now.  Clients read `config` at /zookeeper/config."""
+        """Record the nodes on which the cell runs now, and publish `config` to clients at
+        /zookeeper/config, with the cluster map's `epoch` as its version."""
         shared = self.shared
         shared.settings = self.caches.settings = replace(shared.settings, replicas=replicas)
         self.nodes_without_clients.intersection_update(replicas)
@@ -107,15 +115,18 @@ class Cell(CellObserver):
             self.group.wake()
 
     def close_all(self, reason: str) -> None:
+        """Close all client connections, and count them under `reason`. Their sessions live on."""
         for connection in list(self.shared.connections):
             connection.close(reason)
 
     # --- a turn ---------------------------------------------------------------------------------
 
     def turn(self) -> None:
-        """Take the clients' requests, and pass on what they need from the leader."""
+        """Do the work of one iteration of the event loop: start the clients' requests, and send
+        their writes and session heartbeats to the leader."""
         now_s = self.group.now_s()
-        # Twice for each leader: until its `Lead` has run, it may refuse commands and rounds.
+        # This runs twice for each leader, because the leader may ignore commands and heartbeats
+        # until its `Lead` is applied.
         if (leadership := (self.group.leadership(), self.machine.term)) != self._leadership:
             self._leadership = leadership
             self.tracker.propose_lead()
@@ -128,12 +139,13 @@ class Cell(CellObserver):
             self._poll(now_s)
         self.group.admit()
         self.forwarder.send()
-        self.forwarder.complete_rounds()  # a leader has answered itself
+        self.forwarder.complete_rounds()  # a leader has just confirmed its own heartbeat
         self.caches.turn()
         self.watches.sweep()
 
     def _serve(self, until_s: float) -> None:
-        """Connections take turns.  Those that are left over come first next time."""
+        """Serve the busy connections until `until_s`. Those that are left over come first next
+        time."""
         busy = self.shared.busy
         for connection in list(busy):
             del busy[connection]
@@ -142,7 +154,7 @@ class Cell(CellObserver):
                 break
 
     def flush(self) -> None:
-        """Write to the clients, and ask for another turn if work is left."""
+        """Write pending output to the clients, and ask for another turn if work is left."""
         shared = self.shared
         if shared.dirty:
             for connection in list(islice(shared.dirty, CELL_PIECE_ITEMS)):
@@ -152,6 +164,8 @@ class Cell(CellObserver):
             self.group.wake()
 
     def _poll(self, now_s: float) -> None:
+        """Do the periodic work: close connections whose time is up, answer overdue pings, send a
+        session heartbeat and, on the leader, propose expiries."""
         shared, is_cut_off = self.shared, self.forwarder.is_cut_off
         misplaced = CONNECTING if is_cut_off else READ_ONLY
         due = [s for s in shared.connections if now_s > s.pings.until_s or s.state == misplaced]
@@ -175,7 +189,8 @@ class Cell(CellObserver):
         self.caches.poll()
 
     def _free_sessions(self, now_s: float) -> None:
-        """When sessions get scarce, end those that have not shown the password, oldest first."""
+        """If few sessions are left, close the connections whose new session has not authenticated
+        in time, oldest first. That ends their sessions."""
         machine = self.machine
         if len(machine.sessions) >= machine.writes.bounds.sessions_max * CELL_SESSIONS_SHARE:
             late = [each for each in self.shared.unauthenticated if each.login_s <= now_s]
@@ -185,14 +200,18 @@ class Cell(CellObserver):
     # --- what the machine reports ---------------------------------------------------------------
 
     def on_connect(self, token: bytes, session: CellSession | None) -> None:
+        """Pass the outcome of an `Open` or `Attach` to its connection, if that is on this node."""
         if connection := self.shared.connecting.get(token):
             connection.on_connect(session)
 
     def on_detach(self, attachment: int) -> None:
+        """Close the connection of a session that has expired or moved, if it is on this node."""
         if connection := self.shared.attached.get(attachment):
             connection.close("session moved or expired")
 
     def on_write(self, attachment: int, code: int, body: bytes, changes: list[Change]) -> None:
+        """Tell this node's clients of an applied write: invalidate their caches, fire their
+        watches, and then reply to the writer."""
         machine, attached = self.machine, self.shared.attached
         writer, hold = attached.get(attachment), None
         if machine.cached and (affected := self.caches.affected(changes)):
@@ -209,4 +228,6 @@ class Cell(CellObserver):
         machine.writes.exceeded = ""
 
     def on_restore(self) -> None:
-        self.close_all("replica was behind")  # replies and events were skipped
+        """Close all connections after a snapshot was loaded, because they have missed replies and
+        watch events."""
+        self.close_all("replica was behind")

@@ -1,6 +1,7 @@
-"""What the cell's log holds, and what its nodes tell each other.  All of it is msgpack.
+"""The commands in the lock service's log, and the messages between its nodes.
 
-These are stored formats: tags and the order of fields never change.
+All are encoded with msgpack. They are stored and sent, so tags and the order of fields never
+change.
 """
 
 from __future__ import annotations
@@ -16,10 +17,11 @@ from ringleader.limits import CLOCK_MS_MAX
 Natural: TypeAlias = Annotated[int, Meta(ge=0, le=2**62)]
 Int32: TypeAlias = Annotated[int, Meta(ge=-(2**31), lt=2**31)]
 Time: TypeAlias = Annotated[int, Meta(ge=0, le=CLOCK_MS_MAX)]
-#: What a connection has proven, each as b"scheme:id".
+#: The identities that a connection has proven, each as b"scheme:id".
 Identities: TypeAlias = tuple[bytes, ...]
 
-#: Kinds of znodes.
+#: The kinds of znodes. A placeholder keeps a lock taken during its lock-delay, after the session of
+#: the holder has expired.
 PERSISTENT: Final = 0
 EPHEMERAL: Final = 1
 CONTAINER: Final = 2
@@ -28,7 +30,10 @@ PLACEHOLDER: Final = 4
 
 
 class KeeperError(Exception):
-    """A request is answered with a `jute.Code`.  `limit` names the limit that it met, if any."""
+    """Fails a client's request with one of ZooKeeper's error codes, a `jute.Code`.
+
+    `limit` names the limit that the request exceeded, if any. It is a label of a metric.
+    """
 
     def __init__(self, code: int, limit: str = "") -> None:
         self.code = code
@@ -36,11 +41,13 @@ class KeeperError(Exception):
 
 
 class ArrayStruct(msgspec.Struct, array_like=True, gc=False):
-    """An array of its tag, if it has one, and its fields."""
+    """The base class of records that are encoded as a msgpack array: the tag, if there is one, and
+    then the fields."""
 
 
 class Bounds(ArrayStruct):
-    """The settings that decide results.  They are in the log, because nodes' files may differ."""
+    """The limits that decide the results of commands. They are set through the log, because the
+    nodes' configuration files may differ."""
 
     znodes_max: Natural = 250_000
     bytes_max: Natural = 2**27
@@ -53,6 +60,8 @@ class Bounds(ArrayStruct):
 
 
 class Create(ArrayStruct, tag=1):
+    """The operation that creates a znode. `wants_stat` asks for the znode's stat in the reply."""
+
     path: bytes
     data: bytes | None
     acl: bytes
@@ -63,29 +72,38 @@ class Create(ArrayStruct, tag=1):
 
 
 class Delete(ArrayStruct, tag=2):
+    """The operation that deletes a znode if it has this version; -1 matches any version."""
+
     path: bytes
     version: Int32
 
 
 class SetData(ArrayStruct, tag=3):
+    """The operation that replaces a znode's data if it has this version; -1 matches any version."""
+
     path: bytes
     data: bytes | None
     version: Int32
 
 
 class SetAcl(ArrayStruct, tag=4):
+    """The operation that replaces a znode's ACL if the ACL has this version; -1 matches any."""
+
     path: bytes
     acl: bytes
     version: Int32
 
 
 class Check(ArrayStruct, tag=5):
+    """The operation that fails a multi unless a znode has this version; -1 matches any version."""
+
     path: bytes
     version: Int32
 
 
 class Fail(ArrayStruct, tag=6):
-    """An invalid part of a multi.  An earlier part may fail first.  With OK: an empty write."""
+    """The operation that stands for an invalid part of a multi, and fails with `code` unless an
+    earlier part fails first. With the code OK, it is a write that changes nothing."""
 
     code: Int32
 
@@ -94,12 +112,14 @@ MultiOp: TypeAlias = Create | Delete | SetData | Check | Fail
 
 
 class Multi(ArrayStruct, tag=7):
+    """ZooKeeper's transaction: all of its operations take effect, or none does."""
+
     parts: list[MultiOp]
 
 
 @final
 class Cache(ArrayStruct, tag=8):
-    """The session begins or ceases to cache a subtree."""
+    """The operation by which a session begins or stops caching the subtree at `path`."""
 
     path: bytes
     begins: bool
@@ -107,7 +127,7 @@ class Cache(ArrayStruct, tag=8):
 
 @final
 class Close(ArrayStruct, tag=9):
-    """The session ends, and releases its locks at once."""
+    """The operation that ends a session and deletes its ephemeral znodes, without a lock-delay."""
 
 
 Operation: TypeAlias = MultiOp | SetAcl | Multi | Cache | Close
@@ -116,7 +136,8 @@ Operation: TypeAlias = MultiOp | SetAcl | Multi | Cache | Close
 
 
 class Open(ArrayStruct, tag=1):
-    """A new session.  `secret` is its password's hash.  `token` names the connection."""
+    """The command that creates a session. `secret` is the hash of the session's password, and
+    `token` identifies the client's connection to `node`."""
 
     token: bytes
     node: str
@@ -125,7 +146,8 @@ class Open(ArrayStruct, tag=1):
 
 
 class Attach(ArrayStruct, tag=2):
-    """A new connection for a session.  Void unless the attachment `replaces` is in force."""
+    """The command that moves a session to a new connection, which `token` identifies. It is ignored
+    unless `replaces` is the session's current attachment."""
 
     token: bytes
     node: str
@@ -135,6 +157,9 @@ class Attach(ArrayStruct, tag=2):
 
 
 class Write(ArrayStruct, tag=3):
+    """The command that carries a client's write. It is ignored unless `attachment` is a session's
+    current connection, and `number` follows that of the connection's last write."""
+
     attachment: Natural
     number: Natural
     identities: Identities
@@ -142,28 +167,35 @@ class Write(ArrayStruct, tag=3):
 
 
 class Lead(ArrayStruct, tag=4):
-    """A new leader's first command.  It voids the `Expire` commands of earlier ones."""
+    """The first command of a new leader. It sets the bounds, and from then on the `Expire` commands
+    of earlier leaders are ignored."""
 
     term: int
     bounds: Bounds
 
 
 class Expire(ArrayStruct, tag=5):
+    """The command by which the leader of `term` ends a session that has timed out. It is ignored if
+    the session has reconnected since, or a newer leader has taken over."""
+
     attachment: Natural
     term: int
 
 
 class Reap(ArrayStruct, tag=6):
-    """Removes a container, a TTL znode or a placeholder, if it is the same one and still due."""
+    """The command that removes a container, a TTL znode or a lock-delay placeholder, if that is
+    still the znode created at `czxid` and is still due."""
 
     path: bytes
     czxid: Natural
 
 
 class Checkpoint(ArrayStruct, tag=7):
-    """Changes the recorded deadlines (`services.locks.deadlines`).  Void unless its number is next,
-    and its
-    term is that of the newest `Lead`.  Level 5."""
+    """The command that records session deadlines for later leaders; see `deadlines.py`.
+
+    It is ignored unless its number is the next one, and its term is that of the newest `Lead`. It
+    needs feature level 5.
+    """
 
     term: int
     number: Natural
@@ -173,8 +205,11 @@ class Checkpoint(ArrayStruct, tag=7):
 
 
 class Prune(ArrayStruct, tag=8):
-    """Removes an empty container, also before its time, if `zxid` was the last change of its data
-    or its children, and its lock-delay is still `delay_ms`.  Level 5."""
+    """The command that removes an empty container znode, even before it is due.
+
+    It is ignored unless `zxid` was the last change of the container's data or children, and its
+    lock-delay is still `delay_ms`. It needs feature level 5.
+    """
 
     path: bytes
     zxid: Natural
@@ -187,14 +222,17 @@ Command: TypeAlias = Open | Attach | Write | Lead | Expire | Reap | Checkpoint |
 
 
 class Forward(ArrayStruct, tag=1):
-    """To the leader: commands to propose.  Their results come through the log."""
+    """A message that asks the leader to propose commands. Their results come through the log."""
 
     commands: list[Open | Attach | Write]
 
 
 class SessionHeartbeat(ArrayStruct, tag=2):
-    """To the leader: these attachments are alive, and those in `closed` have lost their
-    connections.  Older releases ignore `closed`."""
+    """A message that tells the leader which sessions are alive.
+
+    The sender has heard from the connections in `attachments`, and those in `closed` have ended.
+    Older releases ignore `closed`.
+    """
 
     round: Natural
     attachments: list[Natural]
@@ -203,7 +241,8 @@ class SessionHeartbeat(ArrayStruct, tag=2):
 
 
 class HeartbeatAck(ArrayStruct, tag=3):
-    """From the leader, which has reached `zxid`: the news counts, but not for `refused`."""
+    """The leader's confirmation of a `SessionHeartbeat`: all its sessions are renewed, except the
+    attachments in `refused`. The leader had applied all writes up to `zxid`."""
 
     round: Natural
     zxid: Natural
@@ -211,7 +250,8 @@ class HeartbeatAck(ArrayStruct, tag=3):
 
 
 class InvalidationAck(ArrayStruct, tag=4):
-    """To all: for some sessions, the zxid up to which their caches have dropped what changed."""
+    """A message to all replicas that gives, for some sessions, the zxid up to which their clients
+    have dropped changed znodes from their caches."""
 
     sessions: dict[Natural, Natural]
 
@@ -227,10 +267,10 @@ _T = TypeVar("_T")
 
 
 def decode(decoder: msgspec.msgpack.Decoder[_T], data: Any) -> _T:
-    """The value in these bytes.
+    """Decode msgpack data of the lock service with this decoder.
 
     Raises:
-        FormatError: they hold something else.
+        FormatError: the data is damaged, or has another type.
     """
     try:
         return decoder.decode(data)

@@ -1,14 +1,15 @@
-"""One client's connection: its session (S1, S5), and its requests in order (S6, S7).
+"""One ZooKeeper client's connection: it sets up the session, and answers requests in order.
 
     bytes ─► waiting ─► started ─► replies
 
-A started write is on its way through the log.  A read behind it is answered the moment that the
-write is applied, so it sees no later write of its own session.  Requests wait to start while a
+A started write is on its way through the log. A read behind it is answered at the moment when the
+write is applied, so it sees no later write of its own session. Requests wait to start while a
 `sync` or an unconfirmed ping is ahead of them, or while the client does not read its replies.
 
 Pings are answered in order with the other requests, because some clients match replies by their
-order.  Only so that a slow write costs no session, the answer to a ping overtakes a reply that
-takes longer than `Pings.wait_s`, or waits for caches.
+order. There is one exception, so that a slow write does not cost the client its session: the answer
+to a ping overtakes a reply that takes longer than `Pings.wait_s`, or that waits for cache
+invalidations.
 """
 
 from __future__ import annotations
@@ -36,22 +37,25 @@ from ringleader.services.locks.stats import ServerStats
 from ringleader.services.locks.stream import ClientTransport, FrameStream
 from ringleader.services.locks.tree import Change
 
-#: The states of a connection.  In ENDING it takes no more requests, and sends what it owes.
+#: The states of a connection. In ENDING it takes no more requests, and sends what it owes.
 NEW, CONNECTING, ATTACHED, READ_ONLY, ENDING, CLOSED = range(6)
 
 
 @dataclass
 class SharedState:
-    """What the speakers of a node share.
+    """The state that all client connections of one node share.
 
-    speakers     all open connections, oldest first.
-    strangers    those without a session, or without the password.
-    connecting   by token: those whose `Open` or `Attach` is on its way.
-    attached     by attachment.
-    busy, dirty  those that need a `turn`, and a `flush`.
-    overtaking   those with a confirmed ping behind an unanswered request -> when it overtakes.
-    closed       how many connections this node ended, by reason.
-    refused      how many requests met each bound.
+    Attributes:
+        word: returns the reply to a four-letter word.
+        connections: all open connections, oldest first.
+        unauthenticated: the connections that have no session yet, or have not given the password.
+        connecting: the connections whose `Open` or `Attach` is on its way, by token.
+        attached: the connections that have a session, by attachment.
+        busy, dirty: the connections that need a `turn`, and those that need a `flush`.
+        overtaking: the connections with a confirmed ping behind an unanswered request, each with
+            the time at which the ping is answered anyway.
+        closed: how many connections this node has closed, by reason.
+        refused: how many requests were refused, by the limit that they exceeded.
     """
 
     settings: CellSettings
@@ -78,8 +82,13 @@ class SharedState:
 
 
 class _Request(Struct, gc=False):
-    """`round` is the first one after it arrived, `pings` counts those before it, and `code` refuses
-    it."""
+    """A client's request that has no reply yet.
+
+    Attributes:
+        round: the first heartbeat round that begins after the request arrived.
+        pings: the number of pings that arrived before the request.
+        code: the error with which the request is refused, or OK.
+    """
 
     xid: int
     op: int
@@ -91,13 +100,17 @@ class _Request(Struct, gc=False):
 
 
 class ClientConnection:
-    """See the module docstring.
+    """The server's side of one ZooKeeper client connection, without the socket.
+
+    It handles the connect request, forwards writes to the leader, serves reads from the local
+    replica, and replies in the order of the requests.
 
     Args:
-        who: what the connection itself proves: its address, and its certificate.
-        address: the client's host and port, for people.
+        identities: what the connection itself proves: its IP address, and its certificate.
+        address: the client's host and port, for display.
 
-    `login_s` is when a new session has had its chance to show the password.
+    Attributes:
+        login_s: the time after which a new session that has not authenticated may be closed.
     """
 
     def __init__(
@@ -113,14 +126,14 @@ class ClientConnection:
         self.pings = Pings(shared.group.now_s() + limits.CELL_HANDSHAKE_S)
         self.login_s = float("inf")
         self._is_authenticated = not shared.settings.password
-        #: The connect request.
+        #: The command for the client's connect request.
         self._connect_command: c.Open | c.Attach | None = None
         self._requested_s = 0.0
         self._password = b""
         self._seen = 0
         self._may_read_only: bool | None = None
         self._waiting: deque[_Request] = deque()
-        #: Invariant: the first is a write.
+        #: Invariant: the first started request is a write.
         self._started: deque[_Request] = deque()
         self._request_bytes = 0
         self._written = self._applied = 0
@@ -130,26 +143,32 @@ class ClientConnection:
 
     @property
     def buffered_bytes(self) -> int:
+        """The bytes that this connection holds in unparsed input, open requests and unsent
+        output."""
         return len(self.stream.received) + self._request_bytes + self.stream.backlog
 
     @property
     def outstanding(self) -> int:
+        """The number of requests that have no reply yet, without pings."""
         return len(self._waiting) + len(self._started)
 
     # --- input ----------------------------------------------------------------------------------
 
     def feed(self, data: bytes) -> None:
+        """Buffer bytes from the client, and schedule their processing."""
         if self.state < ENDING:
             self.stream.received += data
             self.wake()
 
     def wake(self) -> None:
+        """Schedule a call of this connection's `turn`."""
         if not self.shared.busy:
             self.shared.group.wake()
         self.shared.busy[self] = None
 
     def turn(self, until_s: float) -> None:
-        """Take and start some requests.  If that lasts beyond `until_s`, the rest has to wait."""
+        """Parse and start some of the client's requests. Once the time `until_s` has passed, leave
+        the rest for a later turn."""
         try:
             if self.state == NEW:
                 self._read_connect_request()
@@ -165,6 +184,8 @@ class ClientConnection:
             self.close("bad or oversized frame")
 
     def _take(self, now_s: float) -> None:
+        """Parse buffered frames into waiting requests, up to the limits, and pause the socket while
+        input is left."""
         shared, stream = self.shared, self.stream
         for _ in range(limits.CELL_TURN_REQUESTS):
             if (
@@ -191,7 +212,7 @@ class ClientConnection:
                 self._waiting.append(_Request(xid, op, frame, round, pings, now_s))
                 self._request_bytes += len(frame)
                 shared.stats.outstanding += 1
-            if op == Op.AUTH:  # it decides how long the next frame may be
+            if op == Op.AUTH:  # Its outcome decides how long the next frame may be.
                 self.wake()
                 break
         else:
@@ -201,6 +222,8 @@ class ClientConnection:
     # --- the session ----------------------------------------------------------------------------
 
     def _read_connect_request(self) -> None:
+        """Handle the first bytes of a connection: answer a four-letter word, or forward the connect
+        request to the leader as an `Open` or `Attach`."""
         shared, settings = self.shared, self.shared.settings
         if len(word := bytes(self.stream.received[:4])) == 4 and word.isalpha():
             self._end(shared.word(word))
@@ -232,7 +255,11 @@ class ClientConnection:
             shared.forwarder.forward(self, self._connect_command)
 
     def on_connect(self, session: CellSession | None) -> None:
-        """This connection's `Open` or `Attach` has run."""
+        """Answer the connect request, now that its `Open` or `Attach` was applied.
+
+        `session` is None if the session does not exist or could not be created. An `Attach` that
+        named an outdated attachment is sent again.
+        """
         shared, command = self.shared, self._connect_command
         assert command is not None
         if isinstance(command, c.Attach) and session and session.token != command.token:
@@ -264,7 +291,8 @@ class ClientConnection:
             self._begin(ATTACHED)
 
     def on_cut_off(self) -> None:
-        """No leader will answer the connect request: serve reads, or let the client move on."""
+        """Handle a connect request while no leader is reachable: serve reads if the client accepts
+        a read-only server and has seen no newer state, or else close the connection."""
         if self._may_read_only and self._seen <= self.shared.machine.tree.zxid:
             self.shared.forwarder.forget(self)
             self._begin(READ_ONLY)
@@ -272,6 +300,7 @@ class ClientConnection:
             self.close("no leader")
 
     def _begin(self, state: int) -> None:
+        """Accept the connect request, and begin to serve in the state ATTACHED or READ_ONLY."""
         self.state = state
         self.pings.timeout_s = self.timeout_ms / 1000
         self.pings.confirm(self._requested_s, 0)
@@ -285,6 +314,7 @@ class ClientConnection:
         self.wake()
 
     def _connect_response(self) -> bytes:
+        """Encode ZooKeeper's ConnectResponse. A timeout of 0 says that the session has expired."""
         is_read_only = self.state == READ_ONLY
         id = self.session or int(is_read_only)  # the log never has a session 1
         flag = b"" if self._may_read_only is None else jute.BOOL.pack(is_read_only)
@@ -292,18 +322,21 @@ class ClientConnection:
         return jute.buffer(head + jute.buffer(self._password) + flag)
 
     def _close_unused_session(self, attachment: int) -> None:
-        """End a new session that was never used, so that strangers cannot use up all sessions."""
+        """End a new session that was never used, so that unauthenticated clients cannot use up all
+        sessions."""
         if attachment and isinstance(self._connect_command, c.Open):
             self.shared.forwarder.forward(None, c.Write(attachment, 1, (), c.Close()))
             self.shared.group.wake()
 
     def _may_move(self, session: CellSession) -> bool:
-        """A stranger's session stays on its first connection, or it would escape `_close_unused_session`."""
+        """Return whether a session may move to another connection. A session that has never
+        authenticated may not, or it would escape `_close_unused_session`."""
         is_unused = session.id == SESSION_BASE + session.attachment and not session.written
         return not (is_unused and self.shared.settings.password)
 
     def _record_login(self) -> bool:
-        """A new session has shown the password.  An empty write tells `_may_move` on all nodes."""
+        """Record in the log, by an empty write, that a new session has given the password, so that
+        `_may_move` knows it on all nodes. Return whether such a write was sent."""
         is_new = (
             self.state == ATTACHED
             and isinstance(self._connect_command, c.Open)
@@ -316,6 +349,7 @@ class ClientConnection:
         return True
 
     def _authenticate(self, reader: Reader) -> bool:
+        """Handle an `auth` request, and return whether it succeeded."""
         _, scheme, credential = reader.int32(), reader.string(), reader.string()
         if (
             identities := logins.log_in(self.shared.settings, self.identities, scheme, credential)
@@ -330,6 +364,8 @@ class ClientConnection:
     # --- pings ----------------------------------------------------------------------------------
 
     def _on_activity(self, now_s: float) -> None:
+        """Include the session in the next heartbeat, because its client has sent something. Send
+        the heartbeat at once if time is short, or if a request waits behind a ping."""
         pings = self.pings
         if self.state != ATTACHED:
             self.on_confirmed(now_s, pings.received)
@@ -341,6 +377,8 @@ class ClientConnection:
             self.shared.forwarder.expedite(self)
 
     def on_confirmed(self, sent_s: float, pings: int) -> None:
+        """Extend the connection's deadline and answer its first `pings` pings, because the leader
+        has confirmed the heartbeat that was sent at `sent_s`."""
         self.pings.confirm(sent_s, pings)
         if self.shared.forwarder.has_unconfirmed(self):
             self.pings.expect(self.shared.group.now_s())
@@ -350,7 +388,8 @@ class ClientConnection:
             self.wake()
 
     def answer_pings(self, *, overtakes: bool = False) -> None:
-        """Answer the confirmed pings that came before all unanswered requests, or all of them."""
+        """Answer the confirmed pings that arrived before all unanswered requests. With `overtakes`,
+        answer all confirmed pings."""
         shared, pings, ahead = self.shared, self.pings, self._started or self._waiting
         if count := pings.take(ahead[0].pings if ahead and not overtakes else pings.confirmed):
             self.send(jute.reply(Xid.PING, shared.machine.tree.zxid) * count, overtakes=True)
@@ -361,6 +400,8 @@ class ClientConnection:
     # --- requests -------------------------------------------------------------------------------
 
     def _start(self, until_s: float) -> None:
+        """Start waiting requests in order, until one has to wait or the time `until_s` has
+        passed."""
         shared, waiting, started = self.shared, self._waiting, self._started
         while waiting and self.state < ENDING and self.stream.backlog < limits.CELL_BACKLOG_BYTES:
             request = waiting[0]
@@ -377,7 +418,7 @@ class ClientConnection:
                 code = self._send(op, frame)
             elif op == Op.AUTH:
                 if started:
-                    return  # earlier reads must not get its rights
+                    return  # earlier reads must not run with the new identity
             elif op in reads.SET_WATCHES:
                 if started or (outcome := self._set_watches(op, frame)) is None:
                     return
@@ -402,7 +443,8 @@ class ClientConnection:
                 return
 
     def _set_watches(self, op: int, frame: bytes) -> int | None:
-        """Do this request, or one step of a long one.  Returns its code when it is done."""
+        """Run a `setWatches` request, or one step of a long one. Return its result code when it is
+        done, and None otherwise."""
         reader, code = Reader(frame, jute.REQUEST.size), Code.OK
         self._watching = self._watching or self.shared.reads.set_watches(op, reader, self)
         try:
@@ -419,7 +461,7 @@ class ClientConnection:
         return code
 
     def _send(self, op: int, frame: bytes) -> int:
-        """Send a write to the log.  Returns 0, or the code that refuses it."""
+        """Validate a write and forward it to the leader. Return OK, or the code that refuses it."""
         if self.state == READ_ONLY:
             return Code.NOT_READ_ONLY
         try:
@@ -436,11 +478,13 @@ class ClientConnection:
         return Code.OK
 
     def _on_synced(self, round: int) -> None:
+        """Resume the requests that waited for this heartbeat round to complete."""
         self._synced = max(self._synced, round)
         self.wake()
 
     def on_write(self, code: int, body: bytes, hold: ReplyHold | None) -> None:
-        """This connection's oldest write has run."""
+        """Reply to this connection's oldest write, which was just applied, and answer the reads
+        behind it. `hold` delays the reply until caches are invalidated."""
         if self._applied == self._written:
             self.close("write of another connection")  # only a faulty peer proposes that
             return
@@ -476,6 +520,7 @@ class ClientConnection:
             self._reply(code, body, None)
 
     def _counted(self, refusal: KeeperError) -> int:
+        """Count a refusal under the limit that it names, if any, and return its error code."""
         if refusal.limit:
             self.shared.refused[refusal.limit] += 1
         return refusal.code
@@ -483,6 +528,7 @@ class ClientConnection:
     # --- output ---------------------------------------------------------------------------------
 
     def _reply(self, code: int, body: bytes, hold: ReplyHold | None) -> None:
+        """Queue the reply to the oldest started request, and the answers to pings behind it."""
         shared, request = self.shared, self._started.popleft()
         self._request_bytes -= len(request.frame)
         shared.stats.add_reply(shared.group.now_s() - request.arrived_s)
@@ -491,7 +537,10 @@ class ClientConnection:
             self.answer_pings()
 
     def invalidate(self, changes: list[Change]) -> None:
-        """Tell the client's caches what to drop.  An empty path stands for all."""
+        """Tell the client to drop the changed paths from its cache.
+
+        The empty path stands for all paths. It replaces those that the client may not read.
+        """
         stale = {
             path
             if self._is_authenticated and acl.allows(node_acl, self.identities, acl.READ)
@@ -502,16 +551,25 @@ class ClientConnection:
         self.send(jute.reply(Xid.CACHE, self.shared.machine.tree.zxid, body=body), overtakes=True)
 
     def send(self, frame: bytes, hold: ReplyHold | None = None, *, overtakes: bool = False) -> None:
+        """Queue a frame for the client; `flush` writes it.
+
+        Args:
+            hold: delays this frame, and those behind it, until caches are invalidated.
+            overtakes: lets the frame pass those that are held back.
+        """
         self.stream.put(frame, hold, overtakes=overtakes)
         self.shared.dirty[self] = None
         self.shared.stats.sent += 1
         self.sent += 1
 
     def _end(self, last: bytes) -> None:
+        """Queue a last frame, after which the connection is closed."""
         self.state = ENDING
         self.send(last)
 
     def flush(self) -> None:
+        """Write queued frames to the socket. Close the connection instead if its session is no
+        longer confirmed, or if the client reads too slowly."""
         shared, stream = self.shared, self.stream
         if self.state == CLOSED:
             return
@@ -523,13 +581,16 @@ class ClientConnection:
             if hold := stream.write(shared.caches):
                 shared.caches.waiting[self.flush] = hold
             if self.state == ENDING and not (hold or self._started):
-                # It stays among the speakers until the socket has drained, or its time is over.
+                # The connection stays registered until the socket has drained, or its time is up.
                 stream.transport.close()
             elif self._waiting or stream.received:
                 self.wake()
 
     def close(self, reason: str = "") -> None:
-        """End the connection at once; its session lives on.  No reason: the socket is gone."""
+        """Close the connection at once. Its session lives on, unless it never authenticated.
+
+        `reason` is counted in a metric. An empty reason means that the socket is closed already.
+        """
         if self.state == CLOSED:
             return
         shared, self.state = self.shared, CLOSED

@@ -1,20 +1,20 @@
-"""When sessions expire (S4), such that an outage extends a deadline by its own length only.
+"""Computes when sessions expire, so that an outage extends a deadline by its own length only.
 
-Deadlines are measured in *uptime*: a clock that runs while a leader confirms news, and stands still
-during stalls, elections and the loss of a quorum.  It never runs faster than real time.
+Deadlines are measured in *uptime*: a clock that runs while a leader confirms heartbeats, and stands
+still during stalls, elections and the loss of a quorum. It never runs faster than real time.
 
-Pings do not go through the log.  So a new leader must assume that the old one answered a ping of
-every session at its last moment, unless the log says otherwise.  `Checkpoint` commands do that:
+Pings do not go through the log. So a new leader must assume that the old one answered a ping of
+every session at its last moment, unless the log says otherwise. `Checkpoint` commands do that:
 
 D1  A session is *overdue* if it has been silent for `_OVERDUE` of its timeout, has lost its
-    connection, or has not been heard since the election.  The leader records its deadline.
+    connection, or has not been heard since the election. The leader records its deadline.
 D2  While any deadline is recorded, the leader also records the uptime, every `CELL_CHECKPOINT_S`.
-D3  No leader confirms a session whose deadline is recorded, or may be on its way into the log.  It
-    first has the deadline removed.  So a recorded deadline is never before the end of a lease.
-D4  A new leader goes on from the recorded uptime and deadlines.  Other sessions get a whole
+D3  No leader confirms a session whose deadline is recorded, or may be on its way into the log. It
+    first has the deadline removed. So a recorded deadline is never before the end of a lease.
+D4  A new leader goes on from the recorded uptime and deadlines. Other sessions get a whole
     timeout.
 
-A cell whose clients all ping in time writes nothing.  A dead client gains at most `_OVERDUE` of its
+A cell whose clients all ping in time writes nothing. A dead client gains at most `_OVERDUE` of its
 timeout from the first election, and the time since the last checkpoint from each further one.
 
 Checkpoints need level `CELL_CHECKPOINT_LEVEL`, because leaders of older releases do not keep D3.
@@ -31,20 +31,23 @@ from ringleader.limits import CELL_CHECKPOINT_ITEMS, CELL_CHECKPOINT_S, CELL_HEA
 from ringleader.services.locks import commands as c
 from ringleader.services.locks.machine import CellSession, CellStateMachine
 
-#: A share of the timeout.  Most clients ping after a third.
+#: A session is overdue after this share of its timeout. Most clients ping after a third.
 _OVERDUE = 0.4
 
 
 class Deadlines:
-    """What one leader knows during one term.  Sessions are named by their attachments.
+    """The session deadlines that one leader keeps during one term.
+
+    Sessions are identified by their attachments. Every `now_s` is a time of the node's monotonic
+    clock. All other times are uptimes, which stand still during outages.
 
     Args:
-        stall_s: a longer wait for a confirmation, or for a checkpoint, is an outage.
-        now_s: here and below, the node's steady clock.  All other times are uptimes.
+        stall_s: a longer wait for a confirmation, or for a checkpoint, counts as an outage.
 
-    uptime_s    as of the last confirmation.
-    expired     sessions whose `Expire` may be on its way.  Their news is refused.
-    pending     the checkpoint that has been proposed and not applied yet.
+    Attributes:
+        uptime_s: the uptime at the last confirmation of a heartbeat.
+        expired: the sessions whose `Expire` may be on its way. Their heartbeats are refused.
+        pending: the checkpoint that has been proposed and not applied yet.
     """
 
     def __init__(self, machine: CellStateMachine, stall_s: float, now_s: float) -> None:
@@ -54,9 +57,9 @@ class Deadlines:
         self.pending: c.Checkpoint | None = None
         self._stall_s = stall_s
         self._confirmed_s = self._proposed_s = now_s
-        #: Session -> when it expires.
+        #: When each session expires.
         self._until_s: dict[int, float] = {}
-        #: Session -> when it becomes overdue.  Those that are overdue are missing.
+        #: When each session becomes overdue. Sessions that are overdue already are missing.
         self._overdue_s: dict[int, float] = {}
         for attachment, session in machine.attached.items():
             if (until_ms := machine.recorded.deadlines.get(attachment)) is not None:
@@ -68,7 +71,8 @@ class Deadlines:
     # --- the clock ------------------------------------------------------------------------------
 
     def advance(self, now_s: float) -> None:
-        """The leader is about to confirm news.  Its own comes every `CELL_HEARTBEAT_S`."""
+        """Advance the uptime clock, just before the leader confirms a heartbeat. The leader's own
+        heartbeat comes every `CELL_HEARTBEAT_S`, so a stall counts only for that long."""
         passed_s, self._confirmed_s = now_s - self._confirmed_s, now_s
         if self.pending and self.pending.number <= self.machine.recorded.number:
             self.pending = None
@@ -77,13 +81,18 @@ class Deadlines:
         self.uptime_s += CELL_HEARTBEAT_S if passed_s > self._stall_s else passed_s
 
     def latest_s(self, now_s: float) -> float:
-        """The most that the uptime can be now, between two confirmations."""
+        """Return an upper bound of the current uptime, which is exact only at a confirmation."""
         return self.uptime_s + min(now_s - self._confirmed_s, self._stall_s)
 
     # --- sessions -------------------------------------------------------------------------------
 
     def renew(self, attachment: int) -> bool:
-        """The session was heard.  Returns whether it may be told so.  Call `advance` first."""
+        """Restart a session's timeout, and return whether the leader may confirm that to the
+        client.
+
+        It may not if the session is gone or expiring, or while the log may hold an older deadline
+        for it (D3). Call `advance` first.
+        """
         session = self.machine.attached.get(attachment)
         if session is None or attachment in self.expired:
             return False
@@ -92,18 +101,21 @@ class Deadlines:
         return not (is_recorded or (self.pending and attachment in self.pending.added))
 
     def disconnect(self, attachments: Iterable[int]) -> None:
-        """These sessions have lost their connections.  Call `advance` first."""
+        """Mark sessions as overdue, because they have lost their connections. Call `advance`
+        first."""
         for session in filter(None, map(self.machine.attached.get, attachments)):
             if session.attachment not in self._until_s:
                 self._start(session, self.uptime_s)
             self._overdue_s.pop(session.attachment, None)
 
     def left_s(self, attachment: int) -> float | None:
+        """Return the seconds until a session expires, or None if it is not tracked."""
         until_s = self._until_s.get(attachment)
         return None if until_s is None else max(0.0, until_s - self.uptime_s)
 
     def review(self, now_s: float) -> None:
-        """Find the sessions that are new, gone, overdue or expired."""
+        """Start to track new sessions, forget ended ones, and mark those that are overdue or
+        expired."""
         attached, until_s, uptime_s = self.machine.attached, self._until_s, self.uptime_s
         for new in attached.keys() - until_s.keys():
             self._start(attached[new], self.latest_s(now_s))
@@ -118,6 +130,7 @@ class Deadlines:
             self.expired.update([each for each, end_s in until_s.items() if end_s < uptime_s])
 
     def _start(self, session: CellSession, from_s: float) -> None:
+        """Start a session's timeout at the uptime `from_s`."""
         timeout_s = session.timeout_ms / 1000
         self._until_s[session.attachment] = from_s + timeout_s
         self._overdue_s[session.attachment] = from_s + timeout_s * _OVERDUE
@@ -125,10 +138,12 @@ class Deadlines:
     # --- checkpoints ----------------------------------------------------------------------------
 
     def checkpoint(self, now_s: float, delays_s: Mapping[int, float]) -> c.Checkpoint | None:
-        """The checkpoint to propose now, if any.  It is the same one until it has been applied.
+        """Return the `Checkpoint` command to propose now, or None if there is nothing to record.
+        The same command is returned until it has been applied.
 
         Args:
-            delays_s: the czxid of each placeholder -> when its lock-delay ends, by `now_s`.
+            delays_s: when the lock-delay of each placeholder ends, by czxid, on the clock of
+                `now_s`.
         """
         recorded, until_s = self.machine.recorded, self._until_s
         if self.pending and self.pending.number > recorded.number:
@@ -151,4 +166,5 @@ class Deadlines:
 
 
 def _some(keys: Iterable[int]) -> list[int]:
+    """Return as many of these keys as fit into one checkpoint, sorted."""
     return sorted(islice(keys, CELL_CHECKPOINT_ITEMS))

@@ -1,7 +1,10 @@
-"""A node's dealings with the leader: it delivers commands (S2), and news (S3, S5, S7).
+"""Forwards a node's commands and session heartbeats to the leader.
 
-News goes in *rounds*.  A round is complete when the leader has confirmed it, and this replica has
-reached the zxid that the leader had then.  Pings and `sync` both wait for a round.
+Commands are sent again until they are applied; the state machine ignores copies (S2).
+
+Heartbeats go in numbered *rounds*. A round is complete when the leader has confirmed it, and this
+replica has reached the zxid that the leader had then. Pings (S3) and `sync` (S7) both wait for a
+round.
 """
 
 from __future__ import annotations
@@ -21,25 +24,34 @@ _RETRY, _CUT_OFF, _GIVE_UP = 2, 8, 32
 
 
 class ForwardingClient(Protocol):
-    """A connection, as the courier sees it."""
+    """The part of a client connection that the `Forwarder` uses."""
 
     attachment: int
     pings: Pings
 
     def on_confirmed(self, sent_s: float, pings: int) -> None:
-        """The leader counts the session as alive at `sent_s`, when it had sent so many pings."""
+        """Note that the leader counts the session as alive at `sent_s`, by which time the client
+        had sent `pings` pings."""
         ...
 
-    def close(self, reason: str) -> None: ...
+    def close(self, reason: str) -> None:
+        """Close the client's connection, and count it under `reason`."""
+        ...
 
 
 class _Round(NamedTuple):
+    """A heartbeat that is not complete yet: when it was sent, and each client's pings until
+    then."""
+
     sent_s: float
     pings: dict[ForwardingClient, int]
 
 
 class _PendingCommands:
-    """One connection's commands that have not run yet, and how long they have made no progress."""
+    """One connection's commands that have not been applied yet.
+
+    They have made no progress since `since_s`, and are sent again `retry_s` after that time.
+    """
 
     __slots__ = ("commands", "retry_s", "since_s")
 
@@ -50,7 +62,8 @@ class _PendingCommands:
 
 
 class Forwarder:
-    """See the module docstring."""
+    """Sends the writes and session heartbeats of one node's clients to the leader, and repeats them
+    until they take effect."""
 
     def __init__(
         self, settings: CellSettings, machine: CellStateMachine, group: ConsensusGroup
@@ -60,16 +73,17 @@ class Forwarder:
         self.group = group
         self._outbox: list[c.Open | c.Attach | c.Write] = []
         self._pending: dict[ForwardingClient, _PendingCommands] = {}
-        #: The first round that begins after now.  Random, so that no answer from before a restart
-        #: matches.
+        #: The number of the next heartbeat round. It starts at random, so that no confirmation from
+        #: before a restart matches.
         self.next_round = int.from_bytes(settings.random(7))
         self._rounds: dict[int, _Round] = {}
-        #: Confirmed rounds that wait for this replica.
+        #: Confirmations whose zxid this replica has not reached yet.
         self._confirmed: list[c.HeartbeatAck] = []
-        #: Who waits for which round, or a later one.
+        #: The clients with unconfirmed activity, and those with a `sync`, each with the first round
+        #: that can confirm it.
         self._touched: dict[ForwardingClient, int] = {}
         self._syncs: dict[ForwardingClient, tuple[int, Callable[[int], None]]] = {}
-        #: Those of `_touched` that cannot wait for the regular news.
+        #: The clients in `_touched` that cannot wait for the regular heartbeat.
         self._urgent: dict[ForwardingClient, None] = {}
         #: Attachments that have lost their connections since the last round.
         self._closed: list[int] = []
@@ -79,7 +93,7 @@ class Forwarder:
 
     @property
     def is_cut_off(self) -> bool:
-        """Whether no round was completed for much longer than an election takes."""
+        """True if no leader has confirmed a heartbeat for much longer than an election takes."""
         return self.group.now_s() - self._completed_s > max(1, _CUT_OFF * self.settings.election_s)
 
     # --- for connections ------------------------------------------------------------------------
@@ -87,7 +101,8 @@ class Forwarder:
     def forward(
         self, client: ForwardingClient | None, command: c.Open | c.Attach | c.Write
     ) -> None:
-        """Send a command, again and again until it is `on_applied`.  Without a client, only once."""
+        """Queue a command for the leader, and repeat it until `on_applied` is called for it. A
+        command without a client is sent only once."""
         self._outbox.append(command)
         self._has_clients = True
         if client is not None:
@@ -96,7 +111,7 @@ class Forwarder:
             self._pending[client].commands.append(command)
 
     def on_applied(self, client: ForwardingClient) -> None:
-        """The client's oldest command has run."""
+        """Stop repeating a client's oldest command, because it has been applied."""
         pending = self._pending[client]
         pending.commands.popleft()
         pending.since_s = None
@@ -104,31 +119,34 @@ class Forwarder:
             del self._pending[client]
 
     def touch(self, client: ForwardingClient) -> None:
+        """Include a client's session in the heartbeats until the leader confirms it as alive."""
         self._touched[client] = self.next_round
 
     def expedite(self, client: ForwardingClient) -> None:
-        """Send the client's news in this turn."""
+        """Send the heartbeat for a client's session in this turn instead of at the regular time."""
         if client in self._touched:
             self._urgent[client] = None
             self._wants_round = True
 
     def has_unconfirmed(self, client: ForwardingClient) -> bool:
-        """Whether the client has sent something that is not confirmed yet."""
+        """Return whether a client has sent something since its last confirmed heartbeat."""
         return client in self._touched
 
     def sync(self, client: ForwardingClient, number: int, done: Callable[[int], None]) -> None:
-        """Call `done` with the number of a complete round, which is at least `number`."""
+        """Call `done` with the number of a heartbeat round, once a round of at least `number` is
+        complete. The replica then has all that the leader had in that round."""
         self._syncs[client] = number, done
         self._wants_round = True
 
     def forget(self, client: ForwardingClient) -> None:
+        """Drop a client's pending commands, heartbeats and `sync`."""
         self._pending.pop(client, None)
         self._touched.pop(client, None)
         self._urgent.pop(client, None)
         self._syncs.pop(client, None)
 
     def disconnect(self, client: ForwardingClient) -> None:
-        """The connection has ended."""
+        """Forget a client whose connection has closed, and report that in the next heartbeat."""
         self.forget(client)
         if client.attachment in self.machine.attached:
             self._closed.append(client.attachment)
@@ -136,11 +154,12 @@ class Forwarder:
     # --- for the cell ---------------------------------------------------------------------------
 
     def resend_all(self) -> None:
-        """There is a new leader: it gets all that is unanswered."""
+        """Queue all unapplied commands and a heartbeat again, because there is a new leader."""
         self._outbox = [each for pending in self._pending.values() for each in pending.commands]
         self._wants_round = True
 
     def send(self) -> None:
+        """Send the queued commands to the leader, and a heartbeat if a client needs one at once."""
         if self._outbox:
             commands, self._outbox = self._outbox, []
             self._send_to_leader(c.Forward(commands))
@@ -148,14 +167,16 @@ class Forwarder:
             self._begin_round(self._urgent)
 
     def poll(self, *, has_clients: bool) -> None:
-        """Send the news, and commands that may have been lost.  Called every `CELL_HEARTBEAT_S`."""
+        """Send the regular heartbeat, queue commands again that may have been lost, and close
+        clients whose commands are stuck. Call this every `CELL_HEARTBEAT_S`."""
         now_s, election_s = self.group.now_s(), self.settings.election_s
         self._has_clients = has_clients
         for client, pending in list(self._pending.items()):
             if pending.since_s is None:
                 pending.since_s, pending.retry_s = now_s, _RETRY * election_s
             elif now_s - pending.since_s > self.settings.request_timeout_s:
-                # S5 is not enough: a sole replica confirms news even while its disk hangs.
+                # The heartbeat timeout (S5) is not enough: a sole replica confirms heartbeats even
+                # while its disk hangs.
                 client.close("limits.patience_ms")
             elif now_s - pending.since_s >= pending.retry_s:
                 pending.retry_s *= 2  # an overloaded leader must not get ever more copies
@@ -165,6 +186,7 @@ class Forwarder:
         self._begin_round(self._touched)
 
     def _begin_round(self, clients: Iterable[ForwardingClient]) -> None:
+        """Send the leader a heartbeat for the sessions of these clients."""
         number, pings = self.next_round, {each: each.pings.received for each in clients}
         self._urgent = {}
         self.next_round += 1
@@ -179,10 +201,11 @@ class Forwarder:
             self.group.send(leader, message)
 
     def on_confirmed(self, answer: c.HeartbeatAck) -> None:
+        """Keep the leader's confirmation of a heartbeat until `complete_rounds` can act on it."""
         self._confirmed.append(answer)
 
     def complete_rounds(self) -> None:
-        """Complete the rounds that this replica has caught up with."""
+        """Complete the confirmed heartbeat rounds whose zxid this replica has reached."""
         if not self._confirmed:
             return
         answers, self._confirmed = self._confirmed, []
@@ -195,6 +218,7 @@ class Forwarder:
                 self._complete(answer, self._rounds.pop(answer.round))
 
     def _complete(self, answer: c.HeartbeatAck, sent: _Round) -> None:
+        """Notify the clients whose pings or `sync` waited for this heartbeat round."""
         self._completed_s = self.group.now_s()
         refused = set(answer.refused)
         for client, pings in sent.pings.items():

@@ -14,7 +14,11 @@ _PATH_SHOWN = 512
 
 
 def answer(shared: SharedState, word: bytes) -> bytes:
-    """Nobody shows a password before a word.  So if there is one, only four words are answered."""
+    """Return the reply to a four-letter word such as `ruok` or `mntr`.
+
+    These commands have no authentication. So if the cluster has a password, only `ruok`, `isro`,
+    `srvr` and `envi` are answered.
+    """
     if word == b"ruok":
         return b"imok"
     if word == b"isro":
@@ -30,6 +34,7 @@ def answer(shared: SharedState, word: bytes) -> bytes:
 
 
 def _mode(shared: SharedState) -> str:
+    """Return this node's role as ZooKeeper names it."""
     if shared.forwarder.is_cut_off:
         return "read-only"
     if len(shared.settings.replicas) == 1:
@@ -38,11 +43,13 @@ def _mode(shared: SharedState) -> str:
 
 
 def _envi(shared: SharedState) -> list[str]:
+    """Return the lines of `envi`, which give only the version."""
     return ["Environment:", f"zookeeper.version={_VERSION}"]
 
 
 def _srvr(shared: SharedState) -> list[str]:
-    """Monitors read these lines by their position, so they are exactly those of ZooKeeper."""
+    """Return the lines of `srvr`. Monitors read them by position, so they are exactly
+    ZooKeeper's."""
     return [
         f"Zookeeper version: {_VERSION}",
         "Latency min/avg/max: {}/{}/{}".format(*shared.stats.latency_ms()),
@@ -57,17 +64,20 @@ def _srvr(shared: SharedState) -> list[str]:
 
 
 def _stat(shared: SharedState) -> list[str]:
+    """Return the lines of `stat`: those of `srvr`, and one for each client."""
     version, *rest = _srvr(shared)
     clients = [_client(each, "") for each in islice(shared.connections, _CLIENTS_MAX)]
     return [version, "Clients:", *clients, "", *rest]
 
 
 def _client(connection: ClientConnection, more: str) -> str:
+    """Return the line that describes one connection in `stat` and `cons`."""
     counts = f"queued={connection.outstanding},recved={connection.received},sent={connection.sent}"
     return f" /{connection.address}[{int(connection.state == ATTACHED)}]({counts}{more})"
 
 
 def _mntr(shared: SharedState) -> list[str]:
+    """Return the lines of `mntr`: metrics under ZooKeeper's names."""
     tree, stats = shared.machine.tree, shared.stats
     least_ms, mean_ms, most_ms = stats.latency_ms()
     return [
@@ -91,6 +101,7 @@ def _mntr(shared: SharedState) -> list[str]:
 
 
 def _conf(shared: SharedState) -> list[str]:
+    """Return the lines of `conf`: the range of session timeouts, and the server's id."""
     settings = shared.settings
     return [
         f"minSessionTimeout={settings.timeout_ms_min}",
@@ -100,11 +111,13 @@ def _conf(shared: SharedState) -> list[str]:
 
 
 def _cons(shared: SharedState) -> list[str]:
+    """Return the lines of `cons`: each connection with its session and timeout."""
     shown = islice(shared.connections, _CLIENTS_MAX)
     return [*(_client(it, f",sid={it.session:#x},to={it.timeout_ms}") for it in shown), ""]
 
 
 def _dump(shared: SharedState) -> list[str]:
+    """Return the lines of `dump`: the ephemeral znodes of each session."""
     ephemerals = shared.machine.tree.ephemerals
     lines = [f"Sessions with Ephemerals ({len(ephemerals)}):"]
     for session, paths in ephemerals.items():
@@ -116,6 +129,7 @@ def _dump(shared: SharedState) -> list[str]:
 
 
 def _wchs(shared: SharedState) -> list[str]:
+    """Return the lines of `wchs`: the numbers of watchers, watched paths and watches."""
     watches = shared.reads.watches
     return [
         f"{len(watches.by_watcher)} connections watching {len(watches.by_path)} paths",

@@ -1,4 +1,4 @@
-"""What a cell needs from its node: settings, a consensus group, peers and a clock."""
+"""The settings and the consensus group that a node provides to its replica of the lock service."""
 
 from __future__ import annotations
 
@@ -13,21 +13,23 @@ from ringleader.services.locks.commands import Bounds, Command, Message
 
 @dataclass(frozen=True, kw_only=True)
 class CellSettings:
-    """The settings of one replica.
+    """The settings of one replica of the lock service.
 
     Attributes:
-        name, replicas: this node, and all nodes of the cell.
-        bounds: in force while this node leads.
-        election_s: the group's election timeout; waits for the leader are multiples of it.
-        request_timeout_s: a connection is closed if the log takes none of its commands for so long.
-        clients_bytes_max: the memory for all connections; watches may take a part of it.
-        password: what a connection must show as the user "default"; b"": none.
-        super_password: of the user "super", whom no ACL restricts; b"": no such user.
-        second_password, second_super_password: are accepted too; b"": none.
-        all_words: also answer the four-letter words that show sessions and paths.
-        level: returns the cluster's feature level.
+        name, replicas: the name of this node, and the names of all nodes of the cell.
+        bounds: the limits that apply to the whole cell while this node leads.
+        election_s: the group's election timeout. Waits for the leader are multiples of it.
+        request_timeout_s: a connection is closed if none of its pending commands is applied for
+            this long.
+        clients_bytes_max: the memory for all connections. Watches may take a part of it.
+        password: the password of the user "default", which clients must give; b"" for none.
+        super_password: the password of the user "super", whom no ACL restricts; b"" disables that
+            user.
+        second_password, second_super_password: further passwords that are accepted; b"" for none.
+        all_words: whether to answer the four-letter words that show sessions and paths.
+        level: returns the cluster's active feature level.
         measure: returns further values for `mntr`, which only the node knows.
-        random: returns so many random bytes.
+        random: returns the given number of random bytes.
     """
 
     name: str
@@ -50,36 +52,39 @@ class CellSettings:
 
 
 class ConsensusGroup(Protocol):
-    """The consensus group, as one replica sees it."""
+    """The consensus group, the network and the clocks, as one replica of the lock service uses
+    them."""
 
     def leadership(self) -> tuple[str | None, int]:
-        """The leader that this replica knows of, and the term."""
+        """Return the leader that this replica knows of, or None, and the current term."""
         ...
 
     def propose(self, commands: Sequence[Command]) -> None:
-        """Queue commands for the log.  They may be lost."""
+        """Queue commands for the log. They may be lost."""
         ...
 
     def admit(self) -> None:
-        """Go on with commands that `propose` had no room for.  Called in each turn."""
+        """Queue for the log the throttled commands for which there is room now. The cell calls this
+        in each turn."""
         ...
 
     def when_current(self, call: Callable[[], None]) -> None:
-        """Call once the machine has all that was committed before now; maybe at once, or never."""
+        """Call `call` once the state machine has applied all that was committed before now, as for
+        a linearizable read. That may be at once, or never."""
         ...
 
     def send(self, node: str, message: Message) -> None:
-        """Send to a replica, which may be this one.  The message may be lost."""
+        """Send a message to a replica, which may be this one. The message may be lost."""
         ...
 
     def wake(self) -> None:
-        """Ask for `Cell.turn` and `Cell.flush` soon."""
+        """Ask the node to call `Cell.turn` and `Cell.flush` soon."""
         ...
 
     def now_s(self) -> float:
-        """A steady clock, which also runs while the process is stopped."""
+        """Return the time of a monotonic clock that also runs while the process is stopped."""
         ...
 
     def time_ms(self) -> int:
-        """The time that the next batch would have."""
+        """Return the wall-clock time that the next log entry would carry."""
         ...

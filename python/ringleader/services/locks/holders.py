@@ -1,4 +1,9 @@
-"""Locks in the tree: sequencers and lock-delay.  `locks.claims` has the rule of who holds."""
+"""Finds the holders of locks in the tree, checks sequencers, and applies lock-delays.
+
+A *claim* is the ephemeral, sequential znode by which a client queues for a lock; `locks.claims` has
+the rule of which claims hold. Two terms are Chubby's. A *sequencer* is a fencing token that names
+one holder. A *lock-delay* keeps a lock taken for a while after its holder's session has expired.
+"""
 
 from __future__ import annotations
 
@@ -14,14 +19,15 @@ from ringleader.services.locks import paths
 from ringleader.services.locks.commands import PLACEHOLDER, KeeperError
 from ringleader.services.locks.tree import DataTree, Znode
 
-#: Where a claim's name has its marker, be it the longest.
+#: The slice of a claim's name that contains its marker, even if that is the longest one.
 _MARKER = slice(-19, -10)
 
 
 def holders(
     tree: DataTree, lock: bytes, names: Iterable[bytes] | None = None
 ) -> list[tuple[Claim, Znode]]:
-    """The claims that hold a lock.  A placeholder excludes others, but never holds."""
+    """Return the claims that hold a lock, each with its znode. With `names`, consider only these
+    children of the lock. A lock-delay placeholder excludes other claims, but never holds."""
     queue = claims.among(tree.children.get(lock, ()) if names is None else names)
     nodes = {claim: tree.nodes[paths.join(lock, claim.name)] for claim in queue}
     queue.sort(key=lambda claim: nodes[claim].czxid)  # anybody can make up a low number
@@ -30,7 +36,8 @@ def holders(
 
 
 def find_holder(tree: DataTree, path: bytes) -> Znode:
-    """The claim that a path below `claims.HELD` names, if it holds its lock."""
+    """Return the znode of the lock holder that a sequencer path below `claims.HELD` names. Raise
+    ZooKeeper's NoNode error if that claim does not hold its lock."""
     if wanted := Sequencer.parse(path.removeprefix(claims.HELD)):
         for claim, node in holders(tree, wanted.lock, _deciding(tree, wanted)):
             if node.czxid == wanted.generation and claim.is_shared == wanted.is_shared:
@@ -39,7 +46,8 @@ def find_holder(tree: DataTree, path: bytes) -> Znode:
 
 
 def _deciding(tree: DataTree, wanted: Sequencer) -> list[bytes]:
-    """The names that decide on a sequencer: its own, and one older name for each marker.
+    """Return the few children of a lock that decide whether a sequencer holds: its own claim, and
+    one older claim for each marker.
 
     To parse and sort thousands of claims for each check would stall the node.
     """

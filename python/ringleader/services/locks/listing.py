@@ -1,7 +1,7 @@
-"""Who holds which lock and who waits, for people.  It reads in short steps, and changes nothing.
+"""Lists the holders and waiters of locks for the console, in short steps that change nothing.
 
-It shows what a client could find by listing the tree from its root, if it had shown the cluster's
-password and nothing else.  The console has asked for that password.
+The listing shows what a client could find by walking the tree from its root, if it had given the
+cluster's password and no other credential. The console has asked for that password.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ T = TypeVar("T")
 Steps = Generator[None, None, T]
 
 LOCKS_SHOWN: Final = 50
-#: Of one lock, the oldest.
+#: The most contenders shown per lock, oldest first.
 CLAIMS_SHOWN: Final = 12
 SESSIONS_SHOWN: Final = 50
 PATH_BYTES_SHOWN: Final = 512
@@ -31,13 +31,14 @@ _SLICE: Final = 128
 
 
 class Contender(Struct, frozen=True):
-    """One place in a lock's queue.
+    """One client that holds a lock or waits for it.
 
     Attributes:
-        state: "delays": it stands for an expired holder, until the lock-delay has passed.
-        who: its data, where clients put their names; "" if its ACL hides that.
-        node: the one that its session is connected to.
-        since_s: its age.
+        state: "delays" is for the placeholder of an expired holder, until the lock-delay has
+            passed.
+        who: the data of its znode, where clients put their names; "" if the ACL hides it.
+        node: the node to which its session is connected.
+        since_s: the age of its znode.
     """
 
     state: Literal["holds", "waits", "delays"]
@@ -51,7 +52,7 @@ class Contender(Struct, frozen=True):
 
 
 class ListedLock(Struct, frozen=True):
-    """`count` is of all its claims."""
+    """One lock in a listing. `claims` has its oldest contenders, and `count` counts all of them."""
 
     path: str
     count: int
@@ -59,7 +60,7 @@ class ListedLock(Struct, frozen=True):
 
 
 class SessionInDoubt(Struct, frozen=True):
-    """A session that was silent for two thirds of its timeout (S5).  It expires in `left_s`."""
+    """A session that has been silent for two thirds of its timeout, and expires in `left_s`."""
 
     session: str
     node: str
@@ -69,13 +70,15 @@ class SessionInDoubt(Struct, frozen=True):
 
 
 class LockListing(Struct, frozen=True):
-    """The locks with the longest queues, and the sessions that expire first.
+    """The locks with the longest queues, and the sessions that will expire first.
 
     Attributes:
-        count, doubt_count: of all that could be listed.
-        hidden: locks that ACLs hide, whatever was searched for.
-        knows_doubts: only the leader does.
-        at_ms: the cell's time when it began.
+        count, doubt_count: the numbers of matching locks and of sessions in doubt, including those
+            that the lists leave out.
+        hidden: the number of locks that ACLs hide, whatever was searched for.
+        knows_doubts: whether the leader made the listing. Only the leader knows sessions'
+            deadlines.
+        at_ms: the cell's time when the listing began.
     """
 
     locks: list[ListedLock]
@@ -88,14 +91,15 @@ class LockListing(Struct, frozen=True):
 
 
 def preview(data: bytes, bytes_max: int) -> str:
-    """The beginning of some bytes, for people."""
+    """Decode the first `bytes_max` bytes for display, with an ellipsis if there are more."""
     return data[:bytes_max].decode(errors="backslashreplace") + "…" * (len(data) > bytes_max)
 
 
 def list_locks(
     machine: CellStateMachine, tracker: SessionTracker, part: bytes
 ) -> Steps[LockListing]:
-    """The locks whose paths contain `part`.  The tree may change between two steps."""
+    """List the locks whose paths contain `part`, and the sessions that are about to expire. The
+    generator yields between short steps, and the tree may change meanwhile."""
     tree, at_ms = machine.tree, tracker.group.time_ms()
     counts: dict[bytes, int] = {}
     for path in _owned(tree):
@@ -124,16 +128,19 @@ def list_locks(
 
 
 def _owned(tree: DataTree) -> Iterator[bytes]:
+    """Yield the paths of all placeholders and ephemeral znodes: those that can be claims."""
     yield from list(tree.placeholders)
     for session in list(tree.ephemerals):
         yield from list(tree.ephemerals.get(session, ()))
 
 
 def _is_readable(node: Znode) -> bool:
+    """Return whether a client that has given only the cluster's password may read a znode."""
     return acl.allows(node.acl, (acl.DEFAULT,), acl.READ)
 
 
 def _is_visible(tree: DataTree, lock: bytes) -> Steps[bool]:
+    """Return whether a lock and all its ancestors exist and are readable."""
     for path in paths.path_and_ancestors(lock):
         yield
         node = tree.nodes.get(path)
@@ -143,6 +150,7 @@ def _is_visible(tree: DataTree, lock: bytes) -> Steps[bool]:
 
 
 def _lock(machine: CellStateMachine, tracker: SessionTracker, lock: bytes) -> Steps[ListedLock]:
+    """Describe one lock and its oldest contenders, in short steps."""
     tree = machine.tree
     names = list(tree.children.get(lock, ()))
     oldest: list[tuple[int, claims.Claim]] = []
@@ -180,7 +188,8 @@ def _lock(machine: CellStateMachine, tracker: SessionTracker, lock: bytes) -> St
 
 
 def _left_in_doubt_s(tracker: SessionTracker, session: CellSession) -> float | None:
-    """The time that a session in doubt has left."""
+    """Return the seconds until a session expires, if that is known and less than a third of its
+    timeout. Otherwise return None."""
     left_s = tracker.left_s(session.attachment)
     return left_s if left_s is not None and 3000 * left_s < session.timeout_ms else None
 
@@ -188,9 +197,11 @@ def _left_in_doubt_s(tracker: SessionTracker, session: CellSession) -> float | N
 def _sessions_in_doubt(
     machine: CellStateMachine, tracker: SessionTracker
 ) -> Steps[tuple[list[SessionInDoubt], int]]:
+    """Return the sessions in doubt that expire first, and the number of all sessions in doubt."""
     first: list[SessionInDoubt] = []
     count = 0
-    if not _is_readable(machine.tree.nodes[b"/"]):  # as `claims.SESSIONS`
+    # The root's ACL protects the list of sessions, as it does at `claims.SESSIONS`.
+    if not _is_readable(machine.tree.nodes[b"/"]):
         return first, count
     for it in list(machine.sessions.values()):
         yield

@@ -1,7 +1,7 @@
-"""What a connection proves by ZooKeeper's `auth` request.
+"""Authenticates connections by ZooKeeper's `auth` request.
 
 The user "default" has two identities: the digest of its password, as in ZooKeeper, and
-`acl.DEFAULT`.  New ACLs store only the second.  So they survive a change of the cluster's
+`acl.DEFAULT`. New ACLs store only the second. So they survive a change of the cluster's
 password, and its hash stays out of the log, of snapshots and of backups.
 """
 
@@ -20,13 +20,15 @@ from ringleader.services.locks.tree import DataTree
 
 
 def hash_secret(secret: bytes) -> bytes:
+    """Return the SHA-256 hash of a password."""
     return hashlib.sha256(secret).digest()
 
 
 def log_in(
     settings: CellSettings, identities: Identities, scheme: bytes, credential: bytes
 ) -> Identities | None:
-    """The identities of a connection after this request; None if it fails."""
+    """Check the credential of an `auth` request. Return all identities that the connection has
+    afterwards, or None if the request fails."""
     if scheme != b"digest":  # an address or a certificate counts without being asked for
         return identities if any(each.startswith(scheme + b":") for each in identities) else None
     user, _, password = credential.partition(b":")
@@ -45,13 +47,17 @@ def log_in(
 
 
 def has_password(identities: Identities) -> bool:
-    """Whether the connection has shown one of the cluster's passwords."""
+    """Return whether these identities include the user "default" or "super", which need one of the
+    cluster's passwords."""
     return acl.DEFAULT in identities or acl.SUPER in identities
 
 
 def for_log(identities: Identities, operation: c.Operation, tree: DataTree) -> Identities:
-    """The identities that a write carries.  The digest of the cluster's password is left out,
-    unless an ACL on its way names it: one from an older release, or from before the password."""
+    """Return the identities that a write carries in the log.
+
+    The digest of the cluster's password is left out, unless an ACL that the write must pass names
+    it. Such an ACL is from an older release, or from before the password was set.
+    """
     if acl.DEFAULT not in identities:
         return identities
     digests, public = acl.split_identities(identities)

@@ -1,6 +1,7 @@
-"""The cell's replicated state: sessions and the tree.  Rules S1 and S2.
+"""The replicated state machine of the lock service: its sessions and its tree of znodes.
 
-Time changes nothing by itself.  What is due goes by a command of the leader.
+It accepts writes only from a session's current connection (S1), once and in order (S2). Time
+changes nothing by itself: sessions and znodes expire only by commands of the leader.
 """
 
 from __future__ import annotations
@@ -36,14 +37,16 @@ _CACHE_BYTES = 320
 
 
 class CellSession(ArrayStruct):
-    """A session, as the snapshot stores it.
+    """A client's session, as the state machine and its snapshots store it.
 
-    secret       the hash of its password.
-    attachment   the zxid at which its connection attached; never used again.
-    token, node  that connection, and the node that has it.
-    written      the number of the attachment's last write.
-    cache_ms     how long its caches may be trusted after a ping.
-    caches       the subtrees that it caches.
+    Attributes:
+        secret: the hash of the session's password.
+        cache_ms: how long the client may trust its cache after a ping.
+        attachment: the zxid at which the current connection attached. It identifies that
+            connection, and is never used again.
+        token, node: the random id of that connection, and the node that has it.
+        written: the number of that connection's last write.
+        caches: the subtrees that the client caches.
     """
 
     id: Natural
@@ -59,12 +62,12 @@ class CellSession(ArrayStruct):
 
 @dataclass
 class RecordedDeadlines:
-    """What the checkpoints have recorded for later leaders.  `services.locks.deadlines` has the
-    rules.
+    """The deadlines that `Checkpoint` commands have recorded for later leaders; see `deadlines.py`.
 
-    number      of the last checkpoint.
-    deadlines   the attachment of an overdue session, or the czxid of a placeholder -> the uptime at
-                which it ends.  Both are zxids, and never the same one.
+    Attributes:
+        number, uptime_ms: the number of the last checkpoint, and the cell's uptime in it.
+        deadlines: the uptime at which each overdue session or lock-delay ends. The key is the
+            session's attachment or the placeholder's czxid. Both are zxids, and never the same one.
     """
 
     number: int = 0
@@ -72,8 +75,9 @@ class RecordedDeadlines:
     deadlines: dict[int, int] = field(default_factory=dict)
 
 
-#: A snapshot is one array: version, zxid, time, term and bounds; the sessions; the znodes.  After
-#: the first checkpoint it has version 2, with the fields of `RecordedDeadlines` before the sessions.
+#: A snapshot is one array: version, zxid, time, term and bounds; the sessions; the znodes. After
+#: the first checkpoint it has version 2, with the fields of `RecordedDeadlines` before the
+#: sessions.
 _HEAD_FIELDS = 5
 _FIELDS = {1: 7, 2: 10}
 _HEAD = msgspec.msgpack.Decoder(tuple[Literal[1, 2], Natural, Time, int, Bounds])
@@ -84,28 +88,32 @@ _NODES = msgspec.msgpack.Decoder(dict[bytes, Znode])
 
 
 class CellObserver:
-    """Hears of each command right after it, before the next one runs.  This one ignores all."""
+    """Is notified of each applied command before the next one runs. This base class ignores all."""
 
     def on_connect(self, token: bytes, session: CellSession | None) -> None:
-        """An `Open` or `Attach` ran.  It succeeded if the session has this token now."""
+        """Handle an applied `Open` or `Attach`. It succeeded if the session has this token now."""
 
     def on_detach(self, attachment: int) -> None:
-        """Its session has expired, or has another connection now."""
+        """Handle the end of a connection's attachment: its session has expired or moved."""
 
     def on_write(self, attachment: int, code: int, body: bytes, changes: list[Change]) -> None:
-        """A write ran.  The leader's own have the attachment 0."""
+        """Handle an applied write, with the code and body of its reply and its changes to the tree.
+        Expiries and removals by the leader have the attachment 0."""
 
     def on_restore(self) -> None:
-        """A snapshot replaced the state: commands were skipped."""
+        """Handle the loading of a snapshot, which has skipped the commands before it."""
 
 
 class CellStateMachine:
-    """A `consensus.driver.StateMachine`.
+    """The replicated state of the lock service, its sessions and znodes, as a
+    `consensus.driver.StateMachine`.
 
-    term        of the newest leader whose `Lead` has run.
-    sessions    by id.
-    attached    the same by attachment.
-    cached      subtree -> the sessions that cache it, by id.  `cached_bytes` estimates its memory.
+    Attributes:
+        term: the term of the newest leader whose `Lead` was applied.
+        sessions: the sessions by id.
+        attached: the same sessions by attachment.
+        cached: for each cached subtree, the sessions that cache it, by id.
+        cached_bytes: an estimate of the memory that `cached` takes.
     """
 
     def __init__(self) -> None:
@@ -123,11 +131,12 @@ class CellStateMachine:
     # --- the log --------------------------------------------------------------------------------
 
     def encode(self, time_ms: int, commands: Sequence[Any], /) -> bytes:
-        """The log entry that runs these commands at this time."""
+        """Encode a batch of commands as a log entry that runs them at this time."""
         return c.encode((max(0, min(time_ms, CLOCK_MS_MAX)), commands))
 
     def apply(self, entries: Entries) -> list[list[None]]:
-        """Run batches.  Results go to the observer, so each command's is None here.
+        """Apply committed log entries. Results go to the observer, so the return value has None for
+        each command.
 
         Raises:
             FormatError: an entry is not a batch.
@@ -142,13 +151,16 @@ class CellStateMachine:
         return results
 
     def snapshot(self) -> bytes:
+        """Encode the whole state as a snapshot."""
         return self._head() + c.encode(self.tree.nodes)
 
     def cut(self) -> pieces.CellCut:
-        """The `snapshot` as of now, to be read while the machine goes on."""
+        """Capture the state for a snapshot that is read in pieces while further commands are
+        applied."""
         return pieces.CellCut(self._head(), self.tree.nodes.copy())
 
     def _head(self) -> bytes:
+        """Encode the part of a snapshot that comes before the znodes."""
         tree, recorded = self.tree, self.recorded
         version = 2 if recorded.number else 1
         fields: list[object] = [version, tree.zxid, tree.now, self.term, self.writes.bounds]
@@ -158,19 +170,20 @@ class CellStateMachine:
         return b"".join([pieces.header(pieces.ARRAY, _FIELDS[version]), *map(c.encode, fields)])
 
     def restore(self, source: SnapshotSource) -> None:
-        """Replace the state.
+        """Replace the state with that of a snapshot.
 
         Raises:
-            FormatError: this is no snapshot of a cell; nothing has changed.
+            FormatError: the data is not a valid snapshot of the lock service. Nothing has changed.
         """
         for _ in self.restoring(source):
             pass
 
     def restoring(self, source: SnapshotSource) -> Iterator[None]:
-        """`restore` in slices.  Clients read the old state until the new one is whole."""
+        """Replace the state with that of a snapshot, and yield between short steps. Clients read
+        the old state until the new one is complete."""
         scanner, new, tree = pieces.Scanner(source), CellStateMachine(), DataTree(is_bare=True)
         if (count := scanner.count(pieces.ARRAY)) not in _FIELDS.values():
-            raise FormatError("this is no snapshot of the lock service")
+            raise FormatError("the data is not a snapshot of the lock service")
         version, tree.zxid, tree.now, saved_term, bounds = scanner.values(_HEAD_FIELDS, _HEAD)
         if count != _FIELDS[version]:
             raise FormatError(f"a snapshot of version {version} cannot have {count} fields")
@@ -199,6 +212,7 @@ class CellStateMachine:
         yield from pieces.free_in_steps(sessions_before, *tables)
 
     def _load(self, session: CellSession, zxid: int) -> None:
+        """Validate a session from a snapshot, and add it to the indexes."""
         id, attachment, secret = session.id, session.attachment, session.secret
         if id in self.sessions or attachment in self.attached or secret in self._by_secret:
             raise FormatError("two sessions have the same id, attachment or secret")
@@ -212,6 +226,8 @@ class CellStateMachine:
     # --- commands -------------------------------------------------------------------------------
 
     def run(self, command: c.Command) -> None:
+        """Apply one command, and notify the observer. A command that is outdated or repeated
+        changes nothing."""
         if isinstance(command, c.Write):
             self._write(command)
         elif isinstance(command, c.Open):
@@ -230,6 +246,7 @@ class CellStateMachine:
             self.term, self.writes.bounds = command.term, command.bounds
 
     def _write(self, write: c.Write) -> None:
+        """Apply a client's write, if it is the next one of a session's current connection."""
         session = self.attached.get(write.attachment)
         if session is None or write.number != session.written + 1:
             return
@@ -248,10 +265,12 @@ class CellStateMachine:
         self._report(write.attachment, code, body)
 
     def _report(self, attachment: int = 0, code: int = Code.OK, body: bytes = b"") -> None:
+        """Pass the result of a command, and its changes to the tree, to the observer."""
         changes, self.tree.changes = self.tree.changes, []
         self.observer.on_write(attachment, code, body, changes)
 
     def _open(self, command: c.Open) -> None:
+        """Create a session, unless this command has run before or `sessions_max` is reached."""
         session, bounds = self._by_secret.get(command.secret), self.writes.bounds
         if session is None and len(self.sessions) < bounds.sessions_max:
             id = SESSION_BASE + self.tree.zxid + 1
@@ -261,6 +280,7 @@ class CellStateMachine:
         self.observer.on_connect(command.token, session)
 
     def _attach(self, command: c.Attach) -> None:
+        """Move a session to a new connection, if its secret and its current attachment match."""
         session = self._by_secret.get(command.secret)
         if session is None or session.id != command.session:
             session = None
@@ -271,12 +291,14 @@ class CellStateMachine:
         self.observer.on_connect(command.token, session)
 
     def _connect(self, session: CellSession, command: c.Open | c.Attach) -> None:
+        """Give a session a new attachment for the connection that the command names."""
         self.tree.zxid += 1
         session.attachment, session.written = self.tree.zxid, 0
         session.token, session.node = command.token, command.node
         self.attached[session.attachment] = session
 
     def _expire(self, command: c.Expire) -> None:
+        """End a session that has timed out, and start the lock-delays of the locks that it held."""
         session = self.attached.get(command.attachment)
         if session is not None and command.term == self.term:
             self.tree.zxid += 1
@@ -286,6 +308,7 @@ class CellStateMachine:
             self._report()
 
     def _end(self, session: CellSession) -> None:
+        """Remove a session with its ephemeral znodes and its cache registrations."""
         for path in list(self.tree.ephemerals.get(session.id, ())):
             self.tree.remove(path)
         for path in session.caches:
@@ -294,6 +317,7 @@ class CellStateMachine:
         del self.attached[session.attachment]
 
     def _reap(self, command: c.Reap) -> None:
+        """Remove a container, TTL znode or placeholder, if it is the same znode and still due."""
         tree, path = self.tree, command.path
         # A lock-delay is measured by the leader's steady clock: the log's time can jump ahead.
         is_due = path in tree.placeholders or tree.is_due(path, tree.now)
@@ -303,6 +327,7 @@ class CellStateMachine:
             self._report()
 
     def _prune(self, command: c.Prune) -> None:
+        """Remove an empty container, if it has not changed since the leader chose it."""
         tree, path = self.tree, command.path
         node = tree.nodes.get(path)
         if node is None or node.kind != c.CONTAINER or path in tree.children:
@@ -313,6 +338,7 @@ class CellStateMachine:
             self._report()
 
     def _checkpoint(self, command: c.Checkpoint) -> None:
+        """Record a checkpoint's deadlines, if it is the next checkpoint of the current leader."""
         recorded = self.recorded
         if command.term == self.term and command.number == recorded.number + 1:
             recorded.number, recorded.uptime_ms = command.number, command.uptime_ms
@@ -321,6 +347,7 @@ class CellStateMachine:
             recorded.deadlines |= command.added
 
     def _cache(self, session: CellSession, op: c.Cache, identities: c.Identities) -> bytes:
+        """Register or unregister a subtree that a session caches, and return the reply's body."""
         if op.begins and op.path not in session.caches:
             nodes = self.tree.nodes
             nearest = next(

@@ -1,4 +1,5 @@
-"""Writes and reads one long msgpack value in pieces, so that others get turns in between."""
+"""Writes and reads a snapshot, which is one long msgpack value, in pieces, so that it does not
+block the event loop."""
 
 from __future__ import annotations
 
@@ -30,6 +31,7 @@ _INVALID = "invalid snapshot of the lock service"
 
 
 def header(kind: tuple[int, int], count: int) -> bytes:
+    """Encode the msgpack header of an `ARRAY` or a `MAP` with `count` items."""
     if count < 16:
         return bytes([kind[0] + count])
     is_long = count >= 2**16
@@ -37,14 +39,18 @@ def header(kind: tuple[int, int], count: int) -> bytes:
 
 
 class CellCut:
-    """A snapshot: `head`, and a map of znodes that nobody changes.  Another thread may read it."""
+    """A snapshot of the lock service that is encoded piece by piece as it is read.
+
+    It consists of the encoded `head`, and a map of znodes that nobody changes. So another thread
+    may read it.
+    """
 
     def __init__(self, head: bytes, nodes: Mapping[bytes, Znode]) -> None:
         self._head = head + header(MAP, len(nodes))
         self._nodes = iter(nodes.items())
 
     def read(self) -> bytes:
-        """The next piece; b"" at the end."""
+        """Return the next piece of the snapshot, or b"" at its end."""
         piece, self._head = bytearray(self._head), b""
         append = msgspec.msgpack.Encoder().encode_into
         for path, node in self._nodes:
@@ -55,11 +61,13 @@ class CellCut:
         return bytes(piece)
 
     def close(self) -> None:
+        """Release the snapshot's data without reading the rest."""
         self._head, self._nodes = b"", iter(())
 
 
 class Scanner:
-    """Finds where values end; msgspec decodes them.  Each method may raise `FormatError`."""
+    """Reads a msgpack snapshot incrementally: it finds where values end, and msgspec decodes them.
+    Each method may raise `FormatError`."""
 
     def __init__(self, source: SnapshotSource) -> None:
         self._source = source
@@ -67,7 +75,7 @@ class Scanner:
         self._data = bytearray()
 
     def count(self, kind: tuple[int, int]) -> int:
-        """Take the header of an array or a map."""
+        """Read the header of an array or a map, and return the number of its items."""
         (first,) = self._take(1)
         if 0 <= first - kind[0] < 16:
             return first - kind[0]
@@ -76,11 +84,11 @@ class Scanner:
         return int.from_bytes(self._take(2 if first == kind[1] else 4))
 
     def values(self, count: int, decoder: msgspec.msgpack.Decoder[_T]) -> _T:
-        """Take some values, as one array."""
+        """Read the next `count` values, and decode them as one array."""
         return c.decode(decoder, header(ARRAY, count) + self._take(self._skip(0, count)))
 
     def parts(self, kind: tuple[int, int], decoder: msgspec.msgpack.Decoder[_T]) -> Iterator[_T]:
-        """Take an array or a map, as several short ones."""
+        """Read a long array or map, and yield its items as several short arrays or maps."""
         left = self.count(kind)
         while left:
             count = end = 0
@@ -91,10 +99,12 @@ class Scanner:
             yield c.decode(decoder, header(kind, count) + self._take(end))
 
     def end(self) -> None:
+        """Raise `FormatError` unless the whole snapshot has been read."""
         if self._data or self._offset < self._source.total_bytes:
             raise FormatError(f"{_INVALID}: bytes after its end")
 
     def _need(self, size: int) -> None:
+        """Read from the source until at least `size` bytes are buffered."""
         if (missing := size - len(self._data)) > 0:
             left = self._source.total_bytes - self._offset
             if missing > left:
@@ -104,13 +114,15 @@ class Scanner:
             self._offset += more
 
     def _take(self, size: int) -> bytearray:
+        """Remove the next `size` bytes from the input, and return them."""
         self._need(size)
         taken = self._data[:size]
         del self._data[:size]
         return taken
 
     def _skip(self, at: int, count: int) -> int:
-        """Where so many values end.  Only the types of a snapshot are known."""
+        """Return the offset after the `count` values that begin at `at`. Only the msgpack types
+        that occur in a snapshot are supported."""
         data, size_of = self._data, _SIZES.get
         while count:
             count -= 1
@@ -138,7 +150,8 @@ class Scanner:
 
 
 def free_in_steps(*tables: dict[Any, Any]) -> Iterator[None]:
-    """Free tables in slices, and the tables in them."""
+    """Empty dictionaries and those nested in them, and yield between short steps. Freeing a large
+    one at once would block the event loop."""
     ahead, count = list(tables), 0
     while ahead:
         table = ahead.pop()

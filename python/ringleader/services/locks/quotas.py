@@ -1,6 +1,6 @@
 """ZooKeeper's quotas: /zookeeper/quota/PATH/zookeeper_limits bounds the subtree at PATH.
 
-Only hard limits refuse a write.  The sibling zookeeper_stats shows what is used.
+Only hard limits refuse a write. The sibling zookeeper_stats shows what is used.
 """
 
 from __future__ import annotations
@@ -20,14 +20,16 @@ _TEXT_BYTES_MAX = 256
 
 
 def subtree_of(path: bytes, ending: bytes) -> bytes:
-    """The subtree whose `LIMITS` or `STATS` this path is; else b""."""
+    """Return the subtree that a quota znode describes, if `path` is its `LIMITS` or `STATS` znode,
+    as `ending` says. Otherwise return b""."""
     if path.endswith(ending) and path.startswith(ROOT + b"/"):
         return path[len(ROOT) : -len(ending)]
     return b""
 
 
 def check(limits: bytes, used: tuple[int, int], more: tuple[int, int]) -> None:
-    """Refuse growth beyond a hard limit.  `used` and `more` are znodes and bytes."""
+    """Raise ZooKeeper's QuotaExceeded error if growing by `more` would exceed a hard limit in the
+    text `limits`. `used` and `more` are pairs of znodes and bytes."""
     for unit, most in _HARD.findall(limits, 0, _TEXT_BYTES_MAX):
         at = 0 if unit == b"count" else 1
         if more[at] > 0 and used[at] + more[at] > int(most):

@@ -1,4 +1,4 @@
-"""The requests that a replica answers by itself: reads, and those about watches."""
+"""Answers the requests that do not go through the log: reads, and requests about watches."""
 
 from __future__ import annotations
 
@@ -28,32 +28,35 @@ _TYPES = {
     5: watches.RECURSIVE,
 }
 _MODES = {0: watches.PERSISTENT, 1: watches.RECURSIVE}
-#: The lists of `setWatches2`, in order; `setWatches` has three.  The second is of missing znodes.
+#: The lists of `setWatches2`, in order; `setWatches` has three. The second is of missing znodes.
 _LISTS = (watches.DATA, watches.DATA, watches.CHILDREN, watches.PERSISTENT, watches.RECURSIVE)
 #: The event that ends a one-time watch, and claims neither a creation nor a deletion.
 _WAKES = {watches.DATA: Event.CHANGED, watches.CHILDREN: Event.CHILDREN}
 _BELOW_OWN = claims.OWN + b"/"
-#: These go through `Reads.set_watches` before they are answered, so many paths at a time.
+#: These requests go through `Reads.set_watches` before they are answered, `_SLICE` paths at a time.
 SET_WATCHES = (Op.SET_WATCHES, Op.SET_WATCHES2)
 _SLICE = 1_000
 
 
 class WatchesFired(KeeperError):
-    """A `setWatches` is refused, and its client has an event for each of the watches."""
+    """Refuses a `setWatches` request for lack of memory, after all its watches were fired so that
+    the client does not wait for them."""
 
 
 def needs_sync(op: int, frame: bytes) -> bool:
-    """Whether the replica must be current first.  An old state may never judge a sequencer."""
+    """Return whether a request must wait until the replica has caught up with the leader. That is
+    so for `sync`, and for the check of a sequencer, which a stale state must never judge."""
     return op == Op.SYNC or claims.HELD in frame
 
 
 class Reads:
-    """Answers from one replica."""
+    """Answers clients' read and watch requests from the local replica."""
 
     def __init__(self, machine: CellStateMachine, table: WatchManager) -> None:
         self.machine = machine
         self.watches = table
-        #: Stands in for `CONFIG` once the cell has moved.  It comes from the node, not the log.
+        #: Replaces the znode /zookeeper/config once the cell has moved. It comes from the node, not
+        #: from the log.
         self.config: Znode | None = None
         self._handlers: dict[int, Callable[[int, Reader, Watcher], bytes]] = {
             Op.EXISTS: self._exists,
@@ -73,11 +76,11 @@ class Reads:
         }
 
     def answer(self, op: int, reader: Reader, client: Watcher) -> bytes:
-        """The body of the reply.
+        """Run a read or watch request, and return the body of its reply.
 
         Raises:
             Refused: the reply is an error.
-            FormatError: the bytes are no request.
+            FormatError: the request is malformed.
         """
         handler = self._handlers.get(op)
         if handler is None:
@@ -85,14 +88,15 @@ class Reads:
         return handler(op, reader, client)
 
     def is_long(self, op: int, frame: bytes) -> bool:
-        """Whether the answer may take milliseconds."""
+        """Return whether answering a request may take milliseconds, as a long listing does."""
         if op not in (Op.GET_CHILDREN, Op.GET_CHILDREN2):
             return op in (Op.MULTI_READ, Op.GET_EPHEMERALS, Op.COUNT_DESCENDANTS)
         path = Reader(frame, jute.REQUEST.size).string()
         return path == claims.SESSIONS or len(self.machine.tree.children.get(path, ())) > _SLICE
 
     def _find(self, path: bytes) -> Znode:
-        """A znode of the tree, or one that the server makes up."""
+        """Return the znode at a path: a stored one, or a virtual one such as a sequencer, a
+        lock-delay or the list of sessions."""
         tree = self.machine.tree
         node = tree.nodes.get(path)
         if node is not None:
@@ -110,11 +114,14 @@ class Reads:
         raise KeeperError(Code.NO_NODE if len(path) <= CELL_PATH_BYTES_MAX else Code.BAD_ARGUMENTS)
 
     def _readable(self, path: bytes, client: Watcher, wanted: int = acl.READ) -> Znode:
+        """Return the znode at a path, if its ACL grants the client one of the wanted
+        permissions."""
         node = self._find(path)
         acl.require(node.acl, client.identities, wanted)
         return node
 
     def _watch(self, client: Watcher, path: bytes, kind: int) -> None:
+        """Set a watch for a client, if the path is valid and the limits allow it."""
         if path.startswith(_BELOW_OWN):
             raise KeeperError(Code.BAD_ARGUMENTS)  # it would never fire
         self.watches.check_room(client, {requests.validate_path(path)})
@@ -124,15 +131,18 @@ class Reads:
     # --- reads ----------------------------------------------------------------------------------
 
     def _exists(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        """Answer `exists`. The watch is set even if the znode is missing."""
         path = reader.string()
         if reader.flag():
             self._watch(client, path, watches.DATA)
         return self.machine.tree.stat(path, self._find(path))
 
     def _get(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        """Answer `getData`, `getChildren` or `getChildren2`."""
         return self._read(op, reader.string(), reader.flag(), client)
 
     def _read(self, op: int, path: bytes, watch: bool, client: Watcher) -> bytes:
+        """Return the reply with a znode's data or children, and set a watch if asked to."""
         node, tree = self._readable(path, client), self.machine.tree
         if watch:
             self._watch(client, path, watches.DATA if op == Op.GET_DATA else watches.CHILDREN)
@@ -142,6 +152,7 @@ class Reads:
         return _listing(names) + (tree.stat(path, node) if op == Op.GET_CHILDREN2 else b"")
 
     def _sessions(self) -> list[bytes]:
+        """Describe each session as the name of a virtual child of `claims.SESSIONS`."""
         owned = self.machine.tree.ephemerals
         return [
             f"{each.id:#x} {each.node} {each.timeout_ms} {len(owned.get(each.id, ()))}".encode()
@@ -149,11 +160,13 @@ class Reads:
         ]
 
     def _acl(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        """Answer `getACL`."""
         path = reader.string()
         node = self._readable(path, client, acl.READ | acl.ADMIN)
         return acl.for_reply(node.acl, client.identities) + self.machine.tree.stat(path, node)
 
     def _multi(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        """Answer `multiRead`. Each of its reads succeeds or fails by itself."""
         asked = []
         for part in requests.parts(reader):
             if part not in (Op.GET_DATA, Op.GET_CHILDREN):
@@ -173,6 +186,7 @@ class Reads:
         return bytes(body) + jute.END
 
     def _ephemerals(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        """Answer `getEphemerals` with the session's ephemeral znodes that have a prefix."""
         prefix, own = reader.string(), self.machine.tree.ephemerals.get(client.session, ())
         found = [path for path in own if path.startswith(prefix)]
         if sum(map(len, found)) > CELL_REPLY_BYTES_MAX:
@@ -180,11 +194,13 @@ class Reads:
         return jute.strings(found)
 
     def _descendants(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        """Answer `getAllChildrenNumber`."""
         path = reader.string()
         self._readable(path, client)
         return INT.pack(self.machine.tree.descendants(path))
 
     def _who_am_i(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        """Answer `whoAmI` with the client's identities, without the hashes of passwords."""
         _, identities = acl.split_identities(client.identities)
         body = INT.pack(len(identities))
         for identity in identities:
@@ -203,6 +219,7 @@ class Reads:
         return INT.pack(Code.OK)
 
     def _find_watches(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        """Answer `checkWatches` or `removeWatches`."""
         path, kinds = reader.string(), _TYPES.get(reader.int32(), 0)
         if not self.watches.kinds(client, path) & kinds:
             raise KeeperError(Code.NO_WATCHER)
@@ -211,17 +228,18 @@ class Reads:
         return b""
 
     def set_watches(self, op: int, reader: Reader, client: Watcher) -> Iterator[bool]:
-        """A client has reconnected.  Its watches fire at once if it missed their change.
+        """Restore the watches of a client that has reconnected. A watch fires at once if the client
+        has missed its change.
 
-        There can be very many, so this yields True wherever others may have a turn.  If it raises,
-        it has set no watch.
+        There can be very many watches, so the generator yields True between short steps. If it
+        raises, it has set no watch.
 
         Raises:
-            WatchesFired: there is no memory for them, so all have fired.  The client reads again,
+            WatchesFired: there is no memory for them, so all have fired. The client reads again,
                 and gets an error for each watch that still does not fit.
-            Refused: they can be neither set nor fired.  Clients ignore the reply to this request,
+            Refused: they can be neither set nor fired. Clients ignore the reply to this request,
                 so the connection must be closed, or they would wait for events that never come.
-            FormatError: the bytes are no request.
+            FormatError: the request is malformed.
         """
         try:
             yield from self._set_watches(op, reader, client)
@@ -251,12 +269,13 @@ class Reads:
             self.watches.add(client, unchanged, _LISTS[place])
 
     def _slices(self, op: int, reader: Reader) -> Iterator[tuple[int, list[bytes]]]:
-        """The paths of a `setWatches`, some at a time, each with the place of their list."""
+        """Yield the paths of a `setWatches` in slices, each with the index of its list in
+        `_LISTS`."""
         for place in range(3 if op == Op.SET_WATCHES else len(_LISTS)):
             if (count := reader.int32()) > self.watches.watches_max:
                 raise KeeperError(Code.BAD_ARGUMENTS, "locks.watches_max")
             for left in range(count, 0, -_SLICE):
-                # As in ZooKeeper, an invalid path is no error.  Its watch never fires.
+                # As in ZooKeeper, an invalid path is no error. Its watch never fires.
                 listed = [reader.string() for _ in range(min(left, _SLICE))]
                 if max(map(len, listed)) > CELL_PATH_BYTES_MAX:
                     raise KeeperError(Code.BAD_ARGUMENTS, "length of a path")
@@ -265,7 +284,8 @@ class Reads:
     def _fire_missed(
         self, place: int, listed: list[bytes], seen: int, client: Watcher
     ) -> list[bytes]:
-        """Send the events since the zxid `seen`.  Returns the paths that had none."""
+        """Send the client the events that it has missed since the zxid `seen`. Return the paths
+        that had none."""
         kind, nodes, unchanged = _LISTS[place], self.machine.tree.nodes, []
         for path in listed:
             since = -1 if self.config and path == CONFIG else seen  # it changes without a zxid
@@ -278,6 +298,8 @@ class Reads:
     def _fire_all(
         self, slices: Iterable[tuple[int, list[bytes]]], seen: int, client: Watcher
     ) -> Iterator[bool]:
+        """Fire all watches of a `setWatches` instead of setting them. Raise if one is
+        persistent."""
         for place, listed in slices:
             if (event := _WAKES.get(_LISTS[place])) is None:
                 raise KeeperError(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
@@ -287,7 +309,8 @@ class Reads:
 
 
 def _listing(names: Collection[bytes]) -> bytes:
-    """As `jute.strings`.  Children have no order, and names of one length are joined at once."""
+    """Encode the names of children as a jute vector. Children have no order, so a long list is
+    sorted by length, which lets names of one length be joined at once."""
     if len(names) <= _SLICE:
         return jute.strings(names)
     ordered, pieces, at = sorted(names, key=len), [INT.pack(len(names))], 0
@@ -300,7 +323,7 @@ def _listing(names: Collection[bytes]) -> bytes:
 
 
 def _missed(node: Znode | None, kind: int, seen: int, *, existed: bool) -> int:
-    """The event that would have fired a one-time watch since the zxid `seen`, or 0."""
+    """Return the event that would have fired a one-time watch since the zxid `seen`, or 0."""
     if kind not in (watches.DATA, watches.CHILDREN):
         return 0
     if node is None:

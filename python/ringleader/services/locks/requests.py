@@ -1,6 +1,6 @@
-"""The border for writes: a client's bytes become an operation here, before they reach the log.
+"""Parses and validates clients' write requests, before they reach the log.
 
-Bytes that are no request raise `FormatError`.  A request that cannot succeed is `KeeperError`.
+A malformed request raises `FormatError`. A request that cannot succeed raises `KeeperError`.
 """
 
 from __future__ import annotations
@@ -42,6 +42,8 @@ _TTL_MS_MAX = 2**40 - 1
 
 
 def validate_path(path: bytes) -> bytes:
+    """Return a znode's path, or raise ZooKeeper's BadArguments error if it is invalid or too
+    long."""
     if len(path) > CELL_PATH_BYTES_MAX:
         raise KeeperError(Code.BAD_ARGUMENTS, "length of a path")
     if not jute.is_path(path):
@@ -50,7 +52,8 @@ def validate_path(path: bytes) -> bytes:
 
 
 def parts(reader: Reader) -> Iterator[int]:
-    """The operation code of each part of a multi.  The caller reads the part itself."""
+    """Yield the operation code of each part of a multi request. The caller reads the part
+    itself."""
     for _ in range(CELL_MULTI_MAX + 1):
         op, is_end, _ = reader.record(jute.PART)
         if is_end:
@@ -60,7 +63,8 @@ def parts(reader: Reader) -> Iterator[int]:
 
 
 def operation(op: int, reader: Reader, identities: Identities) -> c.Operation:
-    """The operation in a request of `WRITES`."""
+    """Parse a write request, whose code is one of `WRITES`, into a validated operation for the
+    log."""
     if op == Op.MULTI:
         return _multi(reader, identities)
     if op == Op.CLOSE:
@@ -74,6 +78,7 @@ def operation(op: int, reader: Reader, identities: Identities) -> c.Operation:
 
 
 def _multi(reader: Reader, identities: Identities) -> c.Multi:
+    """Parse a multi. The first invalid part and all later ones become `Fail` operations."""
     found = []
     for op in parts(reader):
         found.append(part := _part(op, reader))
@@ -99,17 +104,20 @@ def _multi(reader: Reader, identities: Identities) -> c.Multi:
 
 
 def check_acls(acls: set[bytes]) -> None:
+    """Refuse a multi whose different ACLs are together too long to check in one turn."""
     if sum(map(len, acls)) > CELL_MULTI_ACL_BYTES_MAX:
         raise KeeperError(Code.BAD_ARGUMENTS, "ACLs of a multi")
 
 
 def check_sequencers(paths: Iterable[bytes]) -> None:
+    """Refuse a multi whose paths name more than `CELL_SEQUENCERS_MAX` sequencers (fencing tokens),
+    which are slow to check."""
     if sum(path.startswith(claims.HELD) for path in paths) > CELL_SEQUENCERS_MAX:
         raise KeeperError(Code.BAD_ARGUMENTS, "sequencers of a multi")
 
 
 def _part(op: int, reader: Reader) -> c.MultiOp:
-    """The fields as they were sent."""
+    """Parse a create, delete, setData or check, without validating its path or its ACL."""
     path = reader.string()
     if op == Op.SET_DATA:
         return c.SetData(path, _data(reader), reader.int32())
@@ -128,7 +136,7 @@ def _part(op: int, reader: Reader) -> c.MultiOp:
 
 
 def _validated(part: c.MultiOp, identities: Identities) -> c.MultiOp:
-    """The same part, with its path checked, and its ACL as it is kept."""
+    """Validate the path of an operation, normalize its ACL in place, and return the operation."""
     if isinstance(part, c.Fail):
         raise KeeperError(part.code)
     if type(part) is c.Create:
@@ -142,6 +150,7 @@ def _validated(part: c.MultiOp, identities: Identities) -> c.MultiOp:
 
 
 def _data(reader: Reader) -> bytes | None:
+    """Read the data of a znode, and raise `FormatError` if it is too long."""
     data = reader.buffer()
     if data is not None and len(data) > CELL_DATA_BYTES_MAX:
         raise FormatError(f"{len(data)} bytes of data: at most {CELL_DATA_BYTES_MAX}")
@@ -149,6 +158,7 @@ def _data(reader: Reader) -> bytes | None:
 
 
 def _valid(given: bytes, identities: Identities) -> bytes:
+    """Return an ACL in its stored form, or raise ZooKeeper's InvalidACL error."""
     node_acl = given and acl.normalize(given, identities)
     if node_acl is None:
         raise KeeperError(Code.INVALID_ACL)

@@ -7,10 +7,13 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class ServerStats:
-    """Since the replica began.  A latency lasts from taking a request until its reply is ready.
+    """A node's request counts and latencies since its replica started, for `srvr` and `mntr`.
 
-    sent          replies, answers to pings, and notifications.
-    outstanding   requests that have no reply yet, without pings.
+    A latency lasts from the parsing of a request until its reply is ready.
+
+    Attributes:
+        sent: the number of replies, answers to pings, and notifications.
+        outstanding: the number of requests that have no reply yet, without pings.
     """
 
     began_s: float
@@ -22,6 +25,7 @@ class ServerStats:
     most_s: float = 0.0
 
     def add_reply(self, took_s: float) -> None:
+        """Count the reply to a request that took `took_s` seconds."""
         if took_s < self.least_s or not self.replies:
             self.least_s = took_s
         if took_s > self.most_s:
@@ -31,6 +35,7 @@ class ServerStats:
         self.outstanding -= 1
 
     def latency_ms(self) -> tuple[int, float, int]:
-        """The least, the mean and the most.  As in ZooKeeper, only the mean has decimals."""
+        """Return the minimum, mean and maximum latency. As in ZooKeeper, only the mean has
+        decimals."""
         mean_ms = round(1000 * self.total_s / max(1, self.replies), 4)
         return int(1000 * self.least_s), mean_ms, round(1000 * self.most_s)

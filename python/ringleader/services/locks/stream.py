@@ -1,4 +1,4 @@
-"""The bytes of one connection: frames in, frames out."""
+"""Buffers the bytes of one client connection, and splits them into ZooKeeper's frames."""
 
 from __future__ import annotations
 
@@ -19,21 +19,40 @@ _LONG_OPS = (INT.pack(Op.SET_WATCHES), INT.pack(Op.SET_WATCHES2))
 
 
 class ClientTransport(Protocol):
-    """A socket.  When its buffer has drained, its owner calls `ClientConnection.wake`."""
+    """A client's socket, with the methods of `asyncio.Transport` that the lock service uses. When
+    its write buffer has drained, its owner calls `ClientConnection.wake`."""
 
-    def write(self, data: bytes, /) -> None: ...
-    def get_write_buffer_size(self) -> int: ...
-    def pause_reading(self) -> None: ...
-    def resume_reading(self) -> None: ...
-    def close(self) -> None: ...
-    def abort(self) -> None: ...
+    def write(self, data: bytes, /) -> None:
+        """Send bytes to the client, or buffer them, without blocking."""
+        ...
+
+    def get_write_buffer_size(self) -> int:
+        """Return the number of written bytes that have not been sent yet."""
+        ...
+
+    def pause_reading(self) -> None:
+        """Stop reading from the socket until `resume_reading` is called."""
+        ...
+
+    def resume_reading(self) -> None:
+        """Read from the socket again."""
+        ...
+
+    def close(self) -> None:
+        """Close the socket once its write buffer has drained."""
+        ...
+
+    def abort(self) -> None:
+        """Close the socket at once, and discard its write buffer."""
+        ...
 
 
 class FrameStream:
-    """Buffers both directions.
+    """Buffers the length-prefixed frames of one client connection in both directions.
 
-    received    bytes that no frame has taken yet.
-    unsent      bytes of all frames that were put, and not yet written.
+    Attributes:
+        received: input that has not been taken as a frame yet.
+        unsent: the size of all frames that were queued, and not yet written to the socket.
     """
 
     __slots__ = ("_held", "_is_paused", "_ready", "received", "transport", "unsent")
@@ -48,10 +67,14 @@ class FrameStream:
         self._is_paused = False
 
     def take(self, *, is_trusted: bool) -> bytes | None:
-        """The next frame, if it is complete.
+        """Remove the next frame from the input and return it, or return None if it is incomplete.
+
+        Args:
+            is_trusted: whether the client is authenticated. Other clients may send only short
+                frames.
 
         Raises:
-            FormatError: it is too long.
+            FormatError: the frame is too long.
         """
         received = self.received
         if len(received) < INT.size:
@@ -70,17 +93,23 @@ class FrameStream:
         return frame
 
     def pause(self, is_paused: bool) -> None:
+        """Pause or resume reading from the socket."""
         if is_paused != self._is_paused:
             self._is_paused = is_paused
             (self.transport.pause_reading if is_paused else self.transport.resume_reading)()
 
     @property
     def backlog(self) -> int:
-        """Bytes that the client has yet to get.  Above `CELL_OUTPUT_BYTES_MAX`, frames are lost:
-        close the connection, and write nothing more."""
+        """The bytes of output that have not been sent to the client yet.
+
+        Above `CELL_OUTPUT_BYTES_MAX`, frames are lost. The caller must then close the connection,
+        and write nothing more.
+        """
         return self.unsent + self.transport.get_write_buffer_size()
 
     def put(self, frame: bytes, hold: ReplyHold | None = None, *, overtakes: bool = False) -> None:
+        """Queue a frame for the client. With `hold`, it and all later frames wait for cache
+        invalidations. With `overtakes`, it passes the frames that wait."""
         self.unsent += len(frame)
         if self.unsent > CELL_OUTPUT_BYTES_MAX:
             return
@@ -90,7 +119,8 @@ class FrameStream:
             self._held.append((frame, hold))
 
     def write(self, caches: Caches) -> ReplyHold | None:
-        """Write all that may leave.  Returns what the rest waits for."""
+        """Write all frames that are not held back to the socket. Return the hold that the remaining
+        frames wait for, or None."""
         held = self._held
         while held and ((hold := held[0][1]) is None or caches.is_over(hold)):
             self._ready.append(held.popleft()[0])

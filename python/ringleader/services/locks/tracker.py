@@ -1,4 +1,5 @@
-"""The leader's part: it confirms news (S3), expires sessions (S4), and reaps what is due."""
+"""The leader's duties: it confirms session heartbeats (S3), expires sessions (S4), and removes
+znodes that are due."""
 
 from __future__ import annotations
 
@@ -23,7 +24,8 @@ from ringleader.services.locks.machine import CellStateMachine
 
 
 class SessionTracker:
-    """Runs on every replica, and acts while that one leads."""
+    """Renews and expires sessions, and removes containers, TTL znodes and lock-delay placeholders
+    when they are due. Every replica has a tracker, but only the leader's acts."""
 
     def __init__(
         self, settings: CellSettings, machine: CellStateMachine, group: ConsensusGroup
@@ -37,20 +39,23 @@ class SessionTracker:
         self._deadlines = Deadlines(machine, self._stall_s, group.now_s())
         #: Encoded commands that are still due -> when they were first proposed, and when last.
         self._proposed_s: dict[bytes, tuple[float, float]] = {}
-        #: Placeholder and its czxid -> when its delay ends.  Followers keep this too, so that an
-        #: election does not extend the delay.  After a restart, the recorded deadline ends it.
+        #: When the lock-delay of each placeholder ends, by its path and czxid. Followers keep this
+        #: too, so that an election does not extend the delay. After a restart, the recorded
+        #: deadline ends it.
         self._delays: dict[tuple[bytes, int], float] = {}
-        #: Containers and TTL znodes that this sweep has not seen yet.
+        #: The containers and TTL znodes that the current sweep has not examined yet.
         self._unswept: list[bytes] = []
 
     def propose_lead(self) -> None:
-        """As a new leader, propose `Lead`."""
+        """Propose the `Lead` command, if this node leads and that command has not been applied in
+        its term yet."""
         leader, term = self.group.leadership()
         if leader == self.settings.name and term > self.machine.term:
             self._propose([c.Lead(term, self.settings.bounds)], self.group.now_s())
 
     def _is_active_leader(self) -> bool:
-        """Whether this replica leads, and no earlier leader can expire a session any more."""
+        """Return whether this replica leads and its `Lead` was applied, so that no earlier leader
+        can expire a session any more. The first such call in a term sets up the deadlines."""
         if self.group.leadership() != (self.settings.name, self.machine.term):
             return False
         if self._term != self.machine.term:
@@ -60,20 +65,23 @@ class SessionTracker:
 
     @property
     def _has_level(self) -> bool:
-        """Whether all replicas know `Checkpoint` and `Prune`."""
+        """True if the feature level says that all replicas know `Checkpoint` and `Prune`."""
         return self.machine.recorded.number > 0 or self.settings.level() >= CELL_CHECKPOINT_LEVEL
 
     def left_s(self, attachment: int) -> float | None:
-        """Until a session expires without further news.  None: this replica cannot tell."""
+        """Return the seconds until a session expires without another heartbeat, or None if this
+        replica does not lead or does not track the session."""
         if self.group.leadership() != (self.settings.name, self._term):
             return None
         return self._deadlines.left_s(attachment)
 
     def on_heartbeat(self, node: str, heartbeat: c.SessionHeartbeat) -> None:
+        """Confirm a node's session heartbeat, once this replica is certain that it still leads."""
         if self._is_active_leader():
             self.group.when_current(partial(self._confirm, node, heartbeat))
 
     def _confirm(self, node: str, heartbeat: c.SessionHeartbeat) -> None:
+        """Renew the sessions in a heartbeat, and send its node the confirmation."""
         if not self._is_active_leader():
             return
         now_s, deadlines = self.group.now_s(), self._deadlines
@@ -81,7 +89,8 @@ class SessionTracker:
         refused = [each for each in heartbeat.attachments if not deadlines.renew(each)]
         deadlines.disconnect(heartbeat.closed)
         self.group.send(node, c.HeartbeatAck(heartbeat.round, self.machine.tree.zxid, refused))
-        # The node repeats refused news in its next round.  By then, the deadlines should be gone.
+        # The node repeats refused sessions in its next heartbeat. Their recorded deadlines should
+        # be removed by then.
         if refused and not deadlines.pending:
             self._find_delays(now_s)
             for checkpoint in self._checkpoint(now_s):
@@ -89,7 +98,8 @@ class SessionTracker:
                 self.group.propose([checkpoint])
 
     def poll(self) -> None:
-        """Propose what is due.  Called every `CELL_HEARTBEAT_S`."""
+        """On the leader, propose the checkpoints, session expiries and removals that are due. Call
+        this every `CELL_HEARTBEAT_S`, on followers too."""
         self._find_delays(now_s := self.group.now_s())
         if self._is_active_leader():
             self._deadlines.review(now_s)
@@ -98,6 +108,8 @@ class SessionTracker:
             self.propose_lead()
 
     def _find_delays(self, now_s: float) -> None:
+        """Start the lock-delay of each new placeholder, and forget the placeholders that are
+        gone."""
         tree, known, self._delays = self.machine.tree, self._delays, {}
         for path in tree.placeholders:
             node = tree.nodes[path]
@@ -105,8 +117,9 @@ class SessionTracker:
             self._delays[key] = known.get(key, now_s + node.ttl_ms / 1000)
 
     def _propose(self, due: list[c.Command], now_s: float) -> None:
-        """Repeat a command ever more rarely.  Copies would clog a slow log, so that clients could
-        not attach, and still more sessions would expire."""
+        """Propose the commands that are due, and repeat each with exponential backoff. More copies
+        would clog a slow log, so that clients could not reconnect, and still more sessions would
+        expire."""
         known, self._proposed_s = self._proposed_s, {}
         retry_s = self.settings.election_s / 2
         for command in due:
@@ -117,6 +130,7 @@ class SessionTracker:
             self._proposed_s[key] = first_s, last_s
 
     def _checkpoint(self, now_s: float) -> list[c.Checkpoint]:
+        """Return a list with the checkpoint to propose now, or an empty list."""
         if not self._has_level:
             return []
         ends_s: dict[int, float] = {}
@@ -126,6 +140,7 @@ class SessionTracker:
         return [checkpoint] if checkpoint else []
 
     def _expiries(self) -> list[c.Expire]:
+        """Return `Expire` commands for expired sessions, for about `CELL_REMOVALS_MAX` removals."""
         attached, expiries, removals = self.machine.attached, [], 0
         for attachment in sorted(self._deadlines.expired):
             expiries.append(c.Expire(attachment, self._term))
@@ -135,6 +150,11 @@ class SessionTracker:
         return expiries
 
     def _reaps(self, now_s: float) -> list[c.Reap | c.Prune]:
+        """Return the commands that remove placeholders, containers and TTL znodes that are due.
+
+        Each call examines the next `CELL_SWEEP_ZNODES` znodes. Where room is short, empty
+        containers are removed early.
+        """
         tree, time_ms = self.machine.tree, self.group.time_ms()
         recorded, uptime_ms = self.machine.recorded.deadlines, 1000 * self._deadlines.uptime_s
         due: list[c.Reap | c.Prune] = []
@@ -159,14 +179,16 @@ class SessionTracker:
         return due
 
     def _removal(self, path: bytes) -> c.Reap | c.Prune:
-        """Only `Prune` spares a container that gets data while the command is under way."""
+        """Return the command that removes a znode. `Prune` is preferred for a container, because
+        only it spares one that gets data while the command is under way."""
         node = self.machine.tree.nodes[path]
         if node.kind == c.CONTAINER and self._has_level:
             return c.Prune(path, max(node.pzxid, node.mzxid), node.delay_ms)
         return c.Reap(path, node.czxid)
 
     def _has_written_data(self, path: bytes) -> bool:
-        """Whether this is a container that stays, because somebody has written data to it.
+        """Return whether a znode is a container that must stay, because a client has written data
+        to it.
 
         `Cell.lock` creates containers, and programs keep data in the znode of a lock.
         """
@@ -174,7 +196,7 @@ class SessionTracker:
         return node is not None and node.kind == c.CONTAINER and bool(node.version and node.data)
 
     def _short_of_room(self, share: float) -> tuple[bytes, ...]:
-        """The beginnings of the paths below which more than this share of the room is used."""
+        """Return the path prefixes below which more than this share of a size limit is used."""
         tree, bounds = self.machine.tree, self.machine.writes.bounds
         if len(tree.nodes) > bounds.znodes_max * share or tree.size > bounds.bytes_max * share:
             return (b"/",)
@@ -184,6 +206,7 @@ class SessionTracker:
         return tuple(paths.join(path, b"") for path, size in sizes.items() if size > most)
 
     def _is_left_empty(self, path: bytes, time_ms: int) -> bool:
+        """Return whether a znode is a container that has been empty for `CELL_PRUNE_MS`."""
         node = self.machine.tree.nodes.get(path)
         if node is None or node.kind != c.CONTAINER or path in self.machine.tree.children:
             return False

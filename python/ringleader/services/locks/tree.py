@@ -1,4 +1,5 @@
-"""The znodes, their indexes, and changes that can be undone.  `writes` decides what is allowed."""
+"""The tree of znodes with its indexes, and changes to it that can be undone. `writes.py` decides
+which changes are allowed."""
 
 from __future__ import annotations
 
@@ -30,22 +31,23 @@ from ringleader.services.locks.commands import (
 CONFIG: Final = jute.CONFIG
 #: Every tree has these znodes.
 BUILT_IN: Final = (b"/", b"/zookeeper", CONFIG, quotas.ROOT)
-#: What a name takes in a list of children, besides its own bytes.
+#: The bytes that a name takes in a list of children, besides its own.
 NAME_OVERHEAD: Final = 4
 #: Numbering starts again beyond this, once the parent is empty: clients expect 31 bits.
 _SEQUENCE_RESTART = 2**30
 
-#: An `Event`, its path, and the ACL that says who may hear of it.
+#: One change to the tree: an `Event`, its path, and the ACL that says who may be notified of it.
 Change: TypeAlias = tuple[int, bytes, bytes]
 
 
 class Znode(ArrayStruct):
-    """A znode, as the snapshot stores it.  Fields not listed here are those of `jute.Stat`.
+    """A znode, as the tree and its snapshots store it. Most fields are those of ZooKeeper's stat.
 
-    life_ms     how long a TTL znode or a placeholder stays.
-    ptime       when it last lost a child.
-    sequence    the number of its next child.
-    delay_ms    its lock-delay, if it is a lock.
+    Attributes:
+        ttl_ms: how long a TTL znode or a lock-delay placeholder stays.
+        ptime: when the znode last lost a child.
+        sequence: the number that its next sequential child gets.
+        delay_ms: its lock-delay, if it is a lock.
     """
 
     data: bytes | None
@@ -67,22 +69,26 @@ class Znode(ArrayStruct):
 
 
 def _next(version: int) -> int:
-    """Versions wrap as Java's integers do."""
+    """Return the version after this one. Versions wrap around as Java's integers do."""
     return version + 1 if version < 2**31 - 1 else -(2**31)
 
 
 class DataTree:
-    """All znodes.  Only `nodes` is stored; the indexes follow from it, in the same order.
+    """All znodes of the lock service, with indexes of children, ephemerals and quotas.
 
-    zxid, now       of the write that is being applied; the machine advances them.
-    changes         what that write has done so far; the machine takes them.
-    children        path -> name -> czxid; only for znodes that have children.
-    listing_bytes   path -> the size of these names in a reply.
-    ephemerals      session -> paths.
-    timed           the paths of containers and TTL znodes.
-    placeholders    the paths of placeholders.
-    used            subtree with a quota -> its znodes, and the bytes of their data.
-    size            bytes of all paths, data and ACLs.
+    Only `nodes` is stored. The indexes follow from it, in the same order.
+
+    Attributes:
+        zxid, now: the id and the time of the write that is being applied. The state machine
+            advances them.
+        changes: what that write has changed so far. The state machine takes them.
+        children: for each znode that has children, their names with their czxids.
+        listing_bytes: for each such znode, the size of these names in a reply.
+        ephemerals: the paths of each session's ephemeral znodes.
+        timed: the paths of containers and TTL znodes.
+        placeholders: the paths of lock-delay placeholders.
+        used: for each subtree with a quota, the number of its znodes and the bytes of their data.
+        size: the bytes of all paths, data and ACLs.
     """
 
     def __init__(self, *, is_bare: bool = False) -> None:
@@ -106,12 +112,14 @@ class DataTree:
     # --- reading --------------------------------------------------------------------------------
 
     def get(self, path: bytes) -> Znode:
+        """Return the znode at a path, or raise ZooKeeper's NoNode error."""
         node = self.nodes.get(path)
         if node is None:
             raise KeeperError(Code.NO_NODE)
         return node
 
     def stat(self, path: bytes, node: Znode) -> bytes:
+        """Encode the metadata of a znode as ZooKeeper's Stat record."""
         return STAT.pack(
             node.czxid, node.mzxid, node.ctime, node.mtime, node.version, node.cversion,
             node.aversion, node.owner, len(node.data or b""), len(self.children.get(path, ())),
@@ -119,7 +127,7 @@ class DataTree:
         )  # fmt: skip
 
     def descendants(self, path: bytes) -> int:
-        """How many znodes are below this one."""
+        """Return the number of znodes below a path, at any depth."""
         children, count = self.children, 0
         ahead = [path] if path in children else []
         while ahead:
@@ -132,7 +140,7 @@ class DataTree:
         return count
 
     def is_due(self, path: bytes, now_ms: int) -> bool:
-        """Whether this is a container or a TTL znode whose time is over."""
+        """Return whether the path is a childless container or TTL znode that is due for removal."""
         node = self.nodes.get(path)
         if node is None or path in self.children:
             return False
@@ -144,6 +152,7 @@ class DataTree:
     # --- changing -------------------------------------------------------------------------------
 
     def add(self, path: bytes, node: Znode) -> None:
+        """Insert a znode below its existing parent, and record the change for watches."""
         above = self._link(path, node)
         if self._undo is not None:
             self._undo.append(partial(self._unlink, path))
@@ -155,6 +164,7 @@ class DataTree:
         self._note_children(above).sequence += 1
 
     def remove(self, path: bytes) -> None:
+        """Delete an existing znode that has no children, and record the change for watches."""
         node = self.nodes[path]
         if self.used and (subtree := quotas.subtree_of(path, quotas.LIMITS)):
             used = self.used.pop(subtree)
@@ -170,6 +180,7 @@ class DataTree:
             parent.sequence = 0
 
     def set_data(self, path: bytes, data: bytes | None) -> None:
+        """Replace a znode's data, advance its version, and record the change for watches."""
         node = self.edit(path)
         if more := len(data or b"") - len(node.data or b""):
             self._count(path, 0, more, 0)
@@ -180,13 +191,15 @@ class DataTree:
         self.changes.append((Event.CHANGED, path, node.acl))
 
     def set_acl(self, path: bytes, node_acl: bytes) -> None:
+        """Replace a znode's ACL, and advance the ACL's version."""
         node = self.edit(path)
         self.size += len(node_acl) - len(node.acl)
         node.acl = node_acl
         node.aversion = _next(node.aversion)
 
     def edit(self, path: bytes) -> Znode:
-        """The znode, for a change of its fields.  It is a copy: a cut may hold the old one."""
+        """Replace a znode by a copy, and return that copy for the caller to change. A snapshot in
+        progress may still hold the original."""
         old = self.nodes[path]
         node = self.nodes[path] = replace(old)
         if self._undo is not None:
@@ -195,7 +208,7 @@ class DataTree:
 
     @contextmanager
     def atomically(self) -> Iterator[None]:
-        """Undo all changes of the block if it is `KeeperError`."""
+        """Undo all changes that the `with` block made to the tree if it raises `KeeperError`."""
         self._undo = []
         try:
             yield
@@ -208,6 +221,7 @@ class DataTree:
             self._undo = None
 
     def _note_children(self, path: bytes) -> Znode:
+        """Record that the children of a znode have changed, and return that znode for editing."""
         node = self.edit(path)
         node.cversion = _next(node.cversion)
         node.pzxid = self.zxid
@@ -215,6 +229,7 @@ class DataTree:
         return node
 
     def _put_back(self, path: bytes, old: Znode) -> None:
+        """Undo `edit`: restore the old znode, and the sizes that depend on it."""
         new, self.nodes[path] = self.nodes[path], old
         if old.data is not new.data or old.acl is not new.acl:
             more = len(old.data or b"") - len(new.data or b"")
@@ -223,7 +238,8 @@ class DataTree:
     # --- indexes --------------------------------------------------------------------------------
 
     def loading(self, parts: Iterable[dict[bytes, Znode]]) -> Iterator[None]:
-        """Fill a bare tree, in slices.  A child may come before its parent.
+        """Fill an empty tree with the znodes of a snapshot, and yield between short steps. A child
+        may come before its parent.
 
         Raises:
             FormatError: the znodes are not a tree.
@@ -233,7 +249,7 @@ class DataTree:
             for path, node in part.items():
                 above, slash, name = path.rpartition(b"/")
                 if path in nodes or not (path == b"/" or (slash and name and above != b"/")):
-                    raise FormatError(f"{path!r} is no path, or occurs twice")
+                    raise FormatError(f"{path!r} is not a valid path, or occurs twice")
                 if name:
                     self._link(path, node)
                 else:
@@ -257,7 +273,7 @@ class DataTree:
                 yield
 
     def _usage(self, subtree: bytes) -> tuple[int, int]:
-        """Counts what `used` is to hold for a new quota."""
+        """Count the znodes and the bytes of data in a subtree that gets a quota."""
         znodes = size = 0
         ahead = [subtree] if subtree in self.nodes else []
         for path in ahead:
@@ -274,7 +290,7 @@ class DataTree:
         return znodes, size
 
     def _link(self, path: bytes, node: Znode) -> bytes:
-        """Returns the parent's path."""
+        """Add a znode to `nodes` and to all indexes, and return its parent's path."""
         self.nodes[path] = node
         above, name = paths.split(path)
         self.children.setdefault(above, {})[name] = node.czxid
@@ -285,7 +301,7 @@ class DataTree:
         return above
 
     def _unlink(self, path: bytes) -> bytes:
-        """Returns the parent's path."""
+        """Remove a znode from `nodes` and from all indexes, and return its parent's path."""
         node = self.nodes.pop(path)
         above, name = paths.split(path)
         del self.children[above][name]
@@ -301,11 +317,13 @@ class DataTree:
         return above
 
     def _index_of(self, node: Znode) -> dict[bytes, None]:
+        """Return the index of paths to which a znode that is not persistent belongs."""
         if node.kind == EPHEMERAL:
             return self.ephemerals.setdefault(node.owner, {})
         return self.placeholders if node.kind == PLACEHOLDER else self.timed
 
     def _count(self, path: bytes, znodes: int, data_bytes: int, other_bytes: int) -> None:
+        """Add a change of size to the tree's total, and to each quota that covers the path."""
         self.size += data_bytes + other_bytes
         if self.used:
             for above in paths.covering(path, self.used):

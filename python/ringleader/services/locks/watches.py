@@ -1,4 +1,5 @@
-"""Watches.  They are not replicated: they belong to a connection, and end with it."""
+"""The watches of a node's clients. Watches are not replicated: they belong to a connection, and end
+with it."""
 
 from __future__ import annotations
 
@@ -14,21 +15,21 @@ from ringleader.services.locks import acl, paths
 from ringleader.services.locks.commands import Identities, KeeperError
 from ringleader.services.locks.tree import NAME_OVERHEAD, Change
 
-#: Kinds of watches, as bits.  The first two fire once.
+#: Kinds of watches, as bits. The first two fire once.
 DATA: Final = 1
 CHILDREN: Final = 2
 PERSISTENT: Final = 4
 RECURSIVE: Final = 8
 ANY: Final = 15
 
-#: So many watches of a closed connection are removed at once.
+#: A closed connection with at most this many watches loses them at once, without a sweep.
 _FEW = 8
 #: The memory of a watch besides its path, and what the first watch on a path takes in addition.
 _WATCH_BYTES, _PATH_BYTES = 160, 320
 #: The shares of `memory_bytes_max` up to which new watches are accepted, and those of clients that
-#: reconnect.  The latter get more, so that a full node can take the clients of one that has failed.
+#: reconnect. The latter get more, so that a full node can take the clients of one that has failed.
 _NEW_SHARE, _RECONNECT_SHARE = 1 / 2, 3 / 4
-#: So many watches of a connection are never refused for memory: a lock needs one.
+#: This many watches of a connection are never refused for lack of memory: a lock needs one.
 _GUARANTEED = 16
 _GUARANTEED_BYTES = _GUARANTEED * 2**10
 _FIRED_BY = {
@@ -40,12 +41,14 @@ _FIRED_BY = {
 
 
 class Watcher(Protocol):
-    """A connection."""
+    """A client connection that can set watches and receive their events."""
 
     identities: Identities
     session: int
 
-    def send(self, frame: bytes) -> None: ...
+    def send(self, frame: bytes) -> None:
+        """Queue an encoded frame for the client."""
+        ...
 
 
 #: The watchers of a path itself, the watched subtrees that hold it, and its ACL.
@@ -53,16 +56,18 @@ _Audience: TypeAlias = tuple[list[Watcher], list[bytes], bytes]
 
 
 def _cost(wanted: list[bytes]) -> int:
+    """Return the most memory that new watches on these paths can take."""
     return sum(map(len, wanted)) + len(wanted) * (_WATCH_BYTES + _PATH_BYTES)
 
 
 class WatchManager:
-    """All watches of a node.
+    """Keeps the watches of all clients of a node, bounds their memory, and fires them.
 
-    by_path      path -> watcher -> its kinds of watches there.
-    by_watcher   watcher -> paths.
-    leaving      closed watchers whose paths are still to be removed.
-    count        of pairs of a watcher and a path.
+    Attributes:
+        by_path: for each path, its watchers with the kinds of their watches as bits.
+        by_watcher: the paths of each watcher.
+        closed_watchers: closed connections whose watches `sweep` has yet to remove.
+        count: the number of pairs of a watcher and a path.
     """
 
     def __init__(self, watches_max: int, memory_bytes_max: int) -> None:
@@ -78,7 +83,8 @@ class WatchManager:
         #: Memory for the watches of each `setWatches` that is under way, and of all.
         self._reserved: dict[Watcher, int] = {}
         self._all_reserved = 0
-        #: The recursive ones again, so that a change need not look at others above it.
+        #: A second index of the recursive watches, so that a change need not look at other watches
+        #: above it.
         self._recursive: dict[bytes, dict[Watcher, None]] = {}
 
     @property
@@ -89,7 +95,8 @@ class WatchManager:
         return tables + self._all_bytes + self._all_reserved
 
     def held_bytes(self, watcher: Watcher) -> int:
-        """The most that this watcher adds to `memory_bytes`, but for recursive watches."""
+        """Return the most that one watcher adds to `memory_bytes`, without the index of recursive
+        watches."""
         tables = (_WATCH_BYTES + _PATH_BYTES) * len(self.by_watcher.get(watcher, ()))
         return tables + self._bytes.get(watcher, 0) + self._reserved.get(watcher, 0)
 
@@ -101,7 +108,8 @@ class WatchManager:
             raise KeeperError(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
 
     def reserve(self, watcher: Watcher, wanted: list[bytes]) -> bool:
-        """Count the memory for watches that a later turn adds.  Returns whether they fit."""
+        """Reserve memory for watches that a later turn adds, and return whether they fit. The
+        reservation stays in either case, until `release`."""
         more = _cost(wanted)
         self._reserved[watcher] = self._reserved.get(watcher, 0) + more
         self._all_reserved += more
@@ -109,14 +117,15 @@ class WatchManager:
         return not is_limited or self.memory_bytes <= self.memory_bytes_max * _RECONNECT_SHARE
 
     def release(self, watcher: Watcher, wanted: list[bytes] | None = None) -> None:
-        """Undo `reserve` for these paths, or for all."""
+        """Release a watcher's reserved memory: that for the paths `wanted`, or else all of it."""
         less = self._reserved.pop(watcher, 0) if wanted is None else _cost(wanted)
         if wanted is not None:
             self._reserved[watcher] -= less
         self._all_reserved -= less
 
     def check_room(self, watcher: Watcher, wanted: set[bytes]) -> None:
-        """Refuse more paths than a client could name again after it reconnects."""
+        """Refuse new watches if the connection would then have more than `watches_max`, or more
+        than fit into the `setWatches` request after a reconnect."""
         own = self.by_watcher.get(watcher, {})
         new = wanted.difference(own)
         count = len(own) + len(new)
@@ -125,10 +134,11 @@ class WatchManager:
             raise KeeperError(Code.BAD_ARGUMENTS, "locks.watches_max")
 
     def kinds(self, watcher: Watcher, path: bytes) -> int:
+        """Return the kinds of watches that a watcher has on a path, as bits."""
         return self.by_path.get(path, {}).get(watcher, 0)
 
     def add(self, watcher: Watcher, wanted: list[bytes], kind: int) -> None:
-        """Call `check_room` first."""
+        """Set a watch of this kind on each of the paths. Call `check_room` first."""
         if not wanted:
             return
         size = 0
@@ -147,7 +157,7 @@ class WatchManager:
         self.by_watcher.setdefault(watcher, {}).update(dict.fromkeys(wanted))
 
     def remove(self, watcher: Watcher, path: bytes, kinds: int) -> None:
-        """The watcher must have some watch on this path."""
+        """Remove a watcher's watches of these kinds from a path, where it must have some watch."""
         here = self.by_path[path]
         if here[watcher] & kinds & RECURSIVE:
             self._remove_recursive(watcher, path)
@@ -170,7 +180,8 @@ class WatchManager:
             del self._recursive[path]
 
     def forget(self, watcher: Watcher) -> None:
-        """Its connection has ended.  Until `sweep` is done with it, it may be told in vain."""
+        """Remove a closed connection's watches. If there are many, they may still fire until
+        `sweep` has removed them."""
         own = self.by_watcher.get(watcher, ())
         if len(own) > _FEW:
             self.closed_watchers.append(watcher)
@@ -179,7 +190,7 @@ class WatchManager:
                 self.remove(watcher, path, ANY)
 
     def sweep(self) -> None:
-        """Remove some watches of closed connections."""
+        """Remove up to `CELL_SWEEP_WATCHES` watches of closed connections."""
         room = CELL_SWEEP_WATCHES
         while self.closed_watchers and room > 0:
             watcher = self.closed_watchers[-1]
@@ -191,8 +202,8 @@ class WatchManager:
                 self.closed_watchers.pop()
 
     def fire(self, changes: list[Change]) -> None:
-        """Send the events: one for each change and watcher that may read the znode.  A run of
-        events for the same watchers costs each of them as much as one."""
+        """Send an event for each change to each of its watchers that may read the znode.
+        Consecutive events for the same watchers are sent as one piece."""
         for (direct, subtrees, node_acl), run in groupby(self._events(changes), itemgetter(0)):
             frames, told = b"".join([frame for _, frame in run]), dict.fromkeys(direct)
             for above in subtrees:
@@ -202,8 +213,8 @@ class WatchManager:
                     watcher.send(frames)
 
     def _events(self, changes: list[Change]) -> Iterator[tuple[_Audience, bytes]]:
-        """Who gets which frame.  Removes the watches that fire once."""
-        # One write can change a directory many times.  Its watchers are searched once.
+        """Yield the watchers and the event frame of each change, and remove one-time watches."""
+        # One write can change a directory many times. Its watchers are searched once.
         left: dict[tuple[int, bytes], list[Watcher]] = {}
         for event, path, node_acl in changes:
             fired = _FIRED_BY[event]

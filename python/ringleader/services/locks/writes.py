@@ -1,4 +1,5 @@
-"""ZooKeeper's writes.  Each returns the body of its reply, or is `KeeperError` and changes nothing."""
+"""Applies ZooKeeper's write operations to the tree. Each returns the body of its reply, or raises
+`KeeperError` and changes nothing."""
 
 from __future__ import annotations
 
@@ -15,12 +16,17 @@ _OPS = {c.Create: Op.CREATE, c.Delete: Op.DELETE, c.SetData: Op.SET_DATA, c.Chec
 
 
 def _check_version(wanted: int, actual: int) -> None:
+    """Raise ZooKeeper's BadVersion error unless the versions match. -1 matches any version."""
     if wanted not in (-1, actual):
         raise KeeperError(Code.BAD_VERSION)
 
 
 class Writes:
-    """Checks writes, and runs them on a tree.  `exceeded` is the last bound that refused one."""
+    """Checks write operations against ACLs, versions, quotas and limits, and applies them to a
+    tree.
+
+    `exceeded` names the last limit that refused an operation.
+    """
 
     def __init__(self, tree: DataTree, bounds: Bounds) -> None:
         self.tree = tree
@@ -33,6 +39,8 @@ class Writes:
     def run(
         self, op: c.MultiOp | c.SetAcl | c.Multi, session: int, identities: Identities
     ) -> bytes:
+        """Apply one operation of a session, and return the body of its reply. If it fails, raise
+        `KeeperError` and change nothing."""
         if type(op) is c.SetData:
             return self._set_data(op, identities)
         if type(op) is c.Create:
@@ -115,6 +123,8 @@ class Writes:
         return self.tree.stat(op.path, self.tree.nodes[op.path])
 
     def _set_delay(self, path: bytes, text: bytes | None, identities: Identities) -> bytes:
+        """Set a lock's lock-delay, in milliseconds, through its virtual path below
+        `claims.DELAY`."""
         lock = path.removeprefix(claims.DELAY)
         self._require(self.tree.get(lock).acl, identities, acl.WRITE)
         if not (text and len(text) < 10 and text.isdigit() and int(text) <= CELL_DELAY_MS_MAX):
@@ -123,6 +133,7 @@ class Writes:
         return self.tree.stat(path, Znode(text, acl.OPEN))
 
     def _check(self, op: c.Check, identities: Identities) -> bytes:
+        """Check the version of a znode, or that a sequencer still holds its lock."""
         is_sequencer = op.path.startswith(claims.HELD)
         node = holders.find_holder(self.tree, op.path) if is_sequencer else self.tree.get(op.path)
         self._require(node.acl, identities, acl.READ)
@@ -130,7 +141,8 @@ class Writes:
         return b""
 
     def _multi(self, op: c.Multi, session: int, identities: Identities) -> bytes:
-        """A failed multi is no error of the request: its parts say what went wrong."""
+        """Apply all parts of a multi, or none. A failure raises nothing: the reply has an error
+        code for each part."""
         results = []
         self._acls, self._acl_bytes = set(), 0
         try:
@@ -150,6 +162,8 @@ class Writes:
         return b"".join(results) + jute.END
 
     def _require(self, node_acl: bytes, identities: Identities, wanted: int) -> None:
+        """Raise unless an ACL grants a wanted permission. In a multi, also bound the bytes of the
+        ACLs that are checked."""
         if not node_acl:
             return
         if self._acls is not None and node_acl not in self._acls:
@@ -160,6 +174,7 @@ class Writes:
         acl.require(node_acl, identities, wanted)
 
     def _check_room(self, path: bytes, znodes: int, data_bytes: int, other_bytes: int) -> None:
+        """Raise if growing by these amounts would exceed `bytes_max`, or a quota above the path."""
         tree = self.tree
         if tree.size + data_bytes + other_bytes > self.bounds.bytes_max:
             raise self.limit_error("locks.bytes_max")
@@ -168,6 +183,7 @@ class Writes:
             quotas.check(limits or b"", tree.used[above], (znodes, data_bytes))
 
     def limit_error(self, limit: str) -> KeeperError:
-        """The refusal for a bound.  Not QUOTA_EXCEEDED: that code ends kazoo before 2.10."""
+        """Record that a write exceeded a limit, and return the error to raise. Its code is
+        BadArguments, because QuotaExceeded ends kazoo before 2.10."""
         self.exceeded = limit
         return KeeperError(Code.BAD_ARGUMENTS)

@@ -201,7 +201,8 @@ MUTANTS = {
         "self.tree.nodes[paths.split(path)[0]].delay_ms or self.tree.remove(path)"),
     "no-placeholder": Mutant(
         "delay", CellStateMachine._expire, "holders.delay_locks(self.tree, session.id)", "pass"),
-    "half-the-delay": Mutant("delay", SessionTracker._find_delays, "ttl_ms / 1000", "ttl_ms / 2000"),
+    "half-the-delay": Mutant(
+        "delay", SessionTracker._find_delays, "ttl_ms / 1000", "ttl_ms / 2000"),
     "ephemeral-after-the-end": Mutant(
         "remains", CellStateMachine._write, "self.attached.get(write.attachment)",
         "self.attached.get(write.attachment)\n"
@@ -210,14 +211,16 @@ MUTANTS = {
     "attach-compares-nothing": Mutant(
         "S1", CellStateMachine._attach, "session.attachment == command.replaces", "True"),
     "expired-says-a-late-replica": Mutant(
-        "S1", ClientConnection._read_connect_request, "0 < self.session < 2 * SESSION_BASE", "known"),
+        "S1", ClientConnection._read_connect_request,
+        "0 < self.session < 2 * SESSION_BASE", "known"),
     "write-skips-a-gap": Mutant(
         "S2", CellStateMachine._write, "!= session.written + 1", "<= session.written"),
     "write-runs-twice": Mutant(
         "S2", CellStateMachine._write, "!= session.written + 1", "> session.written + 1"),
     "pong-from-behind": Mutant("S3", *_BEHIND),
     "confirm-without-lease": Mutant("S4", *_UNCERTAIN, "network"),
-    "expire-ignores-term": Mutant(MIRROR, CellStateMachine._expire, " and command.term == self.term", ""),
+    "expire-ignores-term": Mutant(
+        MIRROR, CellStateMachine._expire, " and command.term == self.term", ""),
     "expire-ignores-attachment": Mutant(
         "S4", CellStateMachine._expire, "self.attached.get(command.attachment)",
         "self.attached.get(at := command.attachment) or self.sessions.get(SESSION_BASE + at)"),
@@ -253,8 +256,10 @@ MUTANTS = {
     "sync-does-nothing": Mutant(HISTORY, reads.needs_sync, "op == Op.SYNC or ", "", "network"),
     "write-waits-for-ever": Mutant(
         "S8", Forwarder.poll, "> self.settings.request_timeout_s", "> 1e9", "none", hang_the_disk),
-    "C1-restore-forgets-caches": Mutant("cache", CellStateMachine._load, "in session.caches", "in ()"),
-    "C2-one-path-only": Mutant("cache", ClientConnection.invalidate, "in changes", "in changes[:1]"),
+    "C1-restore-forgets-caches": Mutant(
+        "cache", CellStateMachine._load, "in session.caches", "in ()"),
+    "C2-one-path-only": Mutant(
+        "cache", ClientConnection.invalidate, "in changes", "in changes[:1]"),
     "C2-old-confirmation-counts": Mutant("cache", Caches.is_over, ">= hold.zxid", "> 0"),
     "C3-no-hold": Mutant("cache", FrameStream.write, "caches.is_over(hold)", "True"),
     "C3-half-the-hold": Mutant("cache", Caches.hold, "/ 1000", "/ 2000"),

@@ -1,15 +1,15 @@
 """The lock service under the simulator: `ringleader simulate --machine cell`.
 
-    mirror      a second, plain tree with sessions
-    truth       what the log says has happened; `RULES` lists all that is checked
-    expiry      how long a silent session must and may live, given the outages
-    replica     the real `Replica`, `CellGroup` and `Cell` on a simulated node, and their sockets
-    wire        requests as ZooKeeper's bytes
-    session     a client's connection, pings, watches and cache; it checks every reply
-    clients     what clients do: lock, write, read, check sequencers, hang and die
-    library     clients that run the real rules of `ringleader.locks`
-    scenario    `Cells`, and the faults that it adds
+    mirror      a simple reference implementation of the tree and its sessions
+    oracle      checks each applied command; `RULES` lists all that is checked
+    expiry      checks how long a silent session lives, given the outages
+    replica     the real lock service on a simulated node, and its sockets
+    wire        encodes requests in ZooKeeper's protocol
+    session     a model client's connection, pings, watches and cache; checks every reply
+    clients     what model clients do: lock, write, read, check sequencers, hang and die
+    library     clients that run the real protocol code of `ringleader.locks`
+    scenario    `CellScenario`, and the faults that it adds
 
-The cell's own messages share the links of the consensus group, with all their faults.  ACLs,
+The lock service's own messages share the links of the consensus group, with all their faults. ACLs,
 quotas, bounds and read-only mode are not simulated.
 """

@@ -1,8 +1,8 @@
-"""What simulated clients do.
+"""The workload of simulated ZooKeeper clients: they read, write, take locks and misbehave.
 
-A client runs two jobs on one session.  A job is a generator.  It yields requests, to wait for their
+A client runs two jobs on one session. A job is a generator. It yields requests, to wait for their
 replies or the loss of the connection; a time in microseconds, to sleep; or None, to wait for an
-event.  No request has a timeout, so one that the cell forgets keeps the run from ending.
+event. No request has a timeout, so one that the cell forgets keeps the run from ending.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from ringleader.sim.scenarios.locks.oracle import LOCKS
 from ringleader.sim.scenarios.locks.session import CACHED, ClientWorld, ModelSession
 from ringleader.sim.scenarios.locks.wire import ModelRequest, create, read, sync, watch_below, write
 
-#: The znodes whose history is checked.  They are persistent, and written without a version.
+#: The znodes whose history is checked. They are persistent, and written without a version.
 KEYS: Final = (CACHED + b"/a", CACHED + b"/b", b"/key")
 _BOX, _ITEM, _TTL, _MEMBER = b"/box", b"/box/item", CACHED + b"/ttl", CACHED + b"/member"
 
@@ -30,11 +30,12 @@ Job: TypeAlias = Generator[list[ModelRequest] | int | None, None, None]
 
 @dataclass
 class ProtectedService:
-    """What the locks protect.  Each client is also one of its servers.
+    """A simulated resource that the locks protect. Each client is also one of its servers.
 
-    writes      the claim and generation of each write that was sent to it.
-    highest     lock -> the highest exclusive generation that it has taken.
-    believed    client -> the claim that it believes to hold, and in which session.
+    Attributes:
+        writes: the claim and the generation of each write that a lock holder has sent to it.
+        highest: for each lock, the highest exclusive generation that it has accepted.
+        believed: for each client, the claim that it believes to hold, and in which session.
     """
 
     writes: list[tuple[bytes, int]] = field(default_factory=list)
@@ -43,7 +44,10 @@ class ProtectedService:
 
 
 class ModelClient(ModelSession):
-    """`answered`, `stopped`, `waiting` and `operation` are as in `sim.workload.Client`."""
+    """A simulated ZooKeeper client that reads and writes at random, and takes locks meanwhile.
+
+    The simulator reads `answered`, `waiting` and `operation`, and sets `stopped` to end the work.
+    """
 
     def __init__(
         self, world: ClientWorld, service: ProtectedService, number: int, seed: int
@@ -57,6 +61,7 @@ class ModelClient(ModelSession):
 
     @property
     def waiting(self) -> str | None:
+        """A description of what keeps this client from finishing, or None if nothing does."""
         if self.has_left:
             return self.oracle.leftover()
         it = self.connection
@@ -65,6 +70,7 @@ class ModelClient(ModelSession):
     operation = waiting
 
     def begin(self, _: None = None) -> None:
+        """Start the client's work from the beginning, and abandon any jobs that it had."""
         while self._jobs:
             self._jobs.pop().close()
         self._start(self._main())
@@ -74,6 +80,7 @@ class ModelClient(ModelSession):
         self.later(0, partial(self._step, job))
 
     def _step(self, job: Job) -> None:
+        """Run a job up to its next wait, and schedule its continuation."""
         try:
             awaited = next(job)
         except StopIteration:
@@ -88,6 +95,8 @@ class ModelClient(ModelSession):
             self.send(awaited)
 
     def _request_and_wait(self, *requests: ModelRequest) -> Job:
+        """Send requests once connected, and wait for their replies or the loss of the
+        connection."""
         while not self.is_attached:
             yield None
         yield [*requests]
@@ -99,14 +108,17 @@ class ModelClient(ModelSession):
                 return
 
     def _pause_us(self, units: int) -> int:
+        """Draw a random pause of up to `units` time units."""
         return self.random.randrange(units * self.oracle.unit_us)
 
     def _value(self) -> bytes:
+        """Return a value that no client has used before."""
         self._values += 1
         return b"%d.%d" % (self.number, self._values)
 
     def misbehave(self) -> None:
-        """Hang, die, reconnect, or lose the network for a while."""
+        """Inject a random fault into this client: it hangs, dies, reconnects, or loses the network
+        for a while."""
         random, oracle = self.random, self.oracle
         kind = random.choice(("hang", "hang", "die", "reconnect", "reconnect", "stall"))
         # Often just so long that the client's return races with the expiry.
@@ -130,6 +142,7 @@ class ModelClient(ModelSession):
     # --- data -----------------------------------------------------------------------------------
 
     def _main(self) -> Job:
+        """Create the znodes, send random requests until stopped, and then close the session."""
         if CACHED not in self.oracle.mirror.state:
             delay = create(DELAY + LOCKS[0], b"%d" % (3 * self.oracle.unit_us // 1000))
             yield from self._write_until_answered(
@@ -151,6 +164,7 @@ class ModelClient(ModelSession):
         self.forget()
 
     def _draw_packet(self) -> list[ModelRequest]:
+        """Draw random requests to send together."""
         random, requests = self.random, []
         if self.number % 2 == 0 and not (self.caching and self.caching.code == 0):
             requests.append(write(c.Cache(CACHED, True)))
@@ -175,12 +189,14 @@ class ModelClient(ModelSession):
         return requests
 
     def _draw_part(self) -> c.MultiOp:
+        """Draw a random write to one of `KEYS`."""
         key, value = self.random.choice(KEYS), self._value()
         if self.random.random() < 0.7:
             return c.SetData(key, value, -1)
         return create(key, value) if self.random.random() < 0.7 else c.Delete(key, -1)
 
     def _draw_others(self) -> list[c.Operation]:
+        """Draw operations on ephemeral, TTL or container znodes, or a multi."""
         match self.random.randrange(6):
             case 0:
                 return [create(_MEMBER, self._value(), c.EPHEMERAL)]
@@ -196,6 +212,7 @@ class ModelClient(ModelSession):
     # --- locks ----------------------------------------------------------------------------------
 
     def _locking(self) -> Job:
+        """Take and release random locks until the client is stopped."""
         random = self.random
         while not self.stopped:
             name = b"%x-%b" % (random.getrandbits(8), self._value())
@@ -206,7 +223,8 @@ class ModelClient(ModelSession):
         self._jobs.pop()
 
     def _lock(self, prefix: bytes) -> Job:
-        """As kazoo does it: a client finds its claim by the prefix, also after a lost reply."""
+        """Take a lock, hold it and release it. Like kazoo, the client finds its claim by the
+        prefix, even after a lost reply."""
         lock, first = parent(prefix), [write(create(prefix, b"", c.EPHEMERAL))]
         while True:
             yield from self._request_and_wait(*first, listing := read(Op.GET_CHILDREN, lock))
@@ -226,6 +244,7 @@ class ModelClient(ModelSession):
         yield from self._write_until_answered(c.Delete(own, -1))
 
     def _hold(self, own: bytes, generation: int) -> Job:
+        """Use a lock for a while, and check that no other client believes to hold it too."""
         believed = self.service.believed
         self.oracle.coverage["cell: locks taken"] += 1
         for other, (claim, session) in () if self.is_in_doubt else believed.items():
@@ -241,7 +260,7 @@ class ModelClient(ModelSession):
         del believed[self]
 
     def _serve(self) -> Job:
-        """A write reaches the service, maybe late."""
+        """Act as the protected service: check the sequencer of a write that may arrive late."""
         claim, generation = self.random.choice(self.service.writes[-3:])
         highest, lock = self.service.highest, parent(claim)
         before = highest.get(lock, 0)

@@ -1,7 +1,7 @@
 """Checks that outages extend a session by their own length: neither by less, nor by much more.
 
-It watches the messages and commands of all nodes, in true time.  The cell *works* between two
-confirmations of one leader that follow each other closely, unless its log is stuck.
+The checker watches the messages and commands of all nodes, in true time. The cell *works* between
+two heartbeat confirmations of one leader that follow each other closely, unless its log is stuck.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _DRIFT = 1.1
 
 @dataclass
 class _Allowance:
-    """For how much more working time a silent session must live, and may live."""
+    """The least and the most working time of the cell for which a silent session may still live."""
 
     timeout_s: float
     least_s: float = 0.0
@@ -29,7 +29,10 @@ class _Allowance:
 
 
 class ExpiryChecker:
-    """`level_us` is when the cluster reaches the level that has checkpoints."""
+    """Checks that a silent session expires neither too early nor much too late, given the outages.
+
+    `level_us` is when the cluster reaches the feature level that has checkpoints.
+    """
 
     def __init__(
         self, cluster: World, mirror: CellMirror, violate: Callable[[str, str], None]
@@ -46,12 +49,15 @@ class ExpiryChecker:
         self._confirmed_us = self._led_us = self._applied = self._proposed = self._proposed_us = 0
 
     def _renew(self, allowance: _Allowance, *, is_confirmed: bool = True) -> None:
+        """Restart a session's longest lifetime, and its shortest if the client got a
+        confirmation."""
         allowance.most_s = (allowance.timeout_s + self._stall_s + 3 * CELL_HEARTBEAT_S) * _DRIFT
         allowance.has_met_election = False
         if is_confirmed:
             allowance.least_s = allowance.timeout_s / _DRIFT
 
     def on_message(self, message: c.Message) -> None:
+        """Observe a message between nodes. A heartbeat's confirmation renews its sessions."""
         if isinstance(message, c.SessionHeartbeat):
             self._heartbeats[message.round] = message.attachments
         elif isinstance(message, c.HeartbeatAck):
@@ -61,6 +67,7 @@ class ExpiryChecker:
                     self._renew(self._sessions[each], is_confirmed=each not in message.refused)
 
     def _pass_time(self) -> None:
+        """Charge all sessions the time since the last confirmation, and report one that is late."""
         now_us = self.clock.now_us
         passed_s = (now_us - self._confirmed_us) / 1e6
         waited_s = (now_us - self._proposed_us) / 1e6 if self._proposed > self._applied else 0
@@ -75,6 +82,7 @@ class ExpiryChecker:
                     self.violate("expiry", f"the silent session of zxid {attachment} still lives")
 
     def on_propose(self, command: c.Command) -> None:
+        """Note the session expiries and the checkpoints that the current leader proposes."""
         if not isinstance(command, (c.Expire, c.Checkpoint)) or command.term != self.mirror.term:
             return
         if isinstance(command, c.Expire):
@@ -83,8 +91,11 @@ class ExpiryChecker:
             self._proposed, self._proposed_us = command.number, self.clock.now_us
 
     def on_lead(self) -> None:
-        """An election may cost the time since the last checkpoint.  The first one also costs the
-        time for which the session was not overdue yet."""
+        """Extend the longest lifetime of each session, because a new leader has taken over.
+
+        An election may add the time since the last checkpoint. The first one also adds the time for
+        which the session was not overdue yet.
+        """
         for allowance in self._sessions.values():
             if self._led_us < self.level_us:
                 self._renew(allowance, is_confirmed=False)
@@ -97,7 +108,8 @@ class ExpiryChecker:
         self._ending.clear()
 
     def on_run(self, command: c.Command, checkpoint: int) -> None:
-        """The mirror has run a command.  `checkpoint` is the number of the last one in effect."""
+        """Track the sessions that an applied command began or ended, and report one that expired
+        too early. `checkpoint` is the number of the last checkpoint in effect."""
         self._applied, sessions = checkpoint, self.mirror.sessions
         for gone in self._sessions.keys() - sessions.keys():
             if (left_s := self._sessions.pop(gone).least_s) > 0 and isinstance(command, c.Expire):

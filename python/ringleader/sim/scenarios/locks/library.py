@@ -1,7 +1,7 @@
 """Clients that run the real `ringleader.locks.protocol`, on simulated sockets and clocks.
 
 Each takes locks, with and without a timeout, cancels some of its waits, and stands in an election
-that replaces its expired sessions.  It checks the rules "lost", "release", "timeout" and "cancel".
+that replaces its expired sessions. It checks the rules "lost", "release", "timeout" and "cancel".
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _ROUNDING_S = 0.001
 
 
 class _Link:
-    """The `Transport` of one session."""
+    """Connects one session of the real client library to simulated sockets, as its `Transport`."""
 
     mutex = nullcontext()
 
@@ -50,6 +50,7 @@ class _Link:
         client.soon(self._tick)
 
     def write(self, data: bytes) -> None:
+        """Send the session's bytes to its server, or drop them if it has no connection."""
         if self.socket is None:
             return
         if self.session.is_attached:
@@ -57,7 +58,7 @@ class _Link:
         self.socket.send(data)
 
     def _register(self, socket: Socket, data: bytes) -> None:
-        """Tell the truth which writes to expect in the log."""
+        """Tell the oracle which writes to expect in the log."""
         assert socket.connection is not None
         unapplied = self.client.oracle.unapplied.setdefault(socket.connection.attachment, deque())
         frames = jute.Reader(data)
@@ -67,6 +68,7 @@ class _Link:
                 unapplied.append(ModelRequest(op, b"", operation=requests.operation(op, frame, ())))
 
     def abort(self) -> None:
+        """Close the session's current connection."""
         socket, self.socket = self.socket, None
         if socket is not None:
             socket.send(b"")
@@ -74,6 +76,7 @@ class _Link:
     stop = abort
 
     def call_back(self, take: Callable[[], Callable[[], object] | None]) -> None:
+        """Fail the run, because simulated clients register no callbacks."""
         raise AssertionError("these clients have no callbacks")
 
     def _on_data(self, socket: Socket, data: bytes) -> None:
@@ -88,6 +91,7 @@ class _Link:
             self._tick()
 
     def _tick(self) -> None:
+        """Connect if needed, run the session's timers, and schedule the next call."""
         client, session = self.client, self.session
         if self._timer is not None:
             self._timer.cancel()
@@ -106,7 +110,11 @@ class _Link:
 
 
 class LibraryClient:
-    """`answered`, `stopped`, `waiting` and `operation` are as in `sim.workload.Client`."""
+    """A simulated client that takes locks through the real client library, and checks what that
+    library promises.
+
+    The simulator reads `answered`, `waiting` and `operation`, and sets `stopped` to end the work.
+    """
 
     def __init__(self, world: ClientWorld, number: int, seed: int) -> None:
         self.world, self.oracle, self.number = world, world.oracle, number
@@ -128,12 +136,14 @@ class LibraryClient:
 
     @property
     def waiting(self) -> str | None:
+        """A description of what keeps this client from finishing, or None if nothing does."""
         return self.oracle.leftover() if self._has_left else "a lock"
 
     operation = waiting
 
     def misbehave(self) -> None:
-        """Lose the network, hang, or lose the connection."""
+        """Inject a random fault into this client: it loses the network, hangs, or loses its
+        connection."""
         random, oracle, link = self.random, self.oracle, self._link
         if link is None:
             return
@@ -152,7 +162,8 @@ class LibraryClient:
             link.socket.send(b"", 1)
 
     def _may_misbehave(self) -> bool:
-        """Calls and holds are short, so a fault at a random time would seldom meet one."""
+        """Inject a fault now with the probability `fault_rate`, and return whether it did. Calls
+        and holds are short, so a fault at a random time would seldom meet one."""
         oracle = self.oracle
         if (
             oracle.clock.now_us >= oracle.cluster.until_us
@@ -165,13 +176,16 @@ class LibraryClient:
     # --- time -----------------------------------------------------------------------------------
 
     def now_s(self) -> float:
+        """Return the time on this client's own drifting clock."""
         return self._clock.now_us / 1e6
 
     def timer(self, delay_s: float, call: Callable[[], object]) -> Timer:
+        """Schedule a call after a delay on this client's clock, and return its timer."""
         return self._clock.timer(math.floor(delay_s * 1e6) + 1, self.soon, call)
 
     def soon(self, call: Callable[[], object]) -> None:
-        """Calls run in order, and not while the client hangs."""
+        """Queue a call in this client's simulated process. Calls run in order, and not while the
+        client hangs."""
         self._deferred.append(call)
         self.oracle.clock.after(0, self._run_deferred)
 
@@ -182,7 +196,7 @@ class LibraryClient:
             self._deferred.popleft()()
 
     def begin(self, _: None = None) -> None:
-        """Run the job up to its next wait."""
+        """Run the client's job up to its next wait, and schedule its continuation."""
         if (wait := next(self._job, None)) is None:
             return
         signal, left_s = wait
@@ -199,9 +213,11 @@ class LibraryClient:
         signal.waiters.append(wake := partial(self.soon, resume))
 
     def _pause(self, units: int, signal: Signal | None = None) -> Steps[None]:
+        """Wait for a random time of up to `units` time units, or until the signal is set."""
         yield signal or Signal(), self.random.uniform(0, units * self.unit_s)
 
     def _start(self, options: Options) -> Session:
+        """Open a new session for the library, and return it."""
         self.oracle.coverage["cell: library sessions replaced"] += self._link is not None
         self._link = _Link(self, options)
         return self._link.session
@@ -215,6 +231,7 @@ class LibraryClient:
         return lock.Request(path, b"", is_shared, None, "kazoo", self.random.randbytes)
 
     def _main(self) -> Steps[None]:
+        """Take and release locks until the client is stopped, and then close its session."""
         while LOCKS[0] not in self.oracle.mirror.state:  # the other clients create the locks
             yield from self._pause(1)
         while not self.stopped:
@@ -229,6 +246,8 @@ class LibraryClient:
         self._has_left = True
 
     def _take(self, session: Session) -> Steps[Claim | None]:
+        """Try to take a random lock, and check that the timeout is kept. Return the claim, or None
+        if the attempt timed out or was cancelled."""
         random, oracle = self.random, self.oracle
         timeout = random.choice((None, 0, random.uniform(0, 2)))
         if random.random() < 0.3:
@@ -251,7 +270,8 @@ class LibraryClient:
                 oracle.violate("timeout", f"a timeout of {timeout:.3f} s took {took_s:.3f} s")
 
     def _cancelled(self, steps: Steps[_T], waits: int | None) -> Steps[_T | None]:
-        """Run an operation, but cancel it some time into the wait after so many others."""
+        """Run an operation, and cancel it during the wait that follows its first `waits` waits. If
+        `waits` is None, never cancel it."""
         if waits is None:
             return (yield from steps)
         try:
@@ -267,6 +287,7 @@ class LibraryClient:
         return None
 
     def _hold(self, claim: Claim) -> Steps[None]:
+        """Hold a lock for a while, release it, and check that its claim is gone."""
         oracle, session = self.oracle, claim.session
         oracle.coverage["cell: library locks taken"] += 1
         self._held = claim
@@ -284,7 +305,8 @@ class LibraryClient:
             oracle.violate("release", f"{claim.path!r} is still there after its release")
 
     def _check_loss_reported(self, expired: int) -> None:
-        """A holder that waits is woken.  Any other must see the loss as soon as it looks."""
+        """Check that a holder knows of its loss when its session expires. A holder that waits must
+        have been woken, and any other must see the loss as soon as it looks."""
         claim = self._held
         if claim is not None and claim.session.id == expired:
             hangs = self.oracle.clock.now_us <= self._hangs_until_us
@@ -293,7 +315,8 @@ class LibraryClient:
                 self.oracle.violate("lost", f"{claim.path!r} expires, and its holder was not told")
 
     def _check_gone(self, session: Session) -> Steps[None]:
-        """A withdrawal takes at most two round trips: to find the claim, and to delete it."""
+        """Check that a session has left no claim. A withdrawal takes at most two round trips: one
+        to find the claim, and one to delete it."""
         for _ in range(2):
             yield from session.ask(calls.sync())
         for path, node in self.oracle.mirror.state.items():
@@ -302,5 +325,6 @@ class LibraryClient:
 
 
 def _returning(result: _T, steps: Steps[None]) -> Steps[_T]:
+    """Run the steps of an operation, and then return `result`."""
     yield from steps
     return result

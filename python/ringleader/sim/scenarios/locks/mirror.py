@@ -1,4 +1,5 @@
-"""A second cell: one map of immutable znodes, without indexes or undo.  It keeps every state."""
+"""A reference implementation of the lock service's state machine, with which the simulator compares
+the real one. It has no indexes and no undo log, and keeps every past state."""
 
 from __future__ import annotations
 
@@ -22,7 +23,7 @@ _VERSIONED = (c.Delete, c.SetData, c.Check)
 
 
 class MirrorZnode(NamedTuple):
-    """The fields of a `services.locks.tree.Znode` that are simulated."""
+    """An immutable znode of the reference implementation, with the fields that are simulated."""
 
     data: bytes | None = b""
     czxid: int = 0
@@ -41,21 +42,22 @@ class MirrorZnode(NamedTuple):
 
 
 def parent(path: bytes) -> bytes:
+    """Return the path of a znode's parent."""
     return path[: path.rindex(b"/")] or b"/"
 
 
 def ahead(claim: bytes, claims: Iterable[bytes]) -> list[bytes]:
-    """The claims that keep this one from holding."""
+    """Return those of a lock's claims that keep `claim` from holding the lock."""
     return [each for each in claims if each[-10:] < claim[-10:] and EXCLUSIVE in each + claim]
 
 
 def sequencer(claim: bytes, generation: int) -> bytes:
-    """The path that exists while a claim holds."""
+    """Return the virtual path that exists as long as this claim holds its lock."""
     return b"%b%b-%d%b" % (HELD, b"s" if SHARED in claim else b"x", generation, parent(claim))
 
 
 class MirrorTree(dict[bytes, MirrorZnode]):
-    """All znodes at one zxid."""
+    """All znodes of the reference implementation at one zxid, by path."""
 
     def __missing__(self, path: bytes) -> MirrorZnode:
         if path.startswith(HELD):
@@ -65,14 +67,17 @@ class MirrorTree(dict[bytes, MirrorZnode]):
         raise KeeperError(Code.NO_NODE)
 
     def children(self, path: bytes) -> list[bytes]:
+        """Return the full paths of a znode's children."""
         below = path + b"/"
         return [each for each in self if each.startswith(below) and parent(each) == path]
 
     def holders(self, lock: bytes) -> list[bytes]:
+        """Return the paths of the claims that hold a lock."""
         claims = self.children(lock)
         return [each for each in claims if self[each].owner and not ahead(each, claims)]
 
     def stat(self, path: bytes) -> bytes:
+        """Encode the metadata of a znode as ZooKeeper's Stat record."""
         it = self[path]
         return jute.STAT.pack(
             it.czxid, it.mzxid, it.ctime, it.mtime, it.version, it.cversion, 0, it.owner,
@@ -80,7 +85,7 @@ class MirrorTree(dict[bytes, MirrorZnode]):
         )  # fmt: skip
 
     def read(self, op: int, path: bytes) -> tuple[int, bytes]:
-        """The code and body of a reply.  Children are sorted."""
+        """Return the code and the body of the expected reply to a read. Children are sorted."""
         try:
             node = self[path]
         except KeeperError as refusal:
@@ -91,7 +96,8 @@ class MirrorTree(dict[bytes, MirrorZnode]):
 
 
 class Transaction(NamedTuple):
-    """What one zxid did: the state after it, its events with their paths, and its reply."""
+    """The outcome of one zxid: the tree after it, its watch events with their paths, and its
+    reply."""
 
     state: MirrorTree
     events: list[tuple[int, bytes]]
@@ -100,6 +106,8 @@ class Transaction(NamedTuple):
 
 @dataclass
 class MirrorSession:
+    """A session of the reference implementation. `written` is the number of its last write."""
+
     id: int
     secret: bytes
     timeout_ms: int
@@ -107,7 +115,10 @@ class MirrorSession:
 
 
 class CellMirror:
-    """`steps` are by zxid, and `sessions` by attachment."""
+    """A simple second implementation of the lock service's state machine, which keeps its history.
+
+    `steps` has the outcome of each zxid, and `sessions` has the sessions by attachment.
+    """
 
     def __init__(self, cache_ms: int) -> None:
         self.cache_ms = cache_ms
@@ -119,9 +130,11 @@ class CellMirror:
 
     @property
     def zxid(self) -> int:
+        """The zxid of the last command that took effect."""
         return len(self.steps) - 1
 
     def is_due(self, path: bytes) -> bool:
+        """Return whether the leader may remove this container, TTL znode or placeholder now."""
         node = self.state[path]
         if node.kind == c.CONTAINER:
             is_left = node.cversion > 0 and not self.state.children(path)
@@ -131,6 +144,7 @@ class CellMirror:
         return node.kind == c.PLACEHOLDER
 
     def run(self, command: c.Command) -> None:
+        """Apply a command. If it takes a zxid, append its outcome to `steps`."""
         self._start_over()
         sessions, zxid, reply = self.sessions, self.zxid + 1, (0, b"")
         match command:
@@ -169,7 +183,8 @@ class CellMirror:
         self.steps.append(Transaction(self.state, self._events, reply))
 
     def delayed(self, session: int) -> list[tuple[bytes, int]]:
-        """The session's claims that hold a lock with a lock-delay, and that delay."""
+        """Return the claims by which a session holds locks with a lock-delay, each with that
+        delay."""
         return [
             (claim, node.delay_ms)
             for lock, node in self.state.items()
@@ -179,9 +194,11 @@ class CellMirror:
         ]
 
     def _start_over(self) -> None:
+        """Discard the changes of the current command, and continue on a copy of the last state."""
         self.state, self._events = MirrorTree(self.steps[-1].state), []
 
     def _write(self, op: c.Operation, attachment: int) -> bytes:
+        """Apply a client's operation, and return the body of its reply."""
         state, session = self.state, self.sessions[attachment].id
         if isinstance(op, _VERSIONED) and op.version not in (-1, state[op.path].version):
             raise KeeperError(Code.BAD_VERSION)
@@ -249,13 +266,19 @@ class CellMirror:
 
 
 class ZnodeModel(Model):
-    """One znode's data, or None.  A call is a name and the new data; a write says if it worked."""
+    """The sequential model of one znode, for the linearizability checker.
+
+    The state is the znode's data, or None if it does not exist. A call is the name of an operation
+    and the new data. The result of a write says whether it succeeded.
+    """
 
     def apply(self, state: bytes | None, call: Any) -> tuple[bytes | None, Any]:
+        """Return the znode's state after a call, and the result of that call."""
         name, data = call
         if name == "Get":
             return state, state
         return (data, True) if (state is None) == (name == "Create") else (state, False)
 
     def is_read(self, call: Any, result: Any) -> bool:
+        """Return whether a call left the znode unchanged: it is a read, or a write that failed."""
         return call[0] == "Get" or result is False

@@ -1,4 +1,5 @@
-"""What has happened in the cell, in true time.  The first node to apply a command reports it."""
+"""Checks the lock service's rules against what really happened, in the simulator's true time. The
+first node that applies a command reports it here."""
 
 from __future__ import annotations
 
@@ -23,7 +24,7 @@ from ringleader.sim.scenarios.locks.mirror import (
 from ringleader.sim.scenarios.locks.wire import ModelRequest
 from ringleader.sim.world import World
 
-#: The parts of invariant 16.  S1 to S8 are those of `ringleader.services.locks`.
+#: The parts of invariant 16. S1 to S8 are those of `ringleader.services.locks`.
 RULES: Final = {
     "S1": "a connection attaches once, and is told the truth about its session",
     "S2": "each write takes effect once, in its connection's order, as it was sent",
@@ -45,9 +46,9 @@ RULES: Final = {
     "remains": "a session that has ended leaves no znode of its name",
     "cache": "no cached read is older than a write that was answered before it",
 }
-#: These need steady clocks that drift, but do not jump.
+#: The rules that hold only if monotonic clocks drift, but do not jump.
 TIMED: Final = frozenset(("S4", "S5", "expiry", "belief", "delay", "lost", "cache"))
-#: The first one has a lock-delay.
+#: The paths of the simulated locks. The first one has a lock-delay.
 LOCKS: Final = (b"/slow", b"/fast")
 
 _FIELDS = attrgetter(*MirrorZnode._fields)
@@ -55,15 +56,17 @@ _REAPED = {c.CONTAINER: "containers", c.TTL: "TTL znodes", c.PLACEHOLDER: "place
 
 
 class CellOracle:
-    """Checks the rules on the real machine first, and then compares it with the mirror.
+    """Checks each applied command of the lock service against `RULES`, and then compares the real
+    state machine with the reference implementation.
 
-    unit_us     timeouts, delays and pauses are multiples of it.
-    snapshots   index of a batch -> the bytes of the state after it.
-    unapplied   attachment -> the writes that its client has sent, and that have not run.
-    expired     session -> when.
-    finished    path -> the zxid of its last change whose writer has the reply.
-    proposed    the commands of all batches, committed or not.
-    on_expiry   each is called with a session that has just expired.
+    Attributes:
+        unit_us: the time unit of which timeouts, delays and pauses are multiples.
+        snapshots: the encoded state after each batch, by its log index.
+        unapplied: for each attachment, the writes that its client has sent and that have not run.
+        expired: when each expired session expired.
+        finished: for each path, the zxid of its last change whose writer has the reply.
+        proposed: the commands of all batches, committed or not.
+        on_expiry: functions that are called with the id of each session that expires.
     """
 
     def __init__(self, cluster: World, rules: Collection[str], cache_units: int) -> None:
@@ -88,26 +91,30 @@ class CellOracle:
         self._barred_us: dict[bytes, int] = {}
 
     def violate(self, rule: str, text: str) -> None:
+        """Report that a rule was violated, if this run checks that rule."""
         if rule in self.rules:
             self.cluster.checker.violate(16, None, f"rule {rule}: {text}")
 
     def compare(self, what: object, real: object, expected: object) -> None:
+        """Report a violation if a real value differs from the expected one."""
         if real != expected:
             self.cluster.checker.violate(5, None, f"{what}: {real!r}, but should be {expected!r}")
 
     def _least_us(self, time_ms: int) -> int:
-        """How long that takes on the fastest clock."""
+        """Return the true time that this duration takes on the fastest clock."""
         return time_ms * 1000 * PPM // (PPM + self.cluster.faults.clock.drift_ppm_max) - 2
 
     def promise(self, session: int, from_us: int, timeout_ms: int) -> None:
-        """The session must live for its timeout from that time on."""
+        """Record that a session must live for its timeout from `from_us` on, and report a violation
+        if it has expired before that."""
         promised_us = max(self._promised_us.get(session, 0), from_us + self._least_us(timeout_ms))
         self._promised_us[session] = promised_us
         if (early_us := promised_us - self.expired.get(session, promised_us)) > 0:
             self.violate("S4", f"session {session:#x} expired {early_us} us too early")
 
     def leftover(self) -> str | None:
-        """Something that must still go, once all clients have left."""
+        """Describe a session or znode that must still be removed once all clients have left, or
+        return None if there is none."""
         mirror = self.mirror
         left: list[object] = [f"session {each.id:#x}" for each in mirror.sessions.values()]
         left += [path for path, node in mirror.state.items() if node.ttl_ms or mirror.is_due(path)]
@@ -116,7 +123,8 @@ class CellOracle:
     # --- the log --------------------------------------------------------------------------------
 
     def learn(self, command: c.Command, machine: CellStateMachine) -> None:
-        """The machine has just run a command, as the first one."""
+        """Check a command that `machine` has just applied as the first replica, and apply it to the
+        reference implementation too."""
         mirror, tree = self.mirror, machine.tree
         if machine.term != mirror.term:
             self.expiry.on_lead()
@@ -145,6 +153,8 @@ class CellOracle:
                 self.compare(path, nodes.get(path), mirror.state.get(path))
 
     def _check_command(self, command: c.Command, machine: CellStateMachine) -> None:
+        """Check that a write takes effect once and in order, and that a connection attaches
+        once."""
         if isinstance(command, c.Write):
             sent = self.unapplied.get(command.attachment)
             if sent and sent[0].operation == command.operation:
@@ -167,6 +177,7 @@ class CellOracle:
     def _check_end(
         self, session: MirrorSession, machine: CellStateMachine, *, has_expired: bool
     ) -> None:
+        """Check that an ended session leaves no znode, and that it did not expire too early."""
         self.coverage["cell: sessions expired" if has_expired else "cell: sessions closed"] += 1
         for path, node in self.mirror.state.items():
             if node.owner == session.id and path in machine.tree.nodes:
@@ -181,6 +192,7 @@ class CellOracle:
                 self._barred_us[claim] = self.clock.now_us + self._least_us(delay_ms)
 
     def _check_lock(self, lock: bytes, machine: CellStateMachine) -> None:
+        """Check that a lock's holders respect the queue, the generations and the lock-delays."""
         names = [*machine.tree.children[lock]]
         for claim, node in holders.holders(machine.tree, lock):
             if node.czxid < self._generations[lock] or ahead(claim.name, names):

@@ -1,4 +1,4 @@
-"""The real cell on a simulated node: its machine, its event loop, and its sockets."""
+"""Runs the real lock service on a simulated node: its state machine, event loop and sockets."""
 
 from __future__ import annotations
 
@@ -33,12 +33,14 @@ from ringleader.sim.world import SimNode, World
 
 #: An idle node takes a turn this often.
 TURN_US: Final = 36_000
-#: Before a cell's snapshot: index, chain, the last batch.
+#: The header that the simulator puts before a snapshot: the applied index, the hash chain of the
+#: entries, and the index of the last batch.
 _SNAPSHOT: Final = struct.Struct("<QIQ")
 
 
 class CheckedCellMachine(CellMachine):
-    """The real machine, as a `ScenarioMachine`.  `batch` is the index of its last batch."""
+    """The real state machine of the lock service, which the simulator checks after every batch and
+    every restore. `batch` is the log index of its last batch."""
 
     def __init__(self, cluster: World) -> None:
         super().__init__()
@@ -49,16 +51,20 @@ class CheckedCellMachine(CellMachine):
 
     @property
     def oracle(self) -> CellOracle:
+        """The checker of this simulated run."""
         oracle: CellOracle = self.cluster.workload.oracle  # type: ignore[attr-defined]
         return oracle
 
     def encode(self, time_ms: int, commands: Sequence[Any], /) -> bytes:
-        """With a number in front: the simulator takes equal entries for one that ran twice."""
+        """Encode a batch with a unique number in front, because the simulator takes equal entries
+        for one entry that ran twice."""
         proposed = self.oracle.proposed
         proposed += commands
         return USER_COMMAND.pack(0, 0, len(proposed)) + super().encode(time_ms, commands)
 
     def run_all(self, entries: Entries, items: Sequence[tuple[int, bytes]]) -> Sequence[Any]:
+        """Apply batches one by one, and compare the state after each with that of other
+        replicas."""
         results = []
         for index, entry in items:
             oracle, payload = self.oracle, entry[USER_COMMAND.size :]
@@ -71,22 +77,28 @@ class CheckedCellMachine(CellMachine):
         return results
 
     def run(self, command: c.Command) -> None:
+        """Apply one command, and report it to the oracle if no other replica has applied it yet."""
         super().run(command)
         if self._is_first:
             self.oracle.learn(command, self)
 
     def _compare(self) -> None:
+        """Check that the state equals, byte for byte, that of other replicas after the same
+        batch."""
         oracle, state = self.oracle, self.state()
         oracle.compare("a snapshot", state, oracle.snapshots.setdefault(self.batch, state))
         self.on_change()
 
     def state(self) -> bytes:
+        """Return the real snapshot of the state machine, without the simulator's header."""
         return super().snapshot()
 
     def snapshot(self) -> bytes:
+        """Return a snapshot, with the simulator's header before the real one."""
         return _SNAPSHOT.pack(self.index, self.chain, self.batch) + self.state()
 
     def restore(self, source: SnapshotSource) -> None:
+        """Load a snapshot, and check that the state equals that of other replicas at its index."""
         whole = source.read(0, source.total_bytes)
         self.index, self.chain, self.batch = _SNAPSHOT.unpack_from(whole)
         super().restore(BytesSource(whole[_SNAPSHOT.size :]))
@@ -95,7 +107,7 @@ class CheckedCellMachine(CellMachine):
 
 
 class CellPacket(NamedTuple):
-    """One of the cell's own messages, on the simulated network."""
+    """A message of the lock service, as opposed to one of consensus, on the simulated network."""
 
     sender: str
     to: int
@@ -106,23 +118,27 @@ class CellPacket(NamedTuple):
 
 
 class DelayingGroup(CellGroup):
-    """Proposes only the commands that `passes` does not keep for later."""
+    """The real consensus group of a cell, with hooks for the simulator: `passes` can delay
+    commands, and `expiry` observes all commands and messages."""
 
     passes: Callable[[c.Command], bool]
     expiry: ExpiryChecker
 
     def send(self, node: str, message: c.Message) -> None:
+        """Show a message to the expiry checker, and send it."""
         self.expiry.on_message(message)
         super().send(node, message)
 
     def propose(self, commands: Sequence[Any]) -> None:
+        """Show commands to the expiry checker, and propose those that `passes` does not delay."""
         for command in commands:
             self.expiry.on_propose(command)
         super().propose([*filter(self.passes, commands)])
 
 
 class CellReplica:
-    """One life of a node's process.  It takes turns as `node.node.Node` does."""
+    """The lock service in one simulated process, from its start until it crashes. Its event loop
+    takes the same steps as a real node's."""
 
     def __init__(self, oracle: CellOracle, node: SimNode, time: ReplicaClock) -> None:
         cluster, machine = oracle.cluster, node.machine.inner
@@ -138,7 +154,8 @@ class CellReplica:
         self._turned_us = 0
         #: From when, and until when, the group's messages come at a third of their speed.
         self.lag_us = (0, 0)
-        #: Until when they are lost.  Neither concerns the cell's own messages.
+        #: Until when the group's messages are lost. Neither fault affects the lock service's own
+        #: messages.
         self.drop_until_us = 0
         self._holds: dict[int, ReplyHold] = {}
         node.driver.forward = False
@@ -166,6 +183,7 @@ class CellReplica:
 
     @property
     def is_running(self) -> bool:
+        """True until this process crashes or stops. A paused process counts as running."""
         return self.node.up and self.node.boot == self.boot
 
     def do(self, call: Callable[[], object]) -> None:
@@ -176,7 +194,8 @@ class CellReplica:
             self.node.run(lambda _: call(), None)
 
     def pause(self, lasts_us: int) -> None:
-        """Stop the process while its clocks run.  Afterwards its clients come before its peers."""
+        """Suspend the process for a time while its clocks run, as SIGSTOP does. Afterwards it
+        handles its clients' input before that of its peers."""
         if self._missed is None and self.is_running and self.node.ticker is not None:
             self._missed = [], []
             self.node.ticker.late_us = lasts_us
@@ -185,6 +204,7 @@ class CellReplica:
             self.oracle.clock.after(lasts_us, self._resume, self._missed)
 
     def _resume(self, missed: tuple[list[Callable[[], object]], list[Any]]) -> None:
+        """End a pause, and handle the input that arrived during it."""
         self._missed = None
         for call in (*missed[0], self._turn):
             self.do(call)
@@ -197,6 +217,7 @@ class CellReplica:
         self.node.port.send((CellPacket(self.group.name, int(to), data),))
 
     def _arrive(self, message: Any) -> None:
+        """Deliver, delay or drop a message from the network, as the current faults demand."""
         clock, (from_us, until_us) = self.oracle.clock, self.lag_us
         if clock.now_us >= max(until_us, self.drop_until_us) or type(message) is CellPacket:
             self._receive(message)
@@ -219,11 +240,13 @@ class CellReplica:
             self.wake()
 
     def wake(self, _: object = None) -> None:
+        """Schedule a turn of the event loop after a short random delay, unless one is scheduled."""
         if not self._is_due:
             self._is_due = True
             self.oracle.clock.after(self.random.getrandbits(9), self.do, self._turn)
 
     def _tick(self, _: None) -> None:
+        """Take the periodic turn. After a crash of the process alone, close its sockets."""
         if self.is_running:
             self.oracle.clock.after(TURN_US, self._tick)
             if self._missed is None:
@@ -235,6 +258,8 @@ class CellReplica:
                 socket.close()
 
     def _turn(self) -> None:
+        """Run one iteration of the event loop: serve clients, propose a batch, and write
+        replies."""
         self._turned_us = self.oracle.clock.now_us
         self._is_due = True
         self.cell.turn()
@@ -251,6 +276,7 @@ class CellReplica:
         self.wake()
 
     def _count_holds(self) -> None:
+        """Count for the coverage report why replies that waited for caches were released."""
         before, self._holds = self._holds, {it.zxid: it for it in self.cell.caches.waiting.values()}
         for zxid in before.keys() - self._holds.keys():
             if not before[zxid].sessions:
@@ -259,15 +285,18 @@ class CellReplica:
                 self.oracle.coverage["cell: replies held until caches lapsed"] += 1
 
     def _check_disconnected(self, session: int) -> None:
+        """Check that a running node has closed a session's connection before the session
+        expires."""
         is_running = self.is_running and self.oracle.clock.now_us - self._turned_us <= TURN_US
         if is_running and any(socket.session == session for socket in self.sockets):
             self.oracle.violate("S5", f"{session:#x} expires, connected to node {self.node.id}")
 
 
 class Socket:
-    """A TCP connection, and the `services.locks.stream.ClientTransport` of its server's end.
+    """A simulated TCP connection between a client and a node. Its methods from `write` on are the
+    `ClientTransport` of the server's end.
 
-    Bytes arrive in order, but late and in pieces.  b"" is the end.
+    Bytes arrive in order, but late and in pieces. b"" is the end.
     """
 
     def __init__(self, replica: CellReplica, on_data: Callable[[Socket, bytes], None]) -> None:
@@ -285,7 +314,8 @@ class Socket:
         self._pings_before: dict[int, int] = {}
 
     def check_wait(self) -> None:
-        """Rule S8.  Called every `TURN_US` while the process runs."""
+        """Check that the oldest request has not waited longer than the server promises (rule S8).
+        Call this every `TURN_US` while the process runs."""
         if not self._owed or self.connection is None:
             return
         oracle, settings = self.replica.oracle, self.replica.cell.settings
@@ -300,9 +330,12 @@ class Socket:
 
     @property
     def session(self) -> int:
+        """The id of the session that the server has attached to this connection, or 0."""
         return self.connection.session if self.connection and self.connection.attachment else 0
 
     def send(self, data: bytes, direction: int = 0) -> None:
+        """Deliver bytes after a random delay: to the server in direction 0, and to the client in
+        direction 1."""
         clock, random = self.replica.oracle.clock, self.replica.random
         cut = random.randrange(len(data)) if data and random.random() < 0.05 else 0
         for piece in (data[:cut], data[cut:]) if cut else (data,):
@@ -310,6 +343,8 @@ class Socket:
             clock.at(self._free_us[direction], self._ends[direction], piece)
 
     def stall(self, direction: int, lasts_us: int) -> None:
+        """Delay all bytes that are sent in one direction from now on, until `lasts_us` has
+        passed."""
         until_us = self.replica.oracle.clock.now_us + lasts_us
         self._free_us[direction] = max(self._free_us[direction], until_us)
 
@@ -317,6 +352,7 @@ class Socket:
         self.replica.do(partial(self._feed, data))
 
     def _feed(self, data: bytes) -> None:
+        """Pass the client's bytes to the server, and note which replies the server owes."""
         if self.connection is None:
             self.connection = self.replica.cell.accept(self, ())
             self.replica.sockets.append(self)
@@ -333,6 +369,8 @@ class Socket:
             self.close()
 
     def write(self, data: bytes, /) -> None:
+        """Send the server's bytes to the client. Check that the session has not expired, and that
+        no reply overtakes the answer to a ping."""
         if self.session in self.replica.oracle.expired:
             self.replica.oracle.violate("S5", f"the expired {self.session:#x} gets an answer")
         for xid in xids(bytearray(data)):
@@ -345,6 +383,7 @@ class Socket:
         self.send(data, 1)
 
     def close(self) -> None:
+        """Close the server's end, and let the client see the end of the stream."""
         if self in self.replica.sockets:
             self.replica.sockets.remove(self)
             self.send(b"", 1)
@@ -353,4 +392,5 @@ class Socket:
     pause_reading = resume_reading = staticmethod(ignore)
 
     def get_write_buffer_size(self) -> int:
+        """Return 0, because a simulated socket accepts all bytes at once."""
         return 0

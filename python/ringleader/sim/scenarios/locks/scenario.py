@@ -1,4 +1,4 @@
-"""A `sim.workload.Scenario` with a cell on every node.
+"""The simulator's scenario with a replica of the lock service on every node.
 
 It adds these checks to the group's invariants, numbered as in `sim.checker`:
 
@@ -7,10 +7,10 @@ It adds these checks to the group's invariants, numbered as in `sim.checker`:
     12  after all faults are healed, every request is answered and every waiter gets its lock; then
         all sessions, placeholders and due znodes go
     13  writes, and reads behind a `sync`, are linearizable for each znode
-    16  `oracle.RULES`
+    16  the rules in `oracle.RULES` hold
 
 And these faults: processes pause, leaders stall again and again, wall clocks jump, replicas lag,
-clients misbehave, and commands reach the log late or again.  Some runs begin below the level that
+clients misbehave, and commands reach the log late or again. Some runs begin below the level that
 has checkpoints.
 """
 
@@ -40,7 +40,7 @@ from ringleader.sim.world import SimNode, World
 
 
 class CellWorkload(Workload):
-    """The replicas and the clients of one run."""
+    """Runs the lock service's replicas and clients in one simulation, and injects their faults."""
 
     def __init__(self, cluster: World, seed: int, rules: Collection[str], **sizes: int) -> None:
         self.random = Random(f"{seed}:cell")
@@ -48,7 +48,7 @@ class CellWorkload(Workload):
         self.world = ClientWorld(self.oracle)
         self.service = ProtectedService()
         self._times: dict[NodeId, NodeTime] = {}
-        #: A kind of command and its attachment -> until when these are kept from the log.
+        #: Until when commands are kept from the log, by their type and attachment.
         self._delayed_until_us: dict[tuple[type, int], int] = {}
         super().__init__(cluster, seed, **sizes)
         cluster.on_start = self._start
@@ -70,11 +70,13 @@ class CellWorkload(Workload):
                 self.oracle.expiry.level_us = self.random.randrange(40 * self.oracle.unit_us)
 
     def client(self, number: int, seed: int) -> Any:
-        if number % 6 >= 4:  # two of the usual six
+        """Create a simulated client. Two of every six run the real client library."""
+        if number % 6 >= 4:
             return LibraryClient(self.world, number, seed)
         return ModelClient(self.world, self.service, number, seed)
 
     def _start(self, node: SimNode) -> None:
+        """Start the lock service on a node whose process has just started."""
         if node.id not in self._times:
             self._times[node.id] = NodeTime(node, Random(f"{self.cluster.seed}:wall:{node.id}"))
         replica = self.world.replicas[node.id] = CellReplica(
@@ -85,13 +87,15 @@ class CellWorkload(Workload):
     # --- faults ---------------------------------------------------------------------------------
 
     def _every(self, units: int, fault: Callable[[Random], None]) -> None:
-        """Each fault has its own generator, so that a run with an earlier end begins the same."""
+        """Schedule a fault at random times, on average every `units` time units. Each fault has its
+        own random generator, so that a run with an earlier end begins the same."""
         random, most_us = Random(self.random.random()), 2 * units * self.oracle.unit_us
         at_us = 0
         while (at_us := at_us + random.randrange(most_us)) < self.cluster.until_us:
             self.cluster.clock.at(at_us, fault, Random(random.random()))
 
     def _some_node(self, random: Random) -> NodeId:
+        """Choose a random node, with a preference for the leader."""
         leader = self.cluster.leader()
         return leader.id if leader and random.random() < 0.5 else random.choice([*self._times])
 
@@ -105,11 +109,12 @@ class CellWorkload(Workload):
         random.choice([each for each in clients if isinstance(each, LibraryClient)]).misbehave()
 
     def _pause(self, random: Random) -> None:
+        """Suspend a random node's process for a while."""
         most_us = random.choice((4, 4, 16)) * self.oracle.unit_us
         self.world.replicas[self._some_node(random)].pause(random.randrange(most_us))
 
     def stall_leader(self, random: Random) -> None:
-        """Stop the leader just so long that it counts as an outage, or have it hand over."""
+        """Suspend the leader just long enough to count as an outage, or transfer its leadership."""
         if (leader := self.cluster.leader()) is None:
             return
         self.oracle.coverage["cell: short outages"] += 1
@@ -120,6 +125,7 @@ class CellWorkload(Workload):
             replica.pause(round(CELL_STALL_S * random.uniform(1.1, 1.5) * 1e6))
 
     def _jump(self, random: Random) -> None:
+        """Make the wall clock of a random node jump forwards or backwards."""
         most_ms = random.choice((5_000, 3 * CELL_CONTAINER_MS))
         node, by_ms = self._some_node(random), random.randint(-most_ms, most_ms)
         self._times[node].offset_ms += by_ms
@@ -127,7 +133,8 @@ class CellWorkload(Workload):
         self.oracle.coverage["jumps of wall clocks"] += 1
 
     def _lag(self, random: Random) -> None:
-        """A replica falls behind, but keeps its clients.  It may need a snapshot afterwards."""
+        """Make a follower fall behind while it keeps its clients. It may need a snapshot
+        afterwards."""
         clock, leader = self.cluster.clock, self.cluster.leader()
         replica = self.world.replicas[random.choice(self.cluster.members)]
         if leader is None or leader is replica.node:
@@ -150,8 +157,11 @@ class CellWorkload(Workload):
             cluster.clock.after(lasts_us, partial(network.reconnect, [leader.id]), network.nodes)
 
     def _passes(self, command: c.Command) -> bool:
-        """Delay expiries and the writes of dead clients.  A link or a shard's queue can keep a
-        command for any time, even into a later term, but that is too rare to wait for."""
+        """Return whether a command may be proposed now, and otherwise schedule it for later.
+
+        Expiries and the writes of dead clients are delayed. A link or a replica's queue can keep a
+        command for any time, even into a later term, but that is too rare to wait for.
+        """
         cluster, now_us = self.cluster, self.cluster.clock.now_us
         if isinstance(command, c.Expire):
             units = self.random.choice((0, 0, 2, 6))
@@ -171,13 +181,14 @@ class CellWorkload(Workload):
             replica.do(partial(replica.group.propose, commands))
 
     def burst(self, node: SimNode, random: Random) -> None:
-        """Propose old commands again."""
+        """Propose some old commands again, as late duplicates."""
         for old in (self.oracle.proposed, self.oracle.proposed[-20:]):
             self._propose(random.sample(old, min(len(old), 4)))
 
     # --- the history ----------------------------------------------------------------------------
 
     def close(self, applied: object) -> Sequence[Operation]:
+        """Return the clients' history of operations on `KEYS`, for the linearizability checker."""
         return [
             Operation(client, key, call, result, request.sent_us, request.done_us)
             for client, request in self.world.requests
@@ -187,6 +198,7 @@ class CellWorkload(Workload):
         ]
 
     def _calls(self, request: ModelRequest) -> Iterator[tuple[bytes, Any, Any]]:
+        """Yield the path, the call and the result of each operation in a request."""
         op, step = request.operation, self.oracle.mirror.steps[request.zxid]
         if request.is_current:
             data = None if request.code else Reader(request.reply).buffer()
@@ -199,19 +211,24 @@ class CellWorkload(Workload):
 
 @dataclass(frozen=True)
 class CellScenario:
-    """The scenario of `ringleader simulate --machine cell`.  It checks these `rules`."""
+    """The scenario of `ringleader simulate --machine cell`, which runs the lock service under
+    faults and checks the given `rules`."""
 
     rules: Collection[str] = tuple(RULES)
     #: As in a real node, groups have no witnesses, and each driver has its own core.
     plain = True
 
     def machine(self, cluster: World, node: NodeId) -> CheckedCellMachine:
+        """Create the state machine of one simulated node."""
         return CheckedCellMachine(cluster)
 
     def workload(self, cluster: World, seed: int, **sizes: int) -> Workload:
+        """Create the clients and the faults of one run."""
         return CellWorkload(cluster, seed, self.rules, **sizes)
 
     def problem(self, history: Sequence[Operation]) -> str:
+        """Return why a history is not linearizable, or "" if it is. Raise `Undecided` if the
+        checker gives up."""
         verdict = check(history, ZnodeModel())
         if verdict.outcome == "unknown":
             raise Undecided(str(verdict))

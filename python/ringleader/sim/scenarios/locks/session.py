@@ -1,4 +1,5 @@
-"""A model of a client library: its connection, pings, watches and cache.  It checks each frame."""
+"""A model of a ZooKeeper client library, with its connection, pings, watches and cache. It checks
+each frame that it receives."""
 
 from __future__ import annotations
 
@@ -31,10 +32,11 @@ _FIRES = {
 
 @dataclass
 class ClientWorld:
-    """What all clients share.
+    """The state that all simulated clients of one run share.
 
-    requests    all that were sent, each with its client.
-    dead        the attachments of clients that have died.
+    Attributes:
+        requests: all requests that were sent, each with the number of its client.
+        dead: the attachments of clients that have died.
     """
 
     oracle: CellOracle
@@ -46,13 +48,15 @@ class ClientWorld:
 
 @dataclass
 class ModelConnection:
-    """All that a client forgets with its socket.
+    """The state that a simulated client loses together with its socket.
 
-    pings       unanswered, the connect request first: own time, true time, and the cell's zxid.
-    heard_us    by its own clock, when it sent the last one that was answered.
-    events      since the last reply.
-    below       subtrees with a recursive watch.
-    cache       path -> the zxid at which it was read.
+    Attributes:
+        heard_us: when the client sent the last ping that was answered, by its own clock.
+        pings: the unanswered pings, of which the connect request is the first. Each has the
+            client's time, the true time and the cell's zxid when it was sent.
+        events: the watch events since the last reply.
+        below: the subtrees with a recursive watch.
+        cache: the zxid at which each cached path was read.
     """
 
     socket: Socket
@@ -69,11 +73,13 @@ class ModelConnection:
 
 
 class ModelSession:
-    """Keeps a session, and opens another when it has ended.
+    """A simulated client that keeps a ZooKeeper session alive, opens another when it has ended, and
+    checks all that the server sends.
 
-    seen        the zxid of the last reply.  `watches` are those in force at that zxid.
-    caching     the request that began its cache, until it asks for the end.
-    sleepers    each is called once, at the next event, connection or loss of it.
+    Attributes:
+        seen: the zxid of the last reply. `watches` are those that are set at that zxid.
+        caching: the request that began its cache, until it asks to stop caching.
+        sleepers: functions to call once, at the next watch event, connect or disconnect.
     """
 
     def __init__(self, world: ClientWorld, number: int, random: Random) -> None:
@@ -95,6 +101,8 @@ class ModelSession:
         self.later(random.randrange(2 * oracle.unit_us), self._keep_alive)
 
     def later(self, delay_us: int, call: Callable[[], None]) -> None:
+        """Schedule a call after a delay. If the client hangs then, the call waits until it
+        wakes."""
         self.oracle.clock.after(delay_us, self._when_awake, call)
 
     def _when_awake(self, call: Callable[[], None]) -> None:
@@ -112,14 +120,18 @@ class ModelSession:
 
     @property
     def is_attached(self) -> bool:
+        """True if the client has a connection on which the server has accepted its session."""
         return self.connection is not None and self.connection.attachment > 0
 
     @property
     def is_in_doubt(self) -> bool:
+        """True if the client has no connection, or no ping was answered for two thirds of its
+        timeout."""
         it = self.connection
         return it is None or self.clock.now_us - it.heard_us > self.timeout_ms * 2000 // 3
 
     def _keep_alive(self) -> None:
+        """Send the periodic ping, or reconnect if the session is in doubt."""
         if self.has_left:
             return
         self.later(2 * self.oracle.unit_us, self._keep_alive)
@@ -130,12 +142,14 @@ class ModelSession:
             self._ping(wire.frame(Xid.PING, Op.PING))
 
     def _ping(self, frame: bytes) -> None:
+        """Send a ping or a connect request, and note when it was sent."""
         it, oracle = self.connection, self.oracle
         assert it is not None
         it.pings.append((self.clock.now_us, oracle.clock.now_us, oracle.mirror.zxid))
         it.socket.send(frame)
 
     def connect(self) -> None:
+        """Connect to a random node if that is running, and ask to open or resume the session."""
         replica = self.world.replicas[self.random.choice(self.oracle.cluster.members)]
         if replica.is_running and self.connection is None and not self.has_left:
             self.connection = ModelConnection(Socket(replica, self._on_data), self.clock.now_us)
@@ -143,6 +157,8 @@ class ModelSession:
             self._ping(jute.buffer(head + jute.buffer(self._password) + b"\0"))
 
     def disconnect(self, *, is_silent: bool = False) -> None:
+        """Drop the connection, and wake all that waits for it. With `is_silent`, the server is not
+        told."""
         it, self.connection = self.connection, None
         if it is None:
             return
@@ -152,12 +168,12 @@ class ModelSession:
         self._wake_sleepers()
 
     def forget(self) -> None:
-        """Give up the session."""
+        """Disconnect and abandon the session, so that the next connection opens a new one."""
         self.disconnect()
         self.id, self.caching, self.watches = 0, None, set()
 
     def send(self, requests: list[ModelRequest]) -> None:
-        """Send requests in one packet."""
+        """Send requests in one packet, and tell the oracle which writes to expect."""
         it, oracle = self.connection, self.oracle
         assert it is not None
         for each in requests:
@@ -180,6 +196,7 @@ class ModelSession:
             self._when_awake(self._read)
 
     def _read(self) -> None:
+        """Handle all complete frames that have arrived, and reconnect if the server has closed."""
         while (it := self.connection) is not None:
             end = 4 + int.from_bytes(it.received[:4])
             if len(it.received) < end:
@@ -192,6 +209,7 @@ class ModelSession:
             (self._on_frame if it.attachment else self._on_connect_response)(it, reader)
 
     def _on_connect_response(self, it: ModelConnection, reader: Reader) -> None:
+        """Check the server's answer to the connect request, and set the watches again."""
         oracle = self.oracle
         _, timeout_ms, id = reader.record(jute.CONNECTED)
         if not timeout_ms:
@@ -215,6 +233,7 @@ class ModelSession:
     # --- frames ---------------------------------------------------------------------------------
 
     def _on_frame(self, it: ModelConnection, reader: Reader) -> None:
+        """Handle the answer to a ping, a watch event, a cache invalidation or a reply."""
         xid, zxid, code = reader.record(jute.REPLY)
         if xid == Xid.PING:
             self._on_pong(it, zxid)
@@ -236,6 +255,7 @@ class ModelSession:
             self._on_reply(it, request, zxid)
 
     def _on_pong(self, it: ModelConnection, zxid: int) -> None:
+        """Check that a ping was answered from a state with all that was committed before it."""
         it.heard_us, sent_us, min_zxid = it.pings.popleft()
         if zxid < min_zxid:
             self.oracle.violate("S3", f"a ping at zxid {min_zxid} is answered at {zxid}")
@@ -243,6 +263,7 @@ class ModelSession:
         self.read_cache()
 
     def _on_reply(self, it: ModelConnection, request: ModelRequest, zxid: int) -> None:
+        """Check the order and content of a reply, and the watch events that came before it."""
         oracle = self.oracle
         request.done_us = oracle.clock.now_us
         if zxid < self.seen + (request.operation is not None):
@@ -267,6 +288,8 @@ class ModelSession:
             request.then()
 
     def _on_read(self, it: ModelConnection, request: ModelRequest) -> None:
+        """Check the reply to a read against the reference tree, and update watches and the
+        cache."""
         oracle, op, path, zxid = self.oracle, request.op, request.path, request.zxid
         if zxid < request.min_zxid:
             oracle.coverage["cell: reads of a replica that is behind"] += 1
@@ -295,8 +318,12 @@ class ModelSession:
                 self.read_cache()
 
     def read_cache(self) -> None:
-        """Read all that rule C4 allows.  Called whenever a value could have become too old, also
-        while the client hangs: it may wake up at any moment."""
+        """Check that no cached value that the client may still trust (rule C4) is older than an
+        answered write.
+
+        This is called whenever a value could have become too old, even while the client hangs,
+        because it may wake up at any moment.
+        """
         it, oracle = self.connection, self.oracle
         if it is None or not it.cache or self.is_in_doubt:
             return
@@ -309,7 +336,8 @@ class ModelSession:
     # --- watches --------------------------------------------------------------------------------
 
     def _fired(self, it: ModelConnection, zxid: int) -> list[tuple[int, bytes]]:
-        """The events between the last reply and this zxid.  Their watches end."""
+        """Return the watch events that are due between the last reply and this zxid, and remove
+        their one-time watches."""
         due = []
         for step in self.oracle.mirror.steps[self.seen + 1 : zxid + 1]:
             for event, path in step.events if self.watches or it.below else ():
@@ -320,6 +348,7 @@ class ModelSession:
         return due
 
     def _set_watches(self) -> ModelRequest:
+        """Build the `setWatches` request that restores the client's watches after a reconnect."""
         state = self.oracle.mirror.steps[self.seen].state
         lists: tuple[list[bytes], ...] = [], [], []
         for kind, path in sorted(self.watches):
@@ -328,7 +357,8 @@ class ModelSession:
         return ModelRequest(Op.SET_WATCHES, body)
 
     def _missed(self, zxid: int) -> list[tuple[int, bytes]]:
-        """As `_fired`, for the time without a connection.  Only the difference counts."""
+        """Return the watch events that are due after a reconnect, and remove their watches. Only
+        the difference between the last seen state and that of `zxid` counts."""
         steps, due = self.oracle.mirror.steps, []
         for kind, path in sorted(self.watches):
             old, new = steps[self.seen].state.get(path), steps[zxid].state.get(path)

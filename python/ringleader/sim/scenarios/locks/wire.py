@@ -1,4 +1,4 @@
-"""The requests of simulated clients, and their bytes."""
+"""Builds the requests of simulated clients, and encodes them in ZooKeeper's protocol."""
 
 from __future__ import annotations
 
@@ -13,14 +13,16 @@ from ringleader.services.locks import commands as c
 
 @dataclass(slots=True, eq=False, repr=False)
 class ModelRequest:
-    """A request, and what became of it.
+    """A simulated client's request, and its outcome.
 
-    operation   what the log must have for a write.
-    is_current  it is a read that must see all up to `min_zxid`: the cell's zxid when it was sent.
-    zxid        where it took effect or was read; 0 until then.
-    done_us     when it was answered, or else when it took effect.
-    code        None without an answer.
-    then        called after the answer, or the loss of the connection.
+    Attributes:
+        operation: the operation that the log must have for a write; None for other requests.
+        is_current: the request is a read that must see all writes up to `min_zxid`.
+        min_zxid: the cell's zxid when the request was sent.
+        zxid: where the request took effect or was read; 0 until then.
+        done_us: when it was answered, or else when it took effect.
+        code: the result code of the reply; None without a reply.
+        then: a function to call after the reply, or after the loss of the connection.
     """
 
     op: int
@@ -43,40 +45,46 @@ class ModelRequest:
 
 
 def frame(xid: int, op: int, body: bytes = b"") -> bytes:
+    """Encode a request as a length-prefixed frame."""
     return buffer(jute.REQUEST.pack(xid, op) + body)
 
 
 def xids(stream: bytearray) -> Iterator[int]:
-    """Take all whole frames, and yield the xid of each.  A greeting and its answer have 0."""
+    """Remove all complete frames from a buffer, and yield the xid of each. A connect request and
+    its response have 0."""
     while len(stream) >= (end := 4 + int.from_bytes(stream[:4])):
         yield INT.unpack_from(stream, 4)[0]
         del stream[:end]
 
 
 def read(op: int, path: bytes, *, watches: bool = False, is_current: bool = False) -> ModelRequest:
+    """Build an `exists`, `getData` or `getChildren` request."""
     return ModelRequest(op, buffer(path) + jute.BOOL.pack(watches), path, None, watches, is_current)
 
 
 def sync() -> ModelRequest:
+    """Build a `sync` request, which makes the reads behind it linearizable."""
     return ModelRequest(Op.SYNC, buffer(b"/"), is_current=True)
 
 
 def watch_below(path: bytes) -> ModelRequest:
+    """Build a request that sets a persistent, recursive watch on a subtree."""
     return ModelRequest(Op.ADD_WATCH, buffer(path) + INT.pack(1), path)
 
 
 def write(operation: c.Operation) -> ModelRequest:
+    """Build the request for a write operation."""
     return ModelRequest(*encoded(operation), operation=operation)
 
 
 def create(path: bytes, data: bytes = b"", kind: int = c.PERSISTENT, ttl_ms: int = 0) -> c.Create:
-    """A path that ends in "_" gets a number."""
+    """Build the operation that creates a znode. A path that ends in "_" makes it sequential."""
     wants_stat = kind in (c.CONTAINER, c.TTL)
     return c.Create(path, data, acl.OPEN, kind, path.endswith(b"_"), ttl_ms, wants_stat)
 
 
 def encoded(op: c.Operation) -> tuple[int, bytes]:
-    """The code and the body of a write."""
+    """Return ZooKeeper's operation code and the encoded body of the request for a write."""
     match op:
         case c.Create():
             head = buffer(op.path) + buffer(op.data) + jute.OPEN_ACL
