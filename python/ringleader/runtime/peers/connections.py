@@ -46,7 +46,7 @@ from ringleader.runtime.peers.seal import label
 from ringleader.services.locks.hosting.membership import LockMembership
 
 #: Reasons for refusal that may come from an old map, on either side.
-_OF_THE_MAP = frozenset({"disk", "removed", "unknown"})
+_MAP_REASONS = frozenset({"disk", "removed", "unknown"})
 
 
 class Connections(Dialer):
@@ -83,7 +83,7 @@ class Connections(Dialer):
         self.level = Level() if level is None else level
         self.disks = disks
         secrets, peers = credentials or auth.Credentials(config.name), lambda: self._peers.values()
-        self.auth = Authenticator(name, secrets, self.level, peers, self._refuse, self._say_hello)
+        self.auth = Authenticator(name, secrets, self.level, peers, self._refuse, self._send_hello)
         #: See `About.restored`.
         self.restored: bytes | None = disks.restored if disks is not None else b""
         #: The node sets them before `start`.
@@ -152,9 +152,9 @@ class Connections(Dialer):
         gone = [peer for peer in self._peers.values() if peer.name not in nodes]
         # A new table, since the caller may be inside a loop over the old one.
         self._peers = {name: peer for name, peer in self._peers.items() if name in nodes}
-        self._meet(nodes.values())
+        self._add_peers(nodes.values())
         for peer in gone:
-            bye = c.Bye(*self._stranger(peer.name)) if nodes else c.Bye("drain")
+            bye = c.Bye(*self._non_member_refusal(peer.name)) if nodes else c.Bye("drain")
             self._drop(peer, bye, but=peer.incoming if bye.reason == "removed" else None)
             self.loop.call_later(CLIENT_DRAIN_SECONDS, self._drop, peer, bye)
         if admin_key and not self._map_label:
@@ -162,8 +162,8 @@ class Connections(Dialer):
             self.announce()
         self._dial_all()
 
-    def _stranger(self, name: str) -> tuple[str, str]:
-        """Why this node is no peer, like `_problem`."""
+    def _non_member_refusal(self, name: str) -> tuple[str, str]:
+        """Why this node is no peer, like `_check_hello`."""
         if name in self._removed:
             return "removed", f"{name!r} was removed from the cluster"
         source = f"map of epoch {self.epoch}" if self.epoch else "file"
@@ -198,7 +198,7 @@ class Connections(Dialer):
             level.active, NEWEST, level.made_at, level.is_old, restored=self.restored, **more
         )
 
-    def _say_hello(self, peer: Peer, link: Link[Peer]) -> None:
+    def _send_hello(self, peer: Peer, link: Link[Peer]) -> None:
         link.told = self._about(peer)
         hello = c.Hello(
             protocol=c.PROTOCOL,
@@ -221,7 +221,7 @@ class Connections(Dialer):
                 continue
             for link in (peer.out, peer.incoming):
                 if link is not None and link.told != self._about(peer):
-                    self._say_hello(peer, link)
+                    self._send_hello(peer, link)
 
     def _on_first_frame(self, link: Link[Peer], kind: int, value: Any) -> None:
         if link in self._rpc_calls or (kind == c.KNOCK and not link.dialled):
@@ -257,15 +257,15 @@ class Connections(Dialer):
 
     def _on_hello(self, link: Link[Peer], hello: c.Hello) -> None:
         peer = self._peers.get(hello.name)
-        reason, text = self._problem(link, hello, peer)
-        if reason in ("", "unknown") and self._is_outlived(link, hello):
+        reason, text = self._check_hello(link, hello, peer)
+        if reason in ("", "unknown") and self._finds_prior_cluster(link, hello):
             reason, text = "disk", f"{hello.name!r} {OF_ANOTHER_CLUSTER}"
         if not reason:
             assert peer is not None
             if self.dials_back and self._dial_back.holds(link, peer, hello):
-                self._say_hello(peer, link)  # the caller may be waiting to check this node
+                self._send_hello(peer, link)  # the caller may be waiting to check this node
                 return
-            reason, text = self._heed(peer, hello.about)
+            reason, text = self._record_about(peer, hello.about)
         if not reason and not self.auth.trusts(link):  # the level has risen meanwhile
             reason, text = "password", auth.NOT_OFFERED
         if reason:
@@ -275,7 +275,7 @@ class Connections(Dialer):
         if hello.incarnation != peer.incarnation:
             peer.incarnation = hello.incarnation
             self._on_incarnation(peer)
-        self._strangers.pop(link, None)
+        self._unidentified.pop(link, None)
         link.was_ready = True
         link.introduce(peer, peer.name)
         peer.is_draining = False
@@ -296,26 +296,26 @@ class Connections(Dialer):
             self._end(old, "was dialled again")
         peer.incoming = link
         if link.told is None:
-            self._say_hello(peer, link)
+            self._send_hello(peer, link)
         self.announce()
         if peer.out is None:
             peer.wake.set()
 
-    def _on_news(self, link: Link[Peer], peer: Peer, hello: c.Hello) -> None:
+    def _on_later_hello(self, link: Link[Peer], peer: Peer, hello: c.Hello) -> None:
         """Handles a further HELLO on a ready link."""
-        reason, text = self._problem(link, hello, peer)
+        reason, text = self._check_hello(link, hello, peer)
         if not reason and hello.incarnation != peer.incarnation:
             reason, text = "format", "a second HELLO, from another process"
-        if not reason and self._is_outlived(link, hello):
+        if not reason and self._finds_prior_cluster(link, hello):
             reason, text = "disk", f"{hello.name!r} {OF_ANOTHER_CLUSTER}"
         if not reason:
-            reason, text = self._heed(peer, hello.about)
+            reason, text = self._record_about(peer, hello.about)
         if reason:
             self._refuse(link, reason, text)
         else:
             self.announce()
 
-    def _is_outlived(self, link: Link[Peer], hello: c.Hello) -> bool:
+    def _finds_prior_cluster(self, link: Link[Peer], hello: c.Hello) -> bool:
         """Whether this node stops, because the sender's map has another disk under its name."""
         about = hello.about
         if self.disks is None or hello.to != self.name or about.map in (b"", self._map_label):
@@ -331,9 +331,9 @@ class Connections(Dialer):
         is_peer = hello.name in self._peers and about.restored == self.restored
         return self.on_prior_cluster(sign, is_peer)
 
-    def _heed(self, peer: Peer, about: About) -> tuple[str, str]:
+    def _record_about(self, peer: Peer, about: About) -> tuple[str, str]:
         """Record a peer's `About` durably, before anything else is read from it.  Returns a reason
-        for refusal, like `_problem`."""
+        for refusal, like `_check_hello`."""
         if self.restored is None:
             self.restored = about.restored
         if about.restored not in (None, self.restored):
@@ -367,16 +367,16 @@ class Connections(Dialer):
         for peer in self._peers.values():
             for link in (peer.out, peer.incoming):
                 if link is not None and peer.about.knows < to:
-                    self._refuse(link, "version", self._outdated(peer.name, peer.about))
+                    self._refuse(link, "version", self._outdated_text(peer.name, peer.about))
                 elif link is not None and not self.auth.trusts(link):
                     self._refuse(link, "password", auth.NOT_OFFERED)
         self.announce()
 
-    def _outdated(self, name: str, about: About) -> str:
+    def _outdated_text(self, name: str, about: About) -> str:
         level = self.level.active
         return f"{name!r} knows levels up to {about.knows}, and {level} is in force: upgrade it"
 
-    def _problem(self, link: Link[Peer], hello: c.Hello, peer: Peer | None) -> tuple[str, str]:
+    def _check_hello(self, link: Link[Peer], hello: c.Hello, peer: Peer | None) -> tuple[str, str]:
         """Why to refuse this connection: a word and a sentence.  Both are empty if it is fine."""
         config = self.config
         if hello.protocol != c.PROTOCOL:
@@ -390,7 +390,7 @@ class Connections(Dialer):
         if hello.name == self.name:
             return "self", f"claims to be {self.name!r}, which is this node"
         if peer is None:
-            return self._stranger(hello.name)
+            return self._non_member_refusal(hello.name)
         if link.peer is not None and link.peer is not peer:
             return "misdirected", f"{hello.name!r} answers at the address of {link.peer.name!r}"
         if hello.to != self.name:
@@ -404,7 +404,7 @@ class Connections(Dialer):
         if alive is not None and not link.ready and hello.incarnation != peer.incarnation:
             return "duplicate", f"another process is still connected as {hello.name!r}"
         if hello.about.knows < self.level.active:
-            return "version", self._outdated(hello.name, hello.about)
+            return "version", self._outdated_text(hello.name, hello.about)
         if hello.about.level > NEWEST:
             known = f"this node knows levels up to {NEWEST}: upgrade it"
             return "version", f"level {hello.about.level} is in force, and {known}"
@@ -424,10 +424,10 @@ class Connections(Dialer):
             link.slow = is_trusted and reason in LASTING_REASONS
             if link.dialled and peer is not None:
                 self.refused["by peer"] += 1
-                self._complain(peer.name, f"by peer: {reason}", text)
+                self._log_refusal(peer.name, f"by peer: {reason}", text)
                 if is_trusted and reason == "removed" and not (self.epoch or self.restored):
                     self.on_prior_cluster(f"{peer.name} says that it was removed", False)
-            if is_trusted and peer is not None and reason in _OF_THE_MAP:
+            if is_trusted and peer is not None and reason in _MAP_REASONS:
                 self.on_map_mismatch(peer.node)
         link.close()
         self._end(link, why)
