@@ -612,7 +612,7 @@ def test_without_their_packages(
         "cli.cluster.resp",
         "cli.cluster.up",
         "cli.cluster.status",
-        "node.monitor.watch",
+        "runtime.monitor.collect",
     ):
         package, _, name = f"ringleader.{module}".rpartition(".")
         monkeypatch.delitem(sys.modules, f"{package}.{name}", raising=False)
