@@ -22,8 +22,9 @@ from ringleader.runtime.datadir.level import MAPPED
 from ringleader.runtime.datadir.replica_ids import member
 from ringleader.runtime.groups.election_grace import ElectionGrace
 from ringleader.runtime.groups.factory import ShardTransport, make_driver
+from ringleader.runtime.groups.interfaces import CommandMeter
 from ringleader.runtime.groups.quiescence import NodeQuiescence
-from ringleader.runtime.groups.replica import CommandMeter, Replica
+from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.membership.inspector import snapshot_file
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP

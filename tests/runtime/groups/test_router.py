@@ -16,10 +16,11 @@ from ringleader.errors import StorageError
 from ringleader.limits import SHARD_QUEUE_COMMANDS_MAX
 from ringleader.node import views
 from ringleader.runtime.base.replies import ReplyError, pack
-from ringleader.runtime.groups import replica as shard_module
+from ringleader.runtime.groups import replica as replica_module
 from ringleader.runtime.groups.replica import BUSY, Replica
-from ringleader.runtime.groups.router import UNCERTAIN, Router
+from ringleader.runtime.groups.router import UNCERTAIN
 from ringleader.runtime.groups.routing import PENDING, Origin
+from ringleader.runtime.groups.waits import ReplicationWaits
 from ringleader.runtime.peers.codec import PeerResponse
 from ringleader.services.store.machine import internal
 from ringleader.services.store.redis.commands.table import TABLE
@@ -174,7 +175,7 @@ def test_writes_begin_together_only_where_nothing_stands_in_the_way(
     elsewhere = Origin(0.5)
     elsewhere.remote[0] = 1, "b", 0
     assert begin(leader, elsewhere, *two) is None, "earlier commands may be given back"
-    monkeypatch.setattr(shard_module, "SHARD_QUEUE_COMMANDS_MAX", 3)
+    monkeypatch.setattr(replica_module, "SHARD_QUEUE_COMMANDS_MAX", 3)
     assert begin(leader, Origin(0.5), *two) is not None
     assert begin(leader, Origin(0.5), *two) is None, "all of them, or none"
     group.settle()
@@ -616,7 +617,7 @@ def test_a_waiter_that_fails_fails_nobody_else(
 
 
 def test_reads_that_wait_are_bounded(group: NodeGroup, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(shard_module, "SHARD_QUEUE_COMMANDS_MAX", 3)
+    monkeypatch.setattr(replica_module, "SHARD_QUEUE_COMMANDS_MAX", 3)
     group.cut("a")
     group["a"].up = False
     group["a"].time.pass_s(0.2)
@@ -938,9 +939,9 @@ def test_waits_of_clients_that_have_gone_are_dropped(group: NodeGroup) -> None:
         assert node.router.wait(origin, 9, 0, Answer()) is PENDING
         origin.is_closed = True
     group.tick(2)
-    assert len(node.router._waits) <= 1
+    assert len(node.router._waits.pending) <= 1
     group.tick(110)
-    assert not node.router._waits
+    assert not node.router._waits.pending
 
 
 def test_a_session_that_is_closed_waits_for_nothing(group: NodeGroup) -> None:
@@ -951,10 +952,10 @@ def test_a_session_that_is_closed_waits_for_nothing(group: NodeGroup) -> None:
     session.drain()
     assert session.take() == b"+OK\r\n"
     session.receive(b"WAIT 9 0\r\n")
-    assert len(group["a"].router._waits) == 1
+    assert len(group["a"].router._waits.pending) == 1
     session.close()
     group.tick(110)
-    assert not group["a"].router._waits
+    assert not group["a"].router._waits.pending
 
 
 def test_waits_are_looked_at_when_something_has_happened(
@@ -962,8 +963,10 @@ def test_waits_are_looked_at_when_something_has_happened(
 ) -> None:
     node = group["a"]
     looks: list[int] = []
-    held = Router._held
-    monkeypatch.setattr(Router, "_held", lambda *args: looks.append(1) or held(*args))  # type: ignore[func-returns-value]
+    held = ReplicationWaits._count_followers
+    monkeypatch.setattr(
+        ReplicationWaits, "_count_followers", lambda *args: looks.append(1) or held(*args)
+    )  # type: ignore[func-returns-value]
     node.ask("SET", "k", "v")
     group.settle()
     answer = Answer()

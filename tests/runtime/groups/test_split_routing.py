@@ -21,7 +21,7 @@ from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.state import ServerState
 
 MIDDLE = SLOTS // 2
-TABLE = [0] * MIDDLE + [1] * MIDDLE
+SHARD_OF_SLOT = [0] * MIDDLE + [1] * MIDDLE
 LOW, HIGH = "b", "a"
 assert slot_of(b"b") < MIDDLE <= slot_of(b"a")
 
@@ -75,7 +75,7 @@ class Splitting(NodeGroup):
         self.parent.driver.propose([entry], lambda outcome: None)
 
     def tell(self, name: str) -> None:
-        self[name].router.use_map(self.hosts, TABLE, [1, 1])
+        self[name].router.use_map(self.hosts, SHARD_OF_SLOT, [1, 1])
 
     def bear(self) -> None:
         for node in self.nodes.values():
@@ -297,7 +297,7 @@ def test_cursors_follow_the_slots_whatever_the_numbers() -> None:
     ends = [cursors.following(number, 0, table, 4) for number in order]
     assert [cursors.decode(each, table, 4) for each in ends[:-1]] == [(n, 0) for n in order[1:]]
     assert ends[-1] == 0
-    assert cursors.decode(cursors.following(7, 2**47, table, 4), TABLE, 4) == (1, 0)
+    assert cursors.decode(cursors.following(7, 2**47, table, 4), SHARD_OF_SLOT, 4) == (1, 0)
 
 
 @pytest.mark.parametrize("mode", ["READWRITE", "READONLY"])

@@ -2,13 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple, Protocol
-
-
-class ReplyWaiter(Protocol):
-    """Receives the reply to a command."""
-
-    def resolve(self, reply: Any) -> None: ...
+from typing import NamedTuple, Protocol
 
 
 class ReplicaClock(Protocol):

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Any, Protocol
 from ringleader.errors import MisuseError
 
 if TYPE_CHECKING:
-    from ringleader.consensus.driver import Entries, SnapshotSource
+    from ringleader.consensus.log import Entries
+    from ringleader.consensus.ready import SnapshotSource
 
 
 class RoutedCommand(Protocol):

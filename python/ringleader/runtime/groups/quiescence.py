@@ -17,7 +17,8 @@ from ringleader.consensus.quiescence import (
 from ringleader.errors import FormatError
 from ringleader.limits import SHARDS_MAX
 from ringleader.runtime.datadir.replica_ids import node_of
-from ringleader.runtime.groups.replica import Replica, ReplicaClock
+from ringleader.runtime.groups.interfaces import ReplicaClock
+from ringleader.runtime.groups.replica import Replica
 
 #: The first byte of this module's node data.
 MARK: Final = b"r"

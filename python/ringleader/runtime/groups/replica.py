@@ -36,55 +36,33 @@ from __future__ import annotations
 import contextlib
 import math
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
 import structlog
 
-from ringleader.consensus.constants import LEADER
 from ringleader.consensus.driver import Driver, Outcome
-from ringleader.consensus.membership import NodeId
-from ringleader.consensus.message import Message
 from ringleader.errors import MisuseError
 from ringleader.limits import (
     BATCH_BYTES,
-    CLOCK_SLEW,
     SHARD_BATCH_COMMANDS_MAX,
     SHARD_BATCHES_MAX,
     SHARD_GATHER_S,
-    SHARD_KEEP_BYTES,
-    SHARD_KEEP_ENTRIES,
     SHARD_PROBE_S,
     SHARD_QUEUE_COMMANDS_MAX,
     SHARD_QUICK_READ_BYTES,
-    SHARD_SNAPSHOT_BYTES_MIN,
-    SHARD_SNAPSHOT_DIVISOR,
 )
 from ringleader.runtime.base.replies import ReplyError
-from ringleader.runtime.datadir.replica_ids import node_of
-from ringleader.runtime.groups import transferee
 from ringleader.runtime.groups.arrivals import ArrivalTimes
 from ringleader.runtime.groups.interfaces import (
     CommandMeter,
     NullMeter,
     ReplicaClock,
-    ReplicaStatus,
-    ReplyWaiter,
 )
 from ringleader.runtime.groups.machine import ReplicaMachine, RoutedCommand
+from ringleader.runtime.groups.member import GroupMember
 from ringleader.runtime.groups.reads import ReadBudget, stale_error
-from ringleader.runtime.groups.routing import PENDING, Origin
-
-__all__ = [
-    "BUSY",
-    "REPLY_LOST",
-    "Args",
-    "CommandMeter",
-    "Replica",
-    "ReplicaClock",
-    "ReplicaStatus",
-    "ReplyWaiter",
-]
+from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
 
 #: The command was not executed: the queue is full.
 BUSY = ReplyError("TRYAGAIN too many commands wait for this shard: try again later")
@@ -174,7 +152,7 @@ class _Batch:
             replica.on_dirty(replica)
 
 
-class Replica:
+class Replica(GroupMember):
     """One replica of a shard; see the module's docstring.
 
     Args:
@@ -213,18 +191,12 @@ class Replica:
         meter: CommandMeter | None = None,
         has_time: Callable[[], bool] = lambda: True,
     ) -> None:
-        self.number = number
-        self.driver = driver
-        self.core: Any = driver.core
-        self.machine = machine
-        self.clock = clock
+        super().__init__(number, driver, machine, clock)
         self.on_dirty = on_dirty
         self.on_refused = on_refused
         self.on_unknown = on_unknown
         self.meter: CommandMeter = meter if meter is not None else NullMeter()
         self.generation = 0
-        self._led_by: NodeId | None = None
-        self._leader: NodeId | None = None
         self.sequence = 0
         self.settled = 0
         self.inflight = 0
@@ -234,16 +206,12 @@ class Replica:
         self.reads = 0
         self.stale_reads = 0
         self.fresh_s = -1e18
-        self.stall = range(0)
         machine.answering = False  # True only while a batch is in flight
         self._commands: list[Args] = []
         self._waiters: list[ReplyWaiter] = []
         self._origins: list[Origin | None] = []
         #: A batch was refused.  It is reported when all other batches have ended.
         self._has_refused_batch = False
-        #: A time of the store, and `now_s` at that moment; used while the wall clock is behind.
-        self._reached_ms = 0
-        self._reached_s = 0.0
         #: The oldest batch in flight, and all later ones.
         self._batches: deque[_Batch] = deque()
         #: Reads for the next read barrier; and the non-empty lists of reads of all barriers, in
@@ -263,39 +231,6 @@ class Replica:
     # --- state ---------------------------------------------------------------------------------
 
     @property
-    def is_voter(self) -> bool:
-        return bool(self.core.membership.is_voter(self.core.id))
-
-    @property
-    def leads(self) -> bool:
-        """Whether this node believes that it leads the group."""
-        return bool(self.core.role_number == LEADER)
-
-    @property
-    def leader(self) -> NodeId | None:
-        """The node of the leader that this replica knows of."""
-        leader: NodeId | None = self.core.leader
-        if leader is not self._led_by:  # every forwarded command asks
-            self._led_by = leader
-            self._leader = node_of(leader) if isinstance(leader, str) else leader
-        return self._leader
-
-    @property
-    def term(self) -> int:
-        """The current term, or ballot."""
-        return int(self.core.term)
-
-    @property
-    def failed(self) -> BaseException | None:
-        """The error that stopped this replica, or None."""
-        return self.driver.failed
-
-    @property
-    def restoring(self) -> bool:
-        """Whether the machine holds only a part of a snapshot, and must not be read."""
-        return self.driver.restoring
-
-    @property
     def has_wrong_generation(self) -> bool:
         """Whether the machine's slots are not those that the caller routes here (rule 8)."""
         return self.generation != self.machine.generation
@@ -305,36 +240,6 @@ class Replica:
         """Whether the group rests (`consensus.quiescence`), and nothing here needs attending."""
         is_used = self.reads or self.stale_reads or self._stale
         return self.driver.on_wake is not None and not is_used
-
-    @property
-    def last_index(self) -> int:
-        """The index of the last entry in this replica's log."""
-        return int(self.core.log.last)
-
-    def status(self) -> ReplicaStatus:
-        core, last = self.core, self.last_index
-        held = self.match_indexes() if self.leads else {}
-        return ReplicaStatus(
-            role=core.role,
-            term=core.term,
-            commit=core.commit,
-            applied=core.last_applied,
-            lag={name: max(0, last - index) for name, index in held.items()},
-            has_lease=bool(core.has_lease),
-        )
-
-    @property
-    def is_backpressured(self) -> bool:
-        """Whether the proposal just refused was refused because too much is in flight."""
-        core = self.core
-        return (
-            self.leads
-            and core.transferee is None
-            and core.commit >= core.term_start
-            # Multi-Paxos fills its window for a change, and then awaits the new voters' promises.
-            and (core.terms_stay or (not core.is_changing and core.log.last > core.commit))
-            and self.driver.failed is None
-        )
 
     @property
     def queued(self) -> int:
@@ -349,81 +254,6 @@ class Replica:
     def has_unanswered(self, after: int) -> bool:
         """Whether a caller whose last command has this number may have unanswered ones here."""
         return after > self.settled and (self.settled < self.sequence or bool(self._waiting))
-
-    # --- the group -----------------------------------------------------------------------------
-
-    def receive(self, messages: Sequence[Message]) -> None:
-        """Handle messages from the group's other replicas, in order."""
-        self.driver.receive_all(messages)
-
-    def match_indexes(self) -> dict[str, int]:
-        """For a leader: the index up to which each other node is known to hold the whole log."""
-        return {node_of(peer.id): peer.held() for peer in self.core.progress.values()}
-
-    def best_transferee(self, names: Iterable[str]) -> str | None:
-        """The one of these nodes that should lead next; see `transferee.best`."""
-        return transferee.best(self.core, names)
-
-    def transfer(self, target: str) -> None:
-        """Hand leadership to the replica on another node.
-
-        Raises:
-            RingleaderError: this replica does not lead, or the heir cannot.
-        """
-        voters = self.core.membership.voters
-        self.driver.transfer(next((id for id in voters if node_of(id) == target), target))
-
-    def when_current(self, call: Callable[[], None]) -> None:
-        """Call once reading the machine is linearizable: maybe at once, or never."""
-        self.clock.catch_up()
-        if self.driver.reads_now():
-            call()
-        else:
-            self.driver.read(lambda outcome: call() if outcome.kind == "applied" else None)
-
-    def set_election_slack(self, ticks: int) -> None:
-        """Start elections this much later: messages take longer than configured."""
-        self.core.slack_ticks = ticks
-
-    def allow_for_large_frame(self, sender: str, ticks: int) -> None:
-        """Heartbeats and their answers wait behind a very large frame.  A leader allows for that
-        until `set_election_slack`, a follower of `sender` until its next heartbeat.  No
-        lease grows."""
-        core = self.core
-        if self.leads:
-            core.slack_ticks = max(core.slack_ticks, ticks)
-            return
-        # The leader is slow at its next such entry before it sends a byte of it.
-        core.slack_ticks = max(core.slack_ticks, min(ticks, 2 * core.config.election_ticks))
-        if self.leader == sender:
-            core.deadline = max(core.deadline, core.now + ticks)
-
-    # --- its disk ------------------------------------------------------------------------------
-
-    @property
-    def disk_silent_ticks(self) -> int:
-        """Ticks for which the disk has had work and completed none of it."""
-        ticks = 0 if self.driver.restoring else int(self.core.disk_silent_ticks)
-        return ticks - len(self.stall) if self.core.now - ticks <= self.stall.start else ticks
-
-    @property
-    def snapshot_index(self) -> int:
-        """The last entry in the newest snapshot, or 0."""
-        snapshot = self.core.snapshot
-        return 0 if snapshot is None else int(snapshot.index)
-
-    def bound_log(self) -> None:
-        """Keep the log in proportion to the machine's size.  Called several times a second."""
-        driver, log = self.driver, self.core.log
-        driver.snapshot_bytes = max(
-            SHARD_SNAPSHOT_BYTES_MIN, self.machine.size // SHARD_SNAPSHOT_DIVISOR
-        )
-        entry_bytes = log.nbytes // (len(log) or 1) + 1
-        driver.keep_entries = min(SHARD_KEEP_ENTRIES, SHARD_KEEP_BYTES // entry_bytes)
-
-    def take_snapshot(self) -> None:
-        """Save the machine's state, so that the log before it can be deleted."""
-        self.driver.take_snapshot()
 
     # --- commands ------------------------------------------------------------------------------
 
@@ -775,31 +605,7 @@ class Replica:
             self.meter.commands("stale_read", "ok", self.stale_reads)
             self.stale_reads = 0
 
-    # --- time ----------------------------------------------------------------------------------
-
-    def time_ms(self) -> int:
-        """The leader's time, in ms since 1970.  It advances even while the store's time is ahead of
-        the wall clock."""
-        wall_ms = self.clock.wall_ms()
-        now_ms = self.machine.now
-        if wall_ms >= now_ms:
-            return wall_ms
-        now_s = self.clock.now_s()
-        time_ms = self._reached_ms + int((now_s - self._reached_s) * 1000 * (1 - CLOCK_SLEW))
-        if time_ms >= now_ms:
-            return time_ms
-        self._reached_ms, self._reached_s = now_ms, now_s
-        return now_ms
-
-    @property
-    def has_expired_keys(self) -> bool:
-        """Whether this replica leads, and has keys to remove."""
-        due_ms = self.machine.next_due_ms if self.leads and self.failed is None else None
-        return due_ms is not None and due_ms <= self.time_ms()
-
-    def propose_expiry(self, done: Callable[[Outcome], None]) -> None:
-        """Propose an empty batch, which removes some due keys."""
-        self.driver.propose((self.machine.encode(self.time_ms(), []),), done)
+    # --- periodic work -------------------------------------------------------------------------
 
     def poll(self, expires: bool = True) -> None:
         """Expire due keys, even without writes, and refuse stale reads that have waited too long.

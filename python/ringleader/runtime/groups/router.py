@@ -23,23 +23,26 @@ generation in the upper bits of its epoch, and a node that routes by another one
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
-from itertools import takewhile
-from typing import Any, Literal, Protocol, TypeAlias
+from typing import Any, Literal, TypeAlias
 
 from ringleader.consensus.constants import LEADER
 from ringleader.errors import FormatError
-from ringleader.limits import PENDING_COMMANDS_MAX, WAITS_PERIOD_S
+from ringleader.limits import PENDING_COMMANDS_MAX
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.replies import CommandError, ReplyError, ReplyStream
 from ringleader.runtime.base.scheduler import Job, Scheduler
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups.expiry import KeyExpiry
+from ringleader.runtime.groups.interfaces import ReplicaClock
+from ringleader.runtime.groups.leader_cache import LeaderCache, PeerCalls
 from ringleader.runtime.groups.machine import CommandTable, RoutedCommand
 from ringleader.runtime.groups.relay import ARRAY, NO_SHARD, RemoteWaiter, StreamRelay
-from ringleader.runtime.groups.replica import BUSY, Args, Replica, ReplicaClock, ReplyWaiter
-from ringleader.runtime.groups.routing import PENDING, Gather, Origin
+from ringleader.runtime.groups.replica import BUSY, Args, Replica
+from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
+from ringleader.runtime.groups.splits import SplitRouting
+from ringleader.runtime.groups.waits import ReplicationWaits
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.peer import Responder
 
@@ -59,16 +62,6 @@ _BROKEN = -1
 #: Larger than the order of any errand.
 _EARLIER = 2**62
 _GENERATION_SHIFT = 48
-
-
-class PeerCalls(Protocol):
-    """The router's interface to the connections between nodes."""
-
-    def call(
-        self, peer: str, request: PeerRequest, done: Callable[[PeerResponse], None]
-    ) -> bool: ...
-    def connected(self, peer: str) -> bool: ...
-    def silent(self, peer: str) -> bool: ...
 
 
 class _PendingCommand:
@@ -179,27 +172,7 @@ class _PendingCommand:
         self.waiter.resolve(reply)
 
 
-class _Wait:
-    """A client's WAIT for `count` replicas to hold the entries of `marks`, by shard."""
-
-    __slots__ = ("count", "deadline_s", "marks", "origin", "waiter")
-
-    def __init__(
-        self,
-        origin: Origin,
-        marks: list[tuple[int, int]],
-        count: int,
-        deadline_s: float,
-        waiter: ReplyWaiter,
-    ) -> None:
-        self.origin = origin
-        self.marks = marks
-        self.count = count
-        self.deadline_s = deadline_s
-        self.waiter = waiter
-
-
-class Router:
+class Router(LeaderCache):
     """Routes commands to the leaders of their shards; see the module's docstring.
 
     Args:
@@ -228,25 +201,17 @@ class Router:
         scheduler: Scheduler | None = None,
         level: Level | None = None,
     ) -> None:
-        self.name = name
-        self.nodes_of_shard = [tuple(names) for names in nodes_of_shard]
-        self.shard_of_slot = list(shard_of_slot)
-        self.shard_count = len(self.nodes_of_shard)
-        self._generations = [0] * self.shard_count
-        #: The shards that were split; and the table and generations that wait for them to drain.
-        self._draining: set[int] = set()
-        self._next: tuple[Sequence[int], Sequence[int]] = (), ()
-        #: Under a map: the local replicas that knew less of their leader than its last claim.
-        self._unaware: set[int] = set()
-        self._has_map = False
+        super().__init__(name, nodes_of_shard, peers)
+        self._splits = SplitRouting(shard_of_slot, self.shard_count, self.local_replicas)
+        # `_splits` changes these two lists in place, so a command reads them directly.
+        self.shard_of_slot = self._splits.shard_of_slot
+        self._generations = self._splits.generations
         self.commands = commands
-        self.peers = peers
         self.clock = clock
         self.timeout_s = timeout_s
         self.scheduler = scheduler or Scheduler()
         self.relay = StreamRelay(peers.call, peers.connected, clock.now_s, self.scheduler, level)
         self.expiry = KeyExpiry(self.scheduler)
-        self.local_replicas: list[Replica | None] = [None] * self.shard_count
         #: Whether the local shards have reached the memory limit.
         self.is_full = False
         #: Shards without disk space, and the reply to writes that add data.
@@ -261,21 +226,13 @@ class Router:
         self.in_flight: dict[str, dict[int, _PendingCommand]] = {}
         self._parked: dict[int, list[_PendingCommand]] = {}
         self._parked_count = 0
-        self._orders = 0
-        #: Shard -> (term, node) of the latest claim to lead it; used for shards that are not here.
-        self._claims: dict[int, tuple[int, str]] = {}
-        #: The shards that each node currently claims to lead.
-        self._led: dict[str, frozenset[int]] = {}
-        self._hints: dict[int, str] = {}
+        self._last_order = 0
         #: (node, shard) -> the epoch of requests; 0 at first.
         self._epochs: dict[tuple[str, int], int] = {}
         #: The time of the last tick, and the gap before it.
         self._ticked_s = clock.now_s()
-        self._stood_s = 0.0
-        self._waits: list[_Wait] = []
-        #: The followers' indices at the last check of WAITs, and when the next check is due.
-        self._waits_seen: list[list[int]] = []
-        self._waits_due_s = 0.0
+        self._tick_gap_s = 0.0
+        self._waits = ReplicationWaits(self.nodes_of_shard, self.local_replicas, clock)
 
     # --- a cluster that changes -----------------------------------------------------------------
 
@@ -288,14 +245,13 @@ class Router:
         """Route by a newer map.  `nodes_of_shard` and `generations` are by shard, and may
         have grown."""
         self._has_map = True
-        self.nodes_of_shard = [tuple(names) for names in nodes_of_shard]
+        self.nodes_of_shard[:] = [tuple(names) for names in nodes_of_shard]
         self.local_replicas += [None] * (len(nodes_of_shard) - len(self.local_replicas))
-        self._next = shard_of_slot, generations
-        self._draining = {at for at, old in enumerate(self._generations) if generations[at] != old}
-        for number in self._draining:
+        self._splits.begin(shard_of_slot, generations)
+        for number in self._splits.draining:
             self._parked.setdefault(number, [])
-        if self._draining:
-            self._switch()
+        if self._splits.draining:
+            self._finish_splits()
 
     def add(self, replica: Replica) -> None:
         """Use a local replica."""
@@ -303,55 +259,33 @@ class Router:
         self.local_replicas += [None] * (number + 1 - len(self.local_replicas))
         self.local_replicas[number] = replica
         self._unaware.add(number)
-        is_routed = number < self.shard_count and number not in self._draining
-        replica.generation = self._generations[number] if is_routed else -1
+        replica.generation = self._splits.generation_of(number)
 
-    def _switch(self) -> None:
-        """Take the next table, unless commands for a split shard are still under way."""
-        numbers = sorted(self._draining)
-        here = [
-            replica
-            for number in numbers
-            if (replica := self.local_replicas[number]) and not replica.drain()
-        ]
-        away = (each.number for pendings in self.in_flight.values() for each in pendings.values())
-        if here or not self._draining.isdisjoint(away):
+    def remove(self, replica: Replica) -> None:
+        """Stop using a failed replica.  Its commands go to the other replicas."""
+        if self.local_replicas[replica.number] is replica:
+            self.local_replicas[replica.number] = None
+
+    def _finish_splits(self) -> None:
+        """Switch to the new slot table once the split shards have no commands in flight."""
+        splits = self._splits
+        is_drained = splits.drain_replicas()
+        forwarded = (each.number for sent in self.in_flight.values() for each in sent.values())
+        if not is_drained or not splits.draining.isdisjoint(forwarded):
             return
-        old_count, self._draining = self.shard_count, set()
-        self.shard_of_slot[:], self._generations[:] = self._next
+        children_of = splits.switch()
         self.shard_count = len(self._generations)
-        for replica, generation in zip(self.local_replicas, self._generations, strict=False):
-            if replica is not None:
-                replica.generation = generation
-        for number in numbers:
-            children = self._children(number, old_count)
+        for number, children in children_of.items():
             for pending in self._unpark(number):
-                self._divide(pending, children)
+                self._park_parts(pending, children)
 
-    def _children(self, number: int, old_count: int) -> list[int]:
-        """A shard, and those that were split off it since there were `old_count`: they
-        follow it."""
-        later = dict.fromkeys(self.shard_of_slot[self.shard_of_slot.index(number) :])
-        return list(takewhile(lambda each: each == number or each >= old_count, later))
-
-    def _divide(self, pending: _PendingCommand, children: list[int]) -> None:
-        """Park the parts of an errand."""
-        command, since_s = pending.command, pending.deadline_s - self.timeout_s
-        try:
-            parts, merge = self.commands.divided(
-                command, pending.args, self.shard_of_slot, children
-            )
-        except CommandError as error:
-            pending.waiter.resolve(error.reply)
-            return
-        gather = Gather(pending.waiter, len(parts), merge)
-        gather.answer()
-        for at, (number, args) in enumerate(parts):
-            self.park(
-                _PendingCommand(
-                    self, pending.origin, command, args, number, gather.part(at), since_s
-                )
-            )
+    def _park_parts(self, pending: _PendingCommand, children: list[int]) -> None:
+        """Divide a command among the shards `children`, and park each part."""
+        origin, command = pending.origin, pending.command
+        since_s = pending.deadline_s - self.timeout_s
+        parts = self._splits.divide(self.commands, command, pending.args, children, pending.waiter)
+        for number, args, waiter in parts:
+            self.park(_PendingCommand(self, origin, command, args, number, waiter, since_s))
 
     def execute_after_split(
         self,
@@ -364,7 +298,7 @@ class Router:
     ) -> Any:
         """`execute` on what has become of shard `number` since there were `old_count` shards."""
         pending = _PendingCommand(self, origin, command, args, number, waiter, self.clock.now_s())
-        self._divide(pending, self._children(number, old_count))
+        self._park_parts(pending, self._splits.children(number, old_count))
         return PENDING
 
     # --- commands of local clients --------------------------------------------------------------
@@ -383,9 +317,9 @@ class Router:
             ):
                 if command.is_write:
                     if (self.is_full or self.disk_full_errors) and (
-                        no := self._full(number, command, args)
+                        refusal := self._no_space_error(number, command, args)
                     ):
-                        return no
+                        return refusal
                     sequence = replica.enqueue(args, waiter, origin)
                     if not sequence:
                         return BUSY
@@ -431,6 +365,10 @@ class Router:
             origin.pending[number] = sequence
         return sequence > 0
 
+    def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: ReplyWaiter) -> Any:
+        """Execute WAIT: return how many followers hold a connection's writes, or `PENDING`."""
+        return self._waits.execute(origin, count, timeout_ms, waiter)
+
     def _send(self, pending: _PendingCommand) -> None:
         """Send an errand to the shard's leader, or park it.
 
@@ -446,14 +384,14 @@ class Router:
             if reply is not PENDING:
                 pending.waiter.resolve(reply)
             return
-        in_flight, busy, epoch = origin.remote.get(number, _NONE_IN_FLIGHT)
+        in_flight, last_peer, epoch = origin.remote.get(number, _NONE_IN_FLIGHT)
         if replica is not None and replica.leads:
             if in_flight or replica.has_wrong_generation:
                 self.park(pending)
                 return
             if command.is_write:
-                if no := self._full(number, command, pending.args):
-                    pending.waiter.resolve(no)
+                if refusal := self._no_space_error(number, command, pending.args):
+                    pending.waiter.resolve(refusal)
                 elif sequence := replica.enqueue(pending.args, pending, origin):
                     origin.pending[number] = sequence
                 else:
@@ -471,7 +409,7 @@ class Router:
         if (
             leader is None
             or leader == self.name
-            or (in_flight and (busy != leader or epoch != current))
+            or (in_flight and (last_peer != leader or epoch != current))
             or (replica is not None and replica.has_unanswered(origin.pending.get(number, 0)))
             or not self.peers.connected(leader)
         ):
@@ -499,8 +437,8 @@ class Router:
 
     def next_order(self) -> int:
         """The order of the next errand."""
-        self._orders += 1
-        return self._orders
+        self._last_order += 1
+        return self._last_order
 
     def park(self, pending: _PendingCommand) -> None:
         """Let an errand wait for a leader."""
@@ -508,9 +446,9 @@ class Router:
         self._parked.setdefault(pending.number, []).append(pending)
 
     def _unpark(self, number: int) -> list[_PendingCommand]:
-        pendings = self._parked.pop(number)
-        self._parked_count -= len(pendings)
-        return sorted(pendings, key=_order)
+        commands = self._parked.pop(number)
+        self._parked_count -= len(commands)
+        return sorted(commands, key=_order)
 
     def end_epoch(self, peer: str, number: int, epoch: int) -> None:
         """Begin a new epoch: after one refusal, the peer refuses the rest of this one."""
@@ -520,21 +458,21 @@ class Router:
     def tick(self) -> None:
         """Retry parked commands, and give up those past their deadline."""
         now_s = self.clock.now_s()
-        self._stood_s, self._ticked_s = now_s - self._ticked_s, now_s
-        for peer, pendings in self.in_flight.items():
-            if pendings and self.peers.silent(peer):
-                self._give_up(peer, pendings)
-        if self._draining:
-            self._switch()
+        self._tick_gap_s, self._ticked_s = now_s - self._ticked_s, now_s
+        for peer, commands in self.in_flight.items():
+            if commands and self.peers.silent(peer):
+                self._give_up(peer, commands)
+        if self._splits.draining:
+            self._finish_splits()
         if self._parked:
             self._retry()
-        if self._waits:
-            self._check_waits()
+        if self._waits.pending:
+            self._waits.check()
         self.relay.tick(now_s)
 
-    def _give_up(self, peer: str, pendings: dict[int, _PendingCommand]) -> None:
+    def _give_up(self, peer: str, commands: dict[int, _PendingCommand]) -> None:
         """Give up requests to a silent node, if their shard has another leader by now."""
-        for pending in list(pendings.values()):
+        for pending in list(commands.values()):
             if self.leader_of(pending.number) not in (None, peer):
                 pending.answered(pending.attempt, PeerResponse(0, "lost"))
 
@@ -550,113 +488,29 @@ class Router:
             )
             if not is_known and replica is None:
                 self._hints[number] = self._next_replica(number, leader)
-            pendings = self._unpark(number)
-            if is_draining := number in self._draining:
+            commands = self._unpark(number)
+            if is_draining := number in self._splits.draining:
                 self._parked[number] = []
             is_cut_off = self.is_removed and not all(
                 self.peers.connected(name)
                 for name in self.nodes_of_shard[number]
                 if name != self.name
             )
-            for pending in pendings:
+            for pending in commands:
                 if is_cut_off and not is_known:
                     pending.waiter.resolve(REMOVED)
                 elif pending.deadline_s <= now_s:
-                    pending.waiter.resolve(self._given_up(number))
+                    pending.waiter.resolve(self._timeout_error(number))
                 elif not is_draining and (is_known or (replica is not None and pending.is_local)):
                     self._send(pending)
                 else:
                     self.park(pending)
 
-    def _given_up(self, number: int) -> ReplyError:
+    def _timeout_error(self, number: int) -> ReplyError:
         return ReplyError(
             f"CLUSTERDOWN shard {number} had no leader that could be reached for "
             f"{self.timeout_s:g} s: this command was not executed{self.error_suffix}"
         )
-
-    # --- leaders --------------------------------------------------------------------------------
-
-    def known_leader(self, number: int) -> str | None:
-        """The leader of a shard, if it is known."""
-        replica = self.local_replicas[number]
-        if replica is not None and not (number in self._unaware and self._is_unaware(replica)):
-            leader = replica.leader
-            return None if leader is None else str(leader)
-        return self._claimant(number)
-
-    def _is_unaware(self, replica: Replica) -> bool:
-        """No leader talks to a replica that is not yet a member, or no longer one."""
-        return (
-            self._has_map
-            and replica.number in self._unaware
-            and (replica.leader is None or replica.term < self.claimed_term(replica.number))
-            and self._claimant(replica.number) is not None
-        )
-
-    def _claimant(self, number: int) -> str | None:
-        _, name = self._claims.get(number, (0, ""))
-        leads = number in self._led.get(name, ()) and self.peers.connected(name)
-        return name if leads else None
-
-    def leader_of(self, number: int) -> str | None:
-        """The node to try first for a shard: its leader, or the best guess."""
-        if self.local_replicas[number] is not None:
-            return self.known_leader(number)
-        hint = self._hints.get(number)
-        if hint is not None:
-            return hint
-        claim = self._claims.get(number)
-        return claim[1] if claim is not None else self.nodes_of_shard[number][0]
-
-    def remove(self, replica: Replica) -> None:
-        """Stop using a failed replica.  Its commands go to the other replicas."""
-        if self.local_replicas[replica.number] is replica:
-            self.local_replicas[replica.number] = None
-
-    def claimed_term(self, number: int) -> int:
-        """The term of the latest claim to lead a shard; 0 if there was none."""
-        claim = self._claims.get(number)
-        return claim[0] if claim is not None else 0
-
-    def learn_refusal(self, number: int, leader: str) -> None:
-        """A node has refused a request.  `leader` is its hint, or empty."""
-        if self.local_replicas[number] is not None:
-            return
-        if leader in self.nodes_of_shard[number] or (
-            self._has_map and leader not in ("", self.name)
-        ):
-            self._hints[number] = leader
-        else:
-            self._hints[number] = self._next_replica(number, self.leader_of(number))
-
-    def _next_replica(self, number: int, after: str | None) -> str:
-        names = self.nodes_of_shard[number]
-        at = names.index(after) if after in names else -1
-        return names[(at + 1) % len(names)]
-
-    def claims(self) -> list[tuple[int, int]]:
-        """The shards that this node leads, and the term of each."""
-        led = [replica for replica in self.local_replicas if replica is not None and replica.leads]
-        self._unaware.difference_update(replica.number for replica in led)
-        return [(replica.number, replica.term) for replica in led]
-
-    def learn_claims(self, peer: str, claims: Sequence[tuple[int, int]]) -> None:
-        """Record the shards that a node claims to lead."""
-        self._led[peer] = frozenset(number for number, _ in claims)
-        for number, term in claims:
-            if not 0 <= number < self.shard_count:
-                continue
-            if not self._has_map and peer not in self.nodes_of_shard[number]:  # a map may be behind
-                continue
-            known = self._claims.get(number)
-            if known is None or term >= known[0]:
-                self._claims[number] = (term, peer)
-                self._hints.pop(number, None)
-                replica = self.local_replicas[number]
-                if replica is not None and (replica.leader is None or replica.term < term):
-                    self._unaware.add(number)
-                else:
-                    self._unaware.discard(number)
 
     # --- commands that shards did not answer ----------------------------------------------------
 
@@ -706,7 +560,7 @@ class Router:
     def serve(self, requests: Sequence[PeerRequest], respond: Responder) -> None:
         """Execute forwarded commands, if this node leads their shards."""
         # If this node was stalled, the sender may have given up these requests already.
-        stood_ms = max(self._stood_s, self.clock.now_s() - self._ticked_s) * 1000
+        stalled_ms = max(self._tick_gap_s, self.clock.now_s() - self._ticked_s) * 1000
         pack = self.relay.pack
         for request in requests:
             number, epoch = request.shard, request.epoch
@@ -718,7 +572,7 @@ class Router:
                 or command is None
                 or not replica.leads
                 or epoch >> _GENERATION_SHIFT != replica.generation
-                or stood_ms > request.budget_ms
+                or stalled_ms > request.budget_ms
                 or respond.refuses(number, epoch)
             ):
                 if number == NO_SHARD:
@@ -733,75 +587,16 @@ class Router:
                 if reply is not PENDING:
                     waiter.resolve(reply)
             elif (self.is_full or self.disk_full_errors) and (
-                no := self._full(number, command, args)
+                refusal := self._no_space_error(number, command, args)
             ):
-                waiter.resolve(no)
+                waiter.resolve(refusal)
             elif not replica.enqueue(args, waiter):
                 waiter.resolve(BUSY)
 
-    def _full(self, number: int, command: RoutedCommand, args: Args) -> ReplyError | None:
+    def _no_space_error(self, number: int, command: RoutedCommand, args: Args) -> ReplyError | None:
         """The refusal of a write for which there is no memory or disk space."""
         refusal = FULL if self.is_full else self.disk_full_errors.get(number)
         return refusal if refusal and self.commands.may_grow(command, args) else None
-
-    # --- WAIT -----------------------------------------------------------------------------------
-
-    def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: ReplyWaiter) -> Any:
-        """The number of followers that hold all writes of this connection.  PENDING until there are
-        `count`, or until the timeout (0: never).  A quorum always holds them.  For shards with a
-        leader on another node, only that quorum is counted, so there is nothing to wait for."""
-        marks = [
-            (number, replica.core.commit)
-            for number in origin.pending
-            if (replica := self.local_replicas[number]) is not None
-        ]
-        matches = self._matches()
-        held = self._held(marks, matches)
-        if held >= count or not _may_rise(marks, matches):
-            return held
-        deadline_s = self.clock.now_s() + (timeout_ms / 1000 if timeout_ms else 1e9)
-        self._waits.append(_Wait(origin, marks, count, deadline_s, waiter))
-        self._waits_due_s = min(self._waits_due_s, deadline_s)
-        return PENDING
-
-    def _matches(self) -> dict[int, list[int]]:
-        """For each shard led here: the index that each follower is known to hold."""
-        return {
-            replica.number: [*replica.match_indexes().values()]
-            for replica in self.local_replicas
-            if replica is not None and replica.leads
-        }
-
-    def _held(self, marks: Sequence[tuple[int, int]], matches: dict[int, list[int]]) -> int:
-        """The number of followers known to hold each of these committed entries."""
-        least = min(len(names) for names in self.nodes_of_shard)
-        held = [] if marks else [least // 2]
-        for number, index in marks:
-            count = len(self.nodes_of_shard[number]) // 2
-            followers = matches.get(number, ())
-            held.append(max(count, sum(match >= index for match in followers)))
-        return min(held)
-
-    def _check_waits(self) -> None:
-        """Answer the WAITs that are satisfied or timed out.  They are checked when a follower has
-        advanced, and periodically."""
-        now_s = self.clock.now_s()
-        matches = self._matches()
-        seen = list(matches.values())
-        if seen == self._waits_seen and now_s < self._waits_due_s:
-            return
-        self._waits_seen = seen
-        self._waits_due_s = now_s + WAITS_PERIOD_S
-        waits, self._waits = self._waits, []
-        for wait in waits:
-            if wait.origin.is_closed:
-                continue
-            held = self._held(wait.marks, matches)
-            if held >= wait.count or now_s >= wait.deadline_s or not _may_rise(wait.marks, matches):
-                wait.waiter.resolve(held)
-            else:
-                self._waits.append(wait)
-                self._waits_due_s = min(self._waits_due_s, wait.deadline_s)
 
     # --- status ---------------------------------------------------------------------------------
 
@@ -809,11 +604,6 @@ class Router:
     def parked(self) -> int:
         """Commands that wait for a leader."""
         return self._parked_count
-
-
-def _may_rise(marks: Sequence[tuple[int, int]], matches: dict[int, list[int]]) -> bool:
-    """Whether the answer to a WAIT can still grow: only a leader hears from followers."""
-    return bool(marks) and all(number in matches for number, _ in marks)
 
 
 def _order(pending: _PendingCommand) -> int:

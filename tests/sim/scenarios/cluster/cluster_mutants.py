@@ -17,7 +17,7 @@ from support.mutants import Outcome, Story, Table, main
 from support.mutants import in_function as Mutant
 
 from ringleader.runtime.groups.replica import Replica
-from ringleader.runtime.groups.router import Router
+from ringleader.runtime.groups.splits import SplitRouting
 from ringleader.runtime.membership import inspector, split
 from ringleader.runtime.membership.map import relocation
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, Move, MoveStep
@@ -194,7 +194,7 @@ MUTANTS = {
     "the-map-of-a-copy-is-taken": Mutant(
         "3", relocation.conflicting_peers, "if is_connected(name)", "if False", "crash"),
     "old-slots-after-a-split": Mutant(
-        "6", Router._switch, "self.shard_of_slot[:], ", "_, ", "membership"),
+        "6", SplitRouting.switch, "self.shard_of_slot[:], ", "_, ", "membership"),
     "healthy-with-a-failed-replica": Mutant(
         "8", verdict.node_problems, "if is_own or not found:", "if False:", "none", Failing),
     "stop-relies-on-a-replica-that-is-behind": Mutant(

@@ -16,6 +16,7 @@ from support.injection import Change, Changes, file_of, load
 from support.mutants import Mutant, Outcome, Table, by_name, main
 
 from ringleader.errors import InvariantViolation
+from ringleader.runtime.groups.member import GroupMember
 from ringleader.runtime.groups.replica import Replica
 from ringleader.services.store.machine import internal
 from ringleader.services.store.machine.store import Store
@@ -26,6 +27,7 @@ from ringleader.sim.scenarios.store.mirror import StoreModel
 from ringleader.sim.scenarios.store.scenario import StoreScenario
 
 SHARD, STORE, INTERNAL, MIRROR = map(file_of, (Replica, Store, internal, StoreModel))
+MEMBER = file_of(GroupMember)
 
 #: So their seeds mean what they always did.
 USUAL = faults("network,crash,disk,clock,membership")
@@ -348,7 +350,7 @@ MUTANTS = (
         {16},
         1,
         "a leader whose clock is behind the store's time lets no time pass",
-        (SHARD, "        if time_ms >= now_ms:\n", "        if False:\n"),
+        (MEMBER, "        if time_ms >= now_ms:\n", "        if False:\n"),
     ),
     _mutant(
         "time runs ahead",
@@ -356,7 +358,7 @@ MUTANTS = (
         3,
         "a leader that was behind the store's time takes its clock for as far ahead as that was",
         (
-            SHARD,
+            MEMBER,
             "        if wall_ms >= now_ms:\n",
             "        if wall_ms >= now_ms and not self._reached_ms:\n",
         ),

@@ -18,7 +18,8 @@ from ringleader.limits import (
     SHARD_GATHER_S,
 )
 from ringleader.locks.jute import Xid
-from ringleader.runtime.groups.replica import Replica, ReplicaClock
+from ringleader.runtime.groups.interfaces import ReplicaClock
+from ringleader.runtime.groups.replica import Replica
 from ringleader.services.locks import commands as c
 from ringleader.services.locks.caches import ReplyHold
 from ringleader.services.locks.connection import ClientConnection

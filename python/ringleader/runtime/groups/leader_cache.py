@@ -1,0 +1,133 @@
+"""Tracks which node leads each shard, so that the router knows where to send a command.
+
+A local replica normally knows its leader. For the other shards, each node announces the shards that
+it leads (its *claims*). A node that refuses a request names the leader that it knows (a *hint*).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Protocol
+
+from ringleader.runtime.groups.replica import Replica
+from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
+
+
+class PeerCalls(Protocol):
+    """The router's interface to the connections between nodes."""
+
+    def call(
+        self, peer: str, request: PeerRequest, done: Callable[[PeerResponse], None]
+    ) -> bool: ...
+    def connected(self, peer: str) -> bool: ...
+    def silent(self, peer: str) -> bool: ...
+
+
+class LeaderCache:
+    """Keeps one node's knowledge of where each shard's replicas and leader are.
+
+    It is the base class of `Router`, so that routing a command needs no further indirection.
+
+    Attributes:
+        name: this node's name.
+        nodes_of_shard: the nodes of each shard's replicas, with the preferred leader first.
+        shard_count: the number of shards that commands are routed to.
+        local_replicas: this node's replica of each shard, or None.
+
+    Both lists are only changed in place, because `SplitRouting` and `ReplicationWaits` share them.
+    """
+
+    def __init__(
+        self, name: str, nodes_of_shard: Sequence[Sequence[str]], peers: PeerCalls
+    ) -> None:
+        self.name = name
+        self.nodes_of_shard = [tuple(names) for names in nodes_of_shard]
+        self.shard_count = len(self.nodes_of_shard)
+        self.local_replicas: list[Replica | None] = [None] * self.shard_count
+        self.peers = peers
+        self._has_map = False
+        #: The shards whose local replica is new, or was behind the latest claim when that arrived.
+        self._unaware: set[int] = set()
+        #: The term and node of the latest claim to lead each shard.
+        self._claims: dict[int, tuple[int, str]] = {}
+        #: The shards that each node currently claims to lead.
+        self._led: dict[str, frozenset[int]] = {}
+        #: The node to try next for each shard without a local replica, until a new claim arrives.
+        self._hints: dict[int, str] = {}
+
+    def known_leader(self, number: int) -> str | None:
+        """The leader of a shard, if it is known."""
+        replica = self.local_replicas[number]
+        if replica is not None and not (number in self._unaware and self._is_unaware(replica)):
+            leader = replica.leader
+            return None if leader is None else str(leader)
+        return self._claimant(number)
+
+    def _is_unaware(self, replica: Replica) -> bool:
+        """No leader talks to a replica that is not yet a member, or no longer one."""
+        return (
+            self._has_map
+            and replica.number in self._unaware
+            and (replica.leader is None or replica.term < self.claimed_term(replica.number))
+            and self._claimant(replica.number) is not None
+        )
+
+    def _claimant(self, number: int) -> str | None:
+        _, name = self._claims.get(number, (0, ""))
+        leads = number in self._led.get(name, ()) and self.peers.connected(name)
+        return name if leads else None
+
+    def leader_of(self, number: int) -> str | None:
+        """The node to try first for a shard: its leader, or the best guess."""
+        if self.local_replicas[number] is not None:
+            return self.known_leader(number)
+        hint = self._hints.get(number)
+        if hint is not None:
+            return hint
+        claim = self._claims.get(number)
+        return claim[1] if claim is not None else self.nodes_of_shard[number][0]
+
+    def claimed_term(self, number: int) -> int:
+        """The term of the latest claim to lead a shard; 0 if there was none."""
+        claim = self._claims.get(number)
+        return claim[0] if claim is not None else 0
+
+    def learn_refusal(self, number: int, leader: str) -> None:
+        """A node has refused a request.  `leader` is its hint, or empty."""
+        if self.local_replicas[number] is not None:
+            return
+        if leader in self.nodes_of_shard[number] or (
+            self._has_map and leader not in ("", self.name)
+        ):
+            self._hints[number] = leader
+        else:
+            self._hints[number] = self._next_replica(number, self.leader_of(number))
+
+    def _next_replica(self, number: int, after: str | None) -> str:
+        names = self.nodes_of_shard[number]
+        at = names.index(after) if after in names else -1
+        return names[(at + 1) % len(names)]
+
+    def claims(self) -> list[tuple[int, int]]:
+        """The shards that this node leads, and the term of each."""
+        led = [replica for replica in self.local_replicas if replica is not None and replica.leads]
+        self._unaware.difference_update(replica.number for replica in led)
+        return [(replica.number, replica.term) for replica in led]
+
+    def learn_claims(self, peer: str, claims: Sequence[tuple[int, int]]) -> None:
+        """Record the shards that a node claims to lead."""
+        self._led[peer] = frozenset(number for number, _ in claims)
+        for number, term in claims:
+            if not 0 <= number < self.shard_count:
+                continue
+            if not self._has_map and peer not in self.nodes_of_shard[number]:  # a map may be behind
+                continue
+            known = self._claims.get(number)
+            if known is None or term >= known[0]:
+                self._claims[number] = (term, peer)
+                self._hints.pop(number, None)
+                replica = self.local_replicas[number]
+                if replica is not None and (replica.leader is None or replica.term < term):
+                    self._unaware.add(number)
+                else:
+                    self._unaware.discard(number)

@@ -1,0 +1,225 @@
+"""The part of a replica that handles no commands: its role, leadership, disk, log and time.
+
+A leader stamps each batch with its wall clock. After a leader with a fast clock, the machine's time
+may be ahead of the new leader's clock. Time then continues from the machine's time, slowed by
+`CLOCK_SLEW`, until the wall clock has caught up (`GroupMember.time_ms`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
+
+from ringleader.consensus.constants import LEADER
+from ringleader.consensus.driver import Driver, Outcome
+from ringleader.consensus.membership import NodeId
+from ringleader.consensus.message import Message
+from ringleader.limits import (
+    CLOCK_SLEW,
+    SHARD_KEEP_BYTES,
+    SHARD_KEEP_ENTRIES,
+    SHARD_SNAPSHOT_BYTES_MIN,
+    SHARD_SNAPSHOT_DIVISOR,
+)
+from ringleader.runtime.datadir.replica_ids import node_of
+from ringleader.runtime.groups import transferee
+from ringleader.runtime.groups.interfaces import (
+    ReplicaClock,
+    ReplicaStatus,
+)
+from ringleader.runtime.groups.machine import ReplicaMachine
+
+
+class GroupMember:
+    """Reports and controls one node's membership in a consensus group.
+
+    It is the base class of `Replica`, which adds the execution of commands.
+
+    Attributes:
+        number: the group's number, which is the same on all nodes.
+        driver: the consensus driver, which applies the log to `machine`.
+        core: the driver's Raft or Multi-Paxos core.
+        stall: the ticks of the node's last long stall that the core has not noticed.
+    """
+
+    def __init__(
+        self, number: int, driver: Driver, machine: ReplicaMachine, clock: ReplicaClock
+    ) -> None:
+        self.number = number
+        self.driver = driver
+        self.core: Any = driver.core
+        self.machine = machine
+        self.clock = clock
+        self.stall = range(0)
+        #: The leader's member id at the last call of `leader`, and that member's node.
+        self._led_by: NodeId | None = None
+        self._leader: NodeId | None = None
+        #: A time of the machine, and `now_s` at that moment. Used while the wall clock is behind.
+        self._reached_ms = 0
+        self._reached_s = 0.0
+
+    # --- state ---------------------------------------------------------------------------------
+
+    @property
+    def is_voter(self) -> bool:
+        return bool(self.core.membership.is_voter(self.core.id))
+
+    @property
+    def leads(self) -> bool:
+        """Whether this node believes that it leads the group."""
+        return bool(self.core.role_number == LEADER)
+
+    @property
+    def leader(self) -> NodeId | None:
+        """The node of the leader that this replica knows of."""
+        leader: NodeId | None = self.core.leader
+        if leader is not self._led_by:  # every forwarded command asks
+            self._led_by = leader
+            self._leader = node_of(leader) if isinstance(leader, str) else leader
+        return self._leader
+
+    @property
+    def term(self) -> int:
+        """The current term, or ballot."""
+        return int(self.core.term)
+
+    @property
+    def failed(self) -> BaseException | None:
+        """The error that stopped this replica, or None."""
+        return self.driver.failed
+
+    @property
+    def restoring(self) -> bool:
+        """Whether the machine holds only a part of a snapshot, and must not be read."""
+        return self.driver.restoring
+
+    @property
+    def last_index(self) -> int:
+        """The index of the last entry in this replica's log."""
+        return int(self.core.log.last)
+
+    def status(self) -> ReplicaStatus:
+        core, last = self.core, self.last_index
+        held = self.match_indexes() if self.leads else {}
+        return ReplicaStatus(
+            role=core.role,
+            term=core.term,
+            commit=core.commit,
+            applied=core.last_applied,
+            lag={name: max(0, last - index) for name, index in held.items()},
+            has_lease=bool(core.has_lease),
+        )
+
+    @property
+    def is_backpressured(self) -> bool:
+        """Whether the proposal just refused was refused because too much is in flight."""
+        core = self.core
+        return (
+            self.leads
+            and core.transferee is None
+            and core.commit >= core.term_start
+            # Multi-Paxos fills its window for a change, and then awaits the new voters' promises.
+            and (core.terms_stay or (not core.is_changing and core.log.last > core.commit))
+            and self.driver.failed is None
+        )
+
+    # --- the group -----------------------------------------------------------------------------
+
+    def receive(self, messages: Sequence[Message]) -> None:
+        """Handle messages from the group's other replicas, in order."""
+        self.driver.receive_all(messages)
+
+    def match_indexes(self) -> dict[str, int]:
+        """For a leader: the index up to which each other node is known to hold the whole log."""
+        return {node_of(peer.id): peer.held() for peer in self.core.progress.values()}
+
+    def best_transferee(self, names: Iterable[str]) -> str | None:
+        """The one of these nodes that should lead next; see `transferee.best`."""
+        return transferee.best(self.core, names)
+
+    def transfer(self, target: str) -> None:
+        """Hand leadership to the replica on another node.
+
+        Raises:
+            RingleaderError: this replica does not lead, or the heir cannot.
+        """
+        voters = self.core.membership.voters
+        self.driver.transfer(next((id for id in voters if node_of(id) == target), target))
+
+    def when_current(self, call: Callable[[], None]) -> None:
+        """Call once reading the machine is linearizable: maybe at once, or never."""
+        self.clock.catch_up()
+        if self.driver.reads_now():
+            call()
+        else:
+            self.driver.read(lambda outcome: call() if outcome.kind == "applied" else None)
+
+    def set_election_slack(self, ticks: int) -> None:
+        """Start elections this much later: messages take longer than configured."""
+        self.core.slack_ticks = ticks
+
+    def allow_for_large_frame(self, sender: str, ticks: int) -> None:
+        """Heartbeats and their answers wait behind a very large frame.  A leader allows for that
+        until `set_election_slack`, a follower of `sender` until its next heartbeat.  No
+        lease grows."""
+        core = self.core
+        if self.leads:
+            core.slack_ticks = max(core.slack_ticks, ticks)
+            return
+        # The leader is slow at its next such entry before it sends a byte of it.
+        core.slack_ticks = max(core.slack_ticks, min(ticks, 2 * core.config.election_ticks))
+        if self.leader == sender:
+            core.deadline = max(core.deadline, core.now + ticks)
+
+    # --- its disk ------------------------------------------------------------------------------
+
+    @property
+    def disk_silent_ticks(self) -> int:
+        """Ticks for which the disk has had work and completed none of it."""
+        ticks = 0 if self.driver.restoring else int(self.core.disk_silent_ticks)
+        return ticks - len(self.stall) if self.core.now - ticks <= self.stall.start else ticks
+
+    @property
+    def snapshot_index(self) -> int:
+        """The last entry in the newest snapshot, or 0."""
+        snapshot = self.core.snapshot
+        return 0 if snapshot is None else int(snapshot.index)
+
+    def bound_log(self) -> None:
+        """Keep the log in proportion to the machine's size.  Called several times a second."""
+        driver, log = self.driver, self.core.log
+        driver.snapshot_bytes = max(
+            SHARD_SNAPSHOT_BYTES_MIN, self.machine.size // SHARD_SNAPSHOT_DIVISOR
+        )
+        entry_bytes = log.nbytes // (len(log) or 1) + 1
+        driver.keep_entries = min(SHARD_KEEP_ENTRIES, SHARD_KEEP_BYTES // entry_bytes)
+
+    def take_snapshot(self) -> None:
+        """Save the machine's state, so that the log before it can be deleted."""
+        self.driver.take_snapshot()
+
+    # --- time ----------------------------------------------------------------------------------
+
+    def time_ms(self) -> int:
+        """The leader's time, in ms since 1970.  It advances even while the store's time is ahead of
+        the wall clock."""
+        wall_ms = self.clock.wall_ms()
+        now_ms = self.machine.now
+        if wall_ms >= now_ms:
+            return wall_ms
+        now_s = self.clock.now_s()
+        time_ms = self._reached_ms + int((now_s - self._reached_s) * 1000 * (1 - CLOCK_SLEW))
+        if time_ms >= now_ms:
+            return time_ms
+        self._reached_ms, self._reached_s = now_ms, now_s
+        return now_ms
+
+    @property
+    def has_expired_keys(self) -> bool:
+        """Whether this replica leads, and has keys to remove."""
+        due_ms = self.machine.next_due_ms if self.leads and self.failed is None else None
+        return due_ms is not None and due_ms <= self.time_ms()
+
+    def propose_expiry(self, done: Callable[[Outcome], None]) -> None:
+        """Propose an empty batch, which removes some due keys."""
+        self.driver.propose((self.machine.encode(self.time_ms(), []),), done)

@@ -1,0 +1,96 @@
+"""Moves a router from one slot table to the next when shards are split.
+
+The commands of a connection must keep their order across a split. So a split shard first *drains*:
+the router parks its new commands until all earlier ones are answered or refused. Then the slot
+table changes, and each parked command is divided among the shards that now own its keys.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import takewhile
+from typing import final
+
+from ringleader.runtime.base.replies import CommandError
+from ringleader.runtime.groups.machine import CommandTable, RoutedCommand
+from ringleader.runtime.groups.replica import Args, Replica
+from ringleader.runtime.groups.routing import Gather, ReplyWaiter
+
+
+@final
+class SplitRouting:
+    """Holds the slot table that a router uses, and the next one while split shards drain.
+
+    Attributes:
+        shard_of_slot: the shard of each of the 16384 slots. It is only changed in place.
+        generations: the generation of each shard in that table. It is only changed in place.
+        draining: the shards that are split in the next table, but not yet in this one.
+    """
+
+    def __init__(
+        self,
+        shard_of_slot: Sequence[int],
+        shard_count: int,
+        local_replicas: Sequence[Replica | None],
+    ) -> None:
+        self.shard_of_slot = list(shard_of_slot)
+        self.generations = [0] * shard_count
+        self.draining: set[int] = set()
+        self._local_replicas = local_replicas
+        self._next: tuple[Sequence[int], Sequence[int]] = (), ()
+
+    def begin(self, shard_of_slot: Sequence[int], generations: Sequence[int]) -> None:
+        """Remember the next slot table, and mark the shards that it splits as draining."""
+        self._next = shard_of_slot, generations
+        self.draining = {at for at, old in enumerate(self.generations) if generations[at] != old}
+
+    def generation_of(self, number: int) -> int:
+        """Return the generation by which a shard is routed, or -1 if it takes no commands now."""
+        is_routed = number < len(self.generations) and number not in self.draining
+        return self.generations[number] if is_routed else -1
+
+    def drain_replicas(self) -> bool:
+        """Drain the local replicas of the split shards, and return whether all are empty."""
+        replicas = (self._local_replicas[number] for number in sorted(self.draining))
+        are_empty = [replica.drain() for replica in replicas if replica is not None]
+        return all(are_empty)
+
+    def switch(self) -> dict[int, list[int]]:
+        """Put the next slot table into use, and return the `children` of each split shard."""
+        numbers, self.draining = sorted(self.draining), set()
+        old_count = len(self.generations)
+        self.shard_of_slot[:], self.generations[:] = self._next
+        for replica, generation in zip(self._local_replicas, self.generations, strict=False):
+            if replica is not None:
+                replica.generation = generation
+        return {number: self.children(number, old_count) for number in numbers}
+
+    def children(self, number: int, old_count: int) -> list[int]:
+        """Return a shard and the shards split off it since the cluster had `old_count` shards.
+
+        The new shards have numbers from `old_count` on, and their slots follow those of the shard.
+        """
+        following = dict.fromkeys(self.shard_of_slot[self.shard_of_slot.index(number) :])
+        return list(takewhile(lambda each: each == number or each >= old_count, following))
+
+    def divide(
+        self,
+        table: CommandTable,
+        command: RoutedCommand,
+        args: Args,
+        children: list[int],
+        waiter: ReplyWaiter,
+    ) -> list[tuple[int, Args, ReplyWaiter]]:
+        """Divide a command among `children`, and return each part's shard, arguments and waiter.
+
+        `waiter` gets the merged reply when all parts are answered. If the command cannot be
+        divided, `waiter` gets the error at once, and there are no parts.
+        """
+        try:
+            parts, merge = table.divided(command, args, self.shard_of_slot, children)
+        except CommandError as error:
+            waiter.resolve(error.reply)
+            return []
+        gather = Gather(waiter, len(parts), merge)
+        gather.answer()
+        return [(number, part, gather.part(at)) for at, (number, part) in enumerate(parts)]

@@ -1,0 +1,116 @@
+"""Implements Redis's WAIT, which blocks until enough followers hold a connection's writes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, final
+
+from ringleader.limits import WAITS_PERIOD_S
+from ringleader.runtime.groups.interfaces import ReplicaClock
+from ringleader.runtime.groups.replica import Replica
+from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
+
+#: Shard numbers, each with the log index that a follower must hold to be counted.
+_Targets = Sequence[tuple[int, int]]
+#: The match indexes of the followers of each shard that this node leads.
+_Matches = dict[int, list[int]]
+
+
+@dataclass(slots=True)
+class _Wait:
+    """A client's blocked WAIT for `count` followers to hold the log entries `targets`."""
+
+    origin: Origin
+    targets: _Targets
+    count: int
+    deadline_s: float
+    waiter: ReplyWaiter
+
+
+@final
+class ReplicationWaits:
+    """Answers the WAIT commands of one node's clients. `pending` lists those that are blocked."""
+
+    def __init__(
+        self,
+        nodes_of_shard: Sequence[Sequence[str]],
+        local_replicas: Sequence[Replica | None],
+        clock: ReplicaClock,
+    ) -> None:
+        self.pending: list[_Wait] = []
+        self._nodes_of_shard = nodes_of_shard
+        self._local_replicas = local_replicas
+        self._clock = clock
+        #: The followers' match indexes at the last check, and when the next check is due.
+        self._seen: list[list[int]] = []
+        self._due_s = 0.0
+
+    def execute(self, origin: Origin, count: int, timeout_ms: int, waiter: ReplyWaiter) -> Any:
+        """Return the number of followers that hold all writes of a connection, or `PENDING`.
+
+        After `PENDING`, `waiter` gets the number when it reaches `count`, or at the timeout. A
+        timeout of 0 means none. A quorum always holds the writes. If another node leads a shard,
+        only that quorum is counted, so there is nothing to wait for.
+        """
+        targets = [
+            (number, replica.core.commit)
+            for number in origin.pending
+            if (replica := self._local_replicas[number]) is not None
+        ]
+        matches = self._matches()
+        held = self._count_followers(targets, matches)
+        if held >= count or not _may_rise(targets, matches):
+            return held
+        deadline_s = self._clock.now_s() + (timeout_ms / 1000 if timeout_ms else 1e9)
+        self.pending.append(_Wait(origin, targets, count, deadline_s, waiter))
+        self._due_s = min(self._due_s, deadline_s)
+        return PENDING
+
+    def check(self) -> None:
+        """Answer the blocked WAITs that are satisfied or have timed out.
+
+        They are examined only if a follower has advanced, a deadline has passed, or
+        `WAITS_PERIOD_S` has elapsed.
+        """
+        now_s = self._clock.now_s()
+        matches = self._matches()
+        seen = list(matches.values())
+        if seen == self._seen and now_s < self._due_s:
+            return
+        self._seen = seen
+        self._due_s = now_s + WAITS_PERIOD_S
+        waits, self.pending = self.pending, []
+        for wait in waits:
+            if wait.origin.is_closed:
+                continue
+            held = self._count_followers(wait.targets, matches)
+            is_late = now_s >= wait.deadline_s
+            if held >= wait.count or is_late or not _may_rise(wait.targets, matches):
+                wait.waiter.resolve(held)
+            else:
+                self.pending.append(wait)
+                self._due_s = min(self._due_s, wait.deadline_s)
+
+    def _matches(self) -> _Matches:
+        """Return the followers' match indexes for each shard that this node leads."""
+        return {
+            replica.number: [*replica.match_indexes().values()]
+            for replica in self._local_replicas
+            if replica is not None and replica.leads
+        }
+
+    def _count_followers(self, targets: _Targets, matches: _Matches) -> int:
+        """Return the fewest followers that are known to hold any one of these committed entries."""
+        least = min(len(names) for names in self._nodes_of_shard)
+        held = [] if targets else [least // 2]
+        for number, index in targets:
+            count = len(self._nodes_of_shard[number]) // 2
+            followers = matches.get(number, ())
+            held.append(max(count, sum(match >= index for match in followers)))
+        return min(held)
+
+
+def _may_rise(targets: _Targets, matches: _Matches) -> bool:
+    """Return whether the answer to a WAIT can still grow. Only a leader hears from followers."""
+    return bool(targets) and all(number in matches for number, _ in targets)
