@@ -18,7 +18,7 @@ from ringleader.sim.cluster import Cluster
 from ringleader.sim.commands import APPEND, CAS, DELETE, SET, describe, encode
 from ringleader.sim.family import FAMILIES, few_commit
 from ringleader.sim.nemesis import schedule
-from ringleader.sim.workload import Call, KeyValueMachine
+from ringleader.sim.workload import ClientCall, KeyValueMachine
 
 SECOND = 1_000_000
 
@@ -228,7 +228,7 @@ def test_a_history_that_is_not_linearizable() -> None:
     group = cluster()
     group.run()
     now_us = group.clock.now_us
-    lie = Call(99, 0, ("get",), now_us + 1)
+    lie = ClientCall(99, 0, ("get",), now_us + 1)
     lie.result, lie.returned = b"never written", now_us + 2
     group.workload.history[id(lie)] = lie
     with pytest.raises(InvariantViolation, match=r"invariant 13 .*(?s:.*)never written"):
@@ -247,7 +247,7 @@ def test_a_command_that_is_committed_twice() -> None:
 def test_a_refused_command_that_happens() -> None:
     group = cluster()
     group.run()
-    refused = Call(1, 1, ("set", b"y"), 5)
+    refused = ClientCall(1, 1, ("set", b"y"), 5)
     command = encode(SET, 1, 1, 10**6, b"y")
     group.workload._by_command[command] = refused
     group.results[command] = None, 7
