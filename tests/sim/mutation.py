@@ -128,7 +128,7 @@ FORGETFUL = Setting(
 
 #: A node whose disk was lost starts again as the voter that it was.
 RETURNS = changes_in(
-    "sim/cluster.py",
+    "sim/world.py",
     (
         "        node.disk.wipe()\n        node.lost = True\n",
         "        node.disk.wipe()\n"
