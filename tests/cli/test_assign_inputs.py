@@ -141,7 +141,7 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("words", REFUSED)
-def test_a_refusal_names_place_and_cure(refused: Refused, words: str) -> None:
+def test_a_refusal_names_place_and_remedy(refused: Refused, words: str) -> None:
     Path("k").write_bytes(REFUSED[words])
     told = refused(*ASSIGN, "k", "--column", "id", "-o", "o.csv")
     assert told.startswith("Error: k: ")

@@ -1,4 +1,4 @@
-"""`ringleader bench` draws every command anew, from all keys and all kinds."""
+"""`ringleader bench` draws every command at random, from all keys and all kinds."""
 
 from __future__ import annotations
 

@@ -401,7 +401,7 @@ def test_upgrade_tells_who_is_missing(
     running, directory = cluster
     result = run("cluster", "upgrade", "--dir", str(directory))
     assert result.exit_code == 0
-    assert "Level 1 is in force on all nodes." in result.stdout
+    assert "Level 1 is active on all nodes." in result.stdout
     running.signal("us-1", signal.SIGKILL)
     running.processes["us-1"].wait(10)
     for options in ([], ["--finish"]):

@@ -54,11 +54,11 @@ def test_a_node_comes_and_another_goes(cluster, world):
     assert "d is invited" in cluster("status")
     world.join("d")
     assert "job 1  add d  done" in cluster("status --watch")
-    assert "already there" in cluster("plan")
-    assert "stop it when you like" in cluster("drain b --for 2h")
+    assert "balanced already" in cluster("plan")
+    assert "it is safe to stop" in cluster("drain b --for 2h")
     assert "b is drained for another " in cluster("status")
     assert all(world.leader(number).name != "b" for number in world.map.groups)
-    assert "its machine may go" in cluster("remove b")
+    assert "its machine is safe to shut down" in cluster("remove b")
     assert "b" in world.map.removed
     assert "removed already" in cluster("remove b")
     assert "b was removed" in cluster("drain b", 2)
@@ -74,7 +74,7 @@ def test_a_stop_is_not_called_safe_beside_a_failed_replica(cluster, world):
     assert f"note: {risk}" in cluster("drain c --dry-run")
     assert cluster("drain c --json", 1)["stop_risks"] == [risk]
     world.up["b"].start()
-    assert "stop it when you like" in cluster("drain c")
+    assert "it is safe to stop" in cluster("drain c")
 
 
 def test_a_removed_machine_stays_while_a_shard_has_no_majority(cluster, world):
@@ -122,7 +122,7 @@ def test_dry_runs_change_nothing(cluster, world):
         assert "rl1-" not in said
     assert "survives the loss of no node (now: 1 node)" in cluster("set replicas 1 --dry-run")
     assert "this would set moves 3" in cluster("set moves 3 --dry-run")
-    assert "this is so already" in cluster("resume --dry-run")
+    assert "in that state already" in cluster("resume --dry-run")
     assert world.map == before
 
 
@@ -138,7 +138,7 @@ def test_work_that_is_not_done_gives_exit_code_1(cluster, world):
     assert "[................]  0/4 moves  paused" in cluster("status")
     assert "job 1 is paused" in cluster("set a weight=1", 1)
     cluster("set rate 1MB/s")
-    assert "would end job 1" in cluster("cancel 1 --dry-run")
+    assert "would cancel job 1" in cluster("cancel 1 --dry-run")
     assert "nothing has moved" in cluster("cancel 1")
     cluster("resume")
     assert cluster("set replicas 2 --wait 0 --json", 1)["job"]["state"] == "running"
@@ -147,17 +147,17 @@ def test_work_that_is_not_done_gives_exit_code_1(cluster, world):
     del world.up["b"], world.up["c"]
     world.run(3)
     assert "no coordinator answers" in (said := cluster("status", 1))
-    assert "the replicas of b are made anew" in said
+    assert "the replicas of b are rebuilt" in said
     assert "run the command again" in cluster("pause", 1)
     del world.up["a"]
     assert "no node answers" in cluster("status", 1)
 
 
-def test_a_job_that_stands_still_has_no_time_left():
+def test_a_job_that_is_stuck_has_no_time_left():
     move = MoveStatus(0, "a", "d", 1, "copy", 10, 7, "d is down", 43, is_stuck=True)
     job = JobStatus(1, "add", "add d", "d", "running", "", 0, 2, 7, 20, 5.0, 3.0)
     _, bar, line = map(str, job_lines(ClusterStatus(moves=(move,)), job))
-    assert bar.endswith("7 B of 20 B  stands still")
+    assert bar.endswith("7 B of 20 B  stuck")
     assert line.split("\n") == ["  shard 0  a > d  copy 70 %", "    stuck for 43 s: d is down"]
 
 

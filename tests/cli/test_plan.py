@@ -13,7 +13,7 @@ from click.testing import Result
 
 from ringleader import HashRing, Node
 from ringleader.cli.rings import look
-from ringleader.cli.rings.amounts import bytes_in_words, parse_bytes, parse_rate, seconds_in_words
+from ringleader.cli.rings.amounts import format_bytes, format_seconds, parse_bytes, parse_rate
 from ringleader.cli.rings.shared import BINS_MAX, bins_of, percent
 from ringleader.errors import SettingError
 from ringleader.placement import Replicas, load_ring
@@ -86,17 +86,17 @@ def test_rates() -> None:
 
 
 def test_words() -> None:
-    assert [bytes_in_words(10**power) for power in (0, 3, 6, 10, 14, 20)] == [
+    assert [format_bytes(10**power) for power in (0, 3, 6, 10, 14, 20)] == [
         "1 B", "1.00 kB", "1.00 MB", "10.0 GB", "100 TB", "100 EB",
     ]  # fmt: skip
-    assert bytes_in_words(999.6) == "1.00 kB"
-    assert bytes_in_words(9_996) == "10.0 kB"
-    assert [seconds_in_words(s) for s in (0.0004, 0.31, 1, 59.94, 59.96, 450, 3600, 18_720)] == [
+    assert format_bytes(999.6) == "1.00 kB"
+    assert format_bytes(9_996) == "10.0 kB"
+    assert [format_seconds(s) for s in (0.0004, 0.31, 1, 59.94, 59.96, 450, 3600, 18_720)] == [
         "0 ms", "310 ms", "1.0 s", "59.9 s", "1 min", "7 min 30 s", "1 h", "5 h 12 min",
     ]  # fmt: skip
-    assert seconds_in_words(48 * 3600) == "2 d"
-    assert seconds_in_words(47.999 * 3600) == "2 d"
-    assert seconds_in_words(100 * 86_400 + 7200) == "100 d 2 h"
+    assert format_seconds(48 * 3600) == "2 d"
+    assert format_seconds(47.999 * 3600) == "2 d"
+    assert format_seconds(100 * 86_400 + 7200) == "100 d 2 h"
     assert [percent(share) for share in (0, 1, 0.123456, 0.00123, 1e-7, 1e-20)] == [
         "0%", "100.00%", "12.35%", "0.12%", "0.000010%", "0.00000000%",
     ]  # fmt: skip
@@ -137,9 +137,9 @@ def test_plan_with_times(run: Run) -> None:
     assert plan.bound_s is not None
     assert (
         f"{len(plan)} steps, {plan.transfer_count} transfers; about "
-        f"{seconds_in_words(plan.seconds)} (at best {seconds_in_words(plan.bound_s)})"
+        f"{format_seconds(plan.seconds)} (at best {format_seconds(plan.bound_s)})"
     ) in result.stdout
-    assert bytes_in_words(plan.bytes or 0) in result.stdout
+    assert format_bytes(plan.bytes or 0) in result.stdout
     sized = run("plan", "old.toml", "new.toml", "--bytes", "10TB")
     assert "for the duration, add --rate" in sized.stdout
 

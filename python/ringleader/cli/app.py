@@ -107,10 +107,10 @@ class App(click.Group):
             click.echo("Interrupted.", err=True)
             ctx.exit(EXIT_INTERRUPTED)
         except (RingleaderError, OSError) as error:
-            raise Refusal(in_words(error)) from error
+            raise Refusal(describe_error(error)) from error
 
 
-def in_words(error: Exception) -> str:
+def describe_error(error: Exception) -> str:
     """The message of an error, for people."""
     if isinstance(error, OSError) and error.strerror and not isinstance(error, RingleaderError):
         return f"{error.filename}: {error.strerror}" if error.filename else error.strerror

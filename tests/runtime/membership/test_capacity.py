@@ -39,7 +39,7 @@ class Reporting(Cluster):
 @pytest.mark.parametrize(
     ("state", "words"),
     [
-        (SMALL_MEMORY, "n2 would hold 24.0 MB, but its limits.memory_bytes_max is 20.0 MB.  First"),
+        (SMALL_MEMORY, "n2 would hold 24.0 MB, but its limits.memory_bytes_max is 20.0 MB. First"),
         (SMALL_DISK, "n2 has 14.0 MB free, but needs 3.0 MB for data and 14.0 MB in reserve"),
     ],
 )

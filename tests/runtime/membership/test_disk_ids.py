@@ -30,8 +30,8 @@ def test_a_bad_disk_id_is_refused_in_a_join_and_in_a_description(disk):
 @pytest.mark.parametrize(
     ("request_", "words"),
     [
-        (Join("n4", b"key", GOOD, "127.0.0.9", 1, 2, 3, knows=2**62), "the level"),
-        (Describe("n1", GOOD, -1), "the level"),
+        (Join("n4", b"key", GOOD, "127.0.0.9", 1, 2, 3, knows=2**62), "the feature level"),
+        (Describe("n1", GOOD, -1), "the feature level"),
         (Describe("n1", GOOD, 4, {"port": "7000"}), "'port' cannot be"),
         (Describe("n1", GOOD, 4, {"port": 70_000}), "port: 70000 is not between"),
         (Describe("n1", GOOD, 4, {"host": 1}), "'host' cannot be"),

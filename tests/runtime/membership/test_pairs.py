@@ -136,7 +136,7 @@ def test_a_node_that_is_gone_is_given_up_only_on_request(consensus):
     assert any("`remove b --gone`: shard 0" in words for words in world.ask().problems)
     assert "remove b --gone" in world.ask(requests.Remove("b")).reason
     job = world.submit(gone).job
-    assert "given up" in world.ask(requests.Cancel(job)).reason
+    assert "cannot be cancelled" in world.ask(requests.Cancel(job)).reason
     world.settle()
     assert [*world.map.nodes] == [*"ac"]
 

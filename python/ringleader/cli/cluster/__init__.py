@@ -1,1 +1,1 @@
-"""Commands for a replicated store: start it, load it, look at it."""
+"""The commands that start, change, back up, inspect and benchmark a cluster."""

@@ -1,4 +1,4 @@
-"""Takes a wish to a cluster, prints the plan, and watches the work."""
+"""Sends admin requests to a cluster, prints their plans, and watches their jobs."""
 
 from __future__ import annotations
 
@@ -34,38 +34,47 @@ from ringleader.runtime.membership.report import ClusterStatus
 from ringleader.runtime.peers import admin
 
 POLL_S: Final = 0.25
-#: How long the cluster may take to find a coordinator.
+#: How long a command waits for the cluster to elect a coordinator.
 COORDINATOR_S: Final = 10.0
-#: How long the watching goes on without a coordinator's answer.
+#: How long a command goes on watching a job without an answer from a coordinator.
 UNREACHABLE_TIMEOUT_S: Final = 60.0
-#: Where there is no bar, progress is printed this often.
+#: How often progress is printed if there is no progress bar.
 PRINT_S: Final = 5.0
 
 _T = TypeVar("_T")
-#: What is still to happen, as lines to show; none when it has happened.
+#: A function that describes the unfinished work in a status. It returns no lines when all is done.
 Pending = Callable[[ClusterStatus], list[Text]]
 
 
 class NotDoneError(Exception):
-    """The command ends before its wish has come true."""
+    """A cluster command ends with exit code 1: its work is unfinished, or the
+    cluster has a problem.
+    """
 
 
 def local_cluster(directory: Path) -> ClusterConfig | None:
-    """The cluster file, if this is a directory of `ringleader up`."""
+    """Return the cluster's configuration if `ringleader up` made this directory, or else None."""
     if (directory / admin.FILE_NAME).exists() or not (directory / local.FILE_NAME).exists():
         return None
     return local.load(directory)
 
 
 def _key_directory(directory: Path) -> Path:
-    """The directory itself; for that of `ringleader up`, the node's with the newest addresses."""
+    """Return the directory whose admin key file is to be used.
+
+    That is `directory` itself, unless `ringleader up` made it. Then it is the directory of the node
+    that has last written its key file, which has the newest key and addresses.
+    """
     config = local_cluster(directory)
     keys = list(Path(config.data_dir).glob(f"*/{admin.FILE_NAME}")) if config else []
     return max(keys, key=lambda path: path.stat().st_mtime).parent if keys else directory
 
 
 def _await_key(directory: Path) -> None:
-    """A node writes its key soon after `upgrade --finish`, with the first map."""
+    """Wait for a node's admin key file, if the node is about to write it.
+
+    A node writes that file with its first cluster map, soon after `upgrade --finish`.
+    """
     until = time.monotonic() + COORDINATOR_S
     while not (directory / admin.FILE_NAME).exists() and (directory / identity.FILE_NAME).exists():
         if identity.level(directory).active < level.MAPPED:
@@ -76,13 +85,13 @@ def _await_key(directory: Path) -> None:
 
 
 class AdminClient:
-    """One run of a command.
+    """The client with which one `ringleader cluster` command sends requests and prints progress.
 
     Attributes:
-        result: what --json prints at the end.
-        seen: the last status.
-        wait_s: how long to watch.
-        new_key: the admin key that this command is putting in force, or b"".
+        result: the fields that --json prints at the end.
+        seen: the last status that the cluster has sent.
+        wait_s: how long to watch a job at most.
+        new_key: the admin key that this command is activating, or b"".
     """
 
     def __init__(self, directory: str, *, as_json: bool, dry_run: bool = False) -> None:
@@ -96,17 +105,20 @@ class AdminClient:
         self.new_key = b""
         self._epoch = 0
 
-    def print_line(self, words: str, style: str = "") -> None:
-        """Print a line without breaking it, so that it can be copied."""
-        self.out.print(words, style=style, soft_wrap=True)
+    def print_line(self, message: str, style: str = "") -> None:
+        """Print a line without wrapping it, so that it can be copied."""
+        self.out.print(message, style=style, soft_wrap=True)
 
     def _ask(self, envelope: AdminEnvelope, kind: type[_T]) -> _T:
+        """Send one message to the cluster, and decode the reply as `kind`."""
         try:
             data = msgspec.msgpack.encode(envelope)
         except (OverflowError, UnicodeError):
             raise SettingError("a number is too large, or a name is not valid text") from None
         if not self.directory.is_dir():
-            raise RefusedError(f"{self.directory}: no such directory: give a node's with --dir")
+            raise RefusedError(
+                f"{self.directory}: no such directory: give a node's data directory with --dir"
+            )
         _await_key(self.directory)
         addresses.check_in_place(_key_directory(self.directory))
         try:
@@ -116,10 +128,14 @@ class AdminClient:
             raise NotDoneError(str(error)) from None
         except msgspec.DecodeError as error:
             raise NotDoneError(
-                f"cannot read the answer ({error}): use the nodes' release"
+                "run this command with the release that the nodes run: their answer cannot be "
+                f"read ({error})"
             ) from None
 
     def _send(self, data: bytes, *, is_watching: bool) -> bytes:
+        """Send an encoded message to a node, and retry if a newer admin key appears
+        after a refusal.
+        """
         found, purposes = _key_directory(self.directory), [admin.PURPOSE]
         if is_watching:  # older releases do not know that purpose
             purposes.insert(0 if self.seen.level >= admin_key.LEVEL else 1, admin.WATCH)
@@ -131,19 +147,20 @@ class AdminClient:
         return self._send(data, is_watching=is_watching)  # another node has written a newer key
 
     def status(self) -> ClusterStatus:
-        """Ask for the status."""
+        """Fetch the cluster's status, and remember it as `seen`."""
         self.seen = self._ask(AdminEnvelope(), ClusterStatus)
         return self.seen
 
     def submit(self, request: AdminRequest, would: str = "") -> ChangePlan:
-        """Make a wish, and print its plan.
+        """Send an admin request to the cluster, and print and return its plan.
 
         Args:
-            would: what it does beside moves, for a dry run to say.
+            would: what the request does besides moving replicas. A dry run prints "this would" and
+                this text.
 
         Raises:
-            RefusedError: nothing has changed.
-            NotYet: it is unknown whether the wish arrived.
+            RefusedError: the request was refused, and nothing has changed.
+            NotDoneError: it is unknown whether the request has arrived.
         """
         until = time.monotonic() + COORDINATOR_S
         with working("waiting for a coordinator", seconds=COORDINATOR_S, at_most=True):
@@ -151,15 +168,17 @@ class AdminClient:
                 reply := self._ask(AdminEnvelope(request, self.dry_run), AdminReply)
             ).outcome == "later":
                 if time.monotonic() > until:
-                    raise NotDoneError(f"{reply.reason}.  It is safe to run the command again")
+                    raise NotDoneError(f"{reply.reason}. It is safe to run the command again")
                 time.sleep(POLL_S)
         if reply.outcome == "refused":
             raise RefusedError(reply.reason)
         plan, self._epoch = reply.plan, reply.epoch
         self.result |= {"dry_run": self.dry_run, "epoch": reply.epoch, "plan": plan}
         if self.dry_run and would:
-            self.print_line(f"this would {would}" if plan.changes else "this is so already")
-        if not isinstance(request, Drain | Pause | Cancel | Split):  # their moves are other jobs'
+            self.print_line(
+                f"this would {would}" if plan.changes else "the cluster is in that state already"
+            )
+        if not isinstance(request, Drain | Pause | Cancel | Split):  # these plan no moves
             if self.dry_run and plan.moves:
                 self.out.print(screens.plan_table(plan), "")
             for line in screens.plan_lines(plan):
@@ -169,10 +188,13 @@ class AdminClient:
         return plan
 
     def watch(self, pending: Pending = lambda status: []) -> ClusterStatus:
-        """Show what is pending until nothing is, by a coordinator that knows of the wish.
+        """Poll the cluster's status and show progress until `pending` reports
+        nothing; return that status.
+
+        Only a status from a coordinator that has applied the submitted request counts.
 
         Raises:
-            NotYet: the time to wait is over, or the cluster has stopped answering.
+            NotDoneError: the time to wait is over, or the cluster has stopped answering.
         """
         if self.dry_run:
             return self.seen
@@ -180,10 +202,11 @@ class AdminClient:
             with working("asking the cluster") as bar:
                 return self._watch(pending, bar)
         except KeyboardInterrupt:
-            click.echo("The work goes on: see `ringleader cluster status`.", err=True)
+            click.echo("The cluster continues the work: see `ringleader cluster status`.", err=True)
             raise
 
     def _watch(self, pending: Pending, bar: Bar) -> ClusterStatus:
+        """Run the polling loop of `watch`, and show the pending work in the progress bar."""
         heard = printed = began = time.monotonic()
         while True:
             if self._poll():
@@ -196,7 +219,9 @@ class AdminClient:
             if now - heard > UNREACHABLE_TIMEOUT_S:
                 raise NotDoneError(self._unreachable_reason)
             if now - began >= self.wait_s:
-                raise NotDoneError("the work goes on: see `ringleader cluster status`")
+                raise NotDoneError(
+                    "the cluster continues the work: see `ringleader cluster status`"
+                )
             bar.instead = Text("\n").join(lines)  # with the coordinator's estimate of the time left
             if not bar.is_shown and now - printed >= PRINT_S:
                 printed = now
@@ -204,20 +229,28 @@ class AdminClient:
             time.sleep(POLL_S)
 
     def _poll(self) -> bool:
-        self._unreachable_reason = "no coordinator answers: the work goes on when there is one"
+        """Fetch the status, and return whether it is from a coordinator that knows
+        of the request.
+        """
+        self._unreachable_reason = (
+            "no coordinator answers: the work continues once the cluster has elected one"
+        )
         try:
             return bool(self.status().coordinator) and self.seen.epoch >= self._epoch
-        except RefusedError as error:  # the wish is made: this is no refusal of it
-            self._unreachable_reason = f"the work goes on, but cannot be watched: {error}"
+        except RefusedError as error:  # only the status is refused, not the request
+            self._unreachable_reason = (
+                f"the cluster continues the work, but it cannot be watched: {error}"
+            )
             return False
         except (NotDoneError, OSError):
             return False
 
     def follow(self, id: int) -> None:
-        """Watch a job to its end; 0: there is none.
+        """Show the progress of the job with this id until the job ends. An id of 0 names no job.
 
         Raises:
-            NotYet: as in `watch`, or the job is paused, was cancelled, or fell short.
+            NotDoneError: the job is paused, was cancelled or fell short of its goal, the time to
+                wait is over, or the cluster has stopped answering.
         """
 
         def pending(status: ClusterStatus) -> list[Text]:
@@ -225,7 +258,7 @@ class AdminClient:
             if job is None:
                 return []
             if job.state == "running" and status.policy.paused:
-                raise NotDoneError(f"job {id} is paused")
+                raise NotDoneError(f"job {id} is paused: continue with `ringleader cluster resume`")
             if job.state == "running":
                 return screens.job_lines(status, job)
             if job.state == "cancelled" or job.note:

@@ -1,4 +1,8 @@
-"""What each command of `ringleader cluster` wishes and waits for.  Each returns its last line."""
+"""Carries out the subcommands of `ringleader cluster`.
+
+Each subcommand has a function that submits its admin request, waits for the result, and returns the
+last line to print.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,7 @@ from ringleader.runtime.membership.planner.decide import INVITATION_MS
 from ringleader.runtime.membership.report import ClusterStatus
 from ringleader.runtime.peers import admin, secret
 
-#: How long replicas get to catch up and to report, before a stop is called unsafe.
+#: How long replicas get to catch up and to report, before stopping a node is called unsafe.
 CATCH_UP_S: Final = 10.0
 
 
@@ -36,7 +40,9 @@ def run(
     wait: str = "",
     **given: Any,
 ) -> bool:
-    """Run a command.  Returns whether it is done."""
+    """Run a subcommand of `ringleader cluster`, print its result, and return
+    whether its work is done.
+    """
     with refusals(as_json=as_json):
         found = key_directory(cluster_directory(directory, file), file)
     client = AdminClient(found, as_json=as_json, dry_run=dry_run)
@@ -58,6 +64,8 @@ def run(
 
 
 def _status(client: AdminClient, watch: bool) -> str:
+    """Print the cluster's status, with `watch` only after all running jobs have ended."""
+
     def pending(status: ClusterStatus) -> list[Text]:
         running = [job for job in status.jobs if job.state == "running"]
         lines = [line for job in running for line in screens.job_lines(status, job)]
@@ -76,28 +84,34 @@ def _status(client: AdminClient, watch: bool) -> str:
 
 
 def _add(client: AdminClient, name: str, dc: str | None, zone: str, weight: float) -> str:
-    made = secret.new()
-    client.submit(requests.Add(name, secret.key_of(made), dc, zone, weight))
-    return _invitation(client, name, made)
+    """Invite a new node with a fresh secret, and return the command with which it joins."""
+    join_secret = secret.new()
+    client.submit(requests.Add(name, secret.key_of(join_secret), dc, zone, weight))
+    return _invitation(client, name, join_secret)
 
 
-def _invitation(client: AdminClient, name: str, made: str, leaving: str = "") -> str:
+def _invitation(client: AdminClient, name: str, join_secret: str, leaving: str = "") -> str:
+    """Return the `ringleader join` command for an invited node, with the secret `join_secret`.
+
+    The command names the address of a node that is up and is not the `leaving` one, if possible.
+    """
     if client.dry_run:
         return ""
     status = client.status()
     node = min(status.nodes, key=lambda n: (n.state == "down", n.state != "up", n.name == leaving))
     address = f"{f'[{node.host}]' if ':' in node.host else node.host}:{node.peer_port}"
-    client.result |= {"address": address, "secret": made}
+    client.result |= {"address": address, "secret": join_secret}
     where, options = "on the new machine", ["--dir", name]
     if config := local_cluster(client.directory):  # there, the next `up` finds the node
         port = max(each.port for each in status.nodes) + len(status.invited)
         options = ["--dir", str(config.directory(name).absolute()), "--port", str(port)]
         where = "in another terminal"
-    client.print_line(f"{where}, within {duration(INVITATION_MS / 1000)}:")
-    return shlex.join(["ringleader", "join", address, "--secret", made, *options])
+    client.print_line(f"run this {where}, within {duration(INVITATION_MS / 1000)}:")
+    return shlex.join(["ringleader", "join", address, "--secret", join_secret, *options])
 
 
 def _set(client: AdminClient, words: Sequence[str]) -> str:
+    """Change a node or the cluster's policy, and wait for the moves that this causes."""
     request = settings.parse_request(words)
     plan = client.submit(request, f"set {' '.join(words)}")
     placing = ("replicas", "cell_replicas", "weight", "dc", "zone")
@@ -107,18 +121,24 @@ def _set(client: AdminClient, words: Sequence[str]) -> str:
 
 
 def _drain(client: AdminClient, node: str, time: str) -> str:
+    """Drain a node, wait until it leads no group, and tell whether it is safe to stop."""
+
     def pending(status: ClusterStatus) -> list[Text]:
         found = next((each for each in status.nodes if each.name == node), None)
         if found is None or not (found.leads or found.leads_services):
             return []
         if found.state in ("up", "joining"):
-            raise NotDoneError(f"the drain has ended, and {node} leads")
-        led = counted(found.leads, "shard") if found.leads else "the map or the lock service"
+            raise NotDoneError(f"the drain of {node} has ended, and the node leads groups again")
+        led = (
+            counted(found.leads, "shard") if found.leads else "the cluster map or the lock service"
+        )
         return [Text(f"{node} still leads {led}")]
 
     seconds = settings.seconds("--for", time)
-    would = f"keep leads and repair from {node} for {duration(seconds)}"
-    plan = client.submit(requests.Drain(node, seconds), would if seconds else f"let {node} lead")
+    would = f"move all leaders off {node}, and postpone its repair, for {duration(seconds)}"
+    plan = client.submit(
+        requests.Drain(node, seconds), would if seconds else f"let {node} lead again"
+    )
     if not seconds:
         return f"{node} may lead again"
     client.watch(pending)
@@ -126,16 +146,16 @@ def _drain(client: AdminClient, node: str, time: str) -> str:
         # A coordinator of an older release gives its verdict only as a note.
         raise NotDoneError(f"{node} leads nothing, but it is not safe to stop")
     done = f"{node} leads nothing for {duration(seconds)}"
-    return _check_safe_to_stop(
-        client, node, done, "stop it when you like", "it is not safe to stop"
-    )
+    return _check_safe_to_stop(client, node, done, "it is safe to stop", "it is not safe to stop")
 
 
 def _check_safe_to_stop(client: AdminClient, node: str, done: str, safe: str, unsafe: str) -> str:
-    """Return the last line of a command after which the operator stops a node.
+    """Wait until every group has an up-to-date majority without a node, and return the last line.
+
+    The line begins with `done`. It ends with `safe`, or with `unsafe` if it is raised as an error.
 
     Raises:
-        NotYet: some group would have no up-to-date majority without the node.
+        NotDoneError: some group would have no up-to-date majority without the node.
     """
     polls = itertools.count()
 
@@ -155,28 +175,37 @@ def _check_safe_to_stop(client: AdminClient, node: str, done: str, safe: str, un
     if found:
         for words in found:
             client.print_line(words, "red")
-        raise NotDoneError(f"{done}, but {unsafe}.  See `ringleader cluster status`")
+        raise NotDoneError(f"{done}, but {unsafe}. See `ringleader cluster status`")
     others = (name for name in status.unchecked or () if name != node)
     if older := status.coordinator if status.unchecked is None else ", ".join(others):
         return (
-            f"{done}.  The release on {older} cannot tell whether all replicas are up to date: "
+            f"{done}. The release on {older} cannot tell whether all replicas are up to date: "
             f"run `ringleader status --check` before you stop {node}"
         )
     return f"{done}: {safe}"
 
 
 def _has_copy_of_key(client: AdminClient) -> bool:
+    """Return whether the command uses a copy of the admin key file, which no node
+    keeps up to date.
+    """
     return admin.is_copy(client.directory) and (client.directory / admin.FILE_NAME).exists()
 
 
 def _removed(client: AdminClient, node: str, done: str) -> str:
+    """Return the last line after a node's removal, which tells whether its machine
+    is safe to stop.
+    """
     if _has_copy_of_key(client) and client.seen.level >= admin_key.LEVEL and not client.dry_run:
         again = f"copy {admin.FILE_NAME} from a node to {client.directory} again"
         client.print_line(f"note: a removal changes the admin key: {again}", "yellow")
-    return _check_safe_to_stop(client, node, done, "its machine may go", "keep its machine for now")
+    return _check_safe_to_stop(
+        client, node, done, "its machine is safe to shut down", "keep its machine for now"
+    )
 
 
 def _remove(client: AdminClient, node: str, gone: bool) -> str:
+    """Remove a node, and wait until all its replicas have moved."""
     plan = client.submit(requests.Remove(node, gone))
     if not plan.job:
         return f"{node} is {'no longer invited' if plan.changes else 'removed already'}"
@@ -185,38 +214,50 @@ def _remove(client: AdminClient, node: str, gone: bool) -> str:
 
 
 def _replace(client: AdminClient, old: str, new: str) -> str:
-    made = secret.new()
-    plan = client.submit(requests.Replace(old, new, secret.key_of(made)))
+    """Move the replicas of `old` to `new` and wait for that, or invite `new` if it
+    is not a member.
+    """
+    join_secret = secret.new()
+    plan = client.submit(requests.Replace(old, new, secret.key_of(join_secret)))
     if plan.invited:
-        return _invitation(client, new, made, leaving=old)
+        return _invitation(client, new, join_secret, leaving=old)
     client.follow(plan.job)
     how = f"replaced by {new}" if plan.job else "removed already"
     return _removed(client, old, f"{old} is {how}")
 
 
 def _rebalance(client: AdminClient) -> str:
+    """Give every node its share of replicas, and wait for the moves."""
     plan = client.submit(requests.Rebalance())
     if not plan.moves and not plan.changes:
-        return "already there: nothing moves"
+        return "the cluster is balanced already: nothing moves"
     if client.dry_run:
-        return "`ringleader cluster rebalance` does this" if plan.changes else "this is under way"
+        return (
+            "run `ringleader cluster rebalance` to make these moves"
+            if plan.changes
+            else "these moves are in progress"
+        )
     _follow_all(client, plan.job)
     return "the cluster is balanced"
 
 
 def _follow_all(client: AdminClient, own: int) -> None:
-    """Watch a job, and the earlier ones: they may do a part of its work, or all."""
+    """Watch the job `own` and all other running jobs, because those may do some or
+    all of its work.
+    """
     running = {job.id for job in client.watch().jobs if job.state == "running"}
     for id in sorted(running | {own}):
         client.follow(id)
 
 
 def _plan(client: AdminClient) -> str:
+    """Print the moves that a rebalance would make, and change nothing."""
     client.dry_run = True
     return _rebalance(client)
 
 
 def _pause(client: AdminClient) -> str:
+    """Halt all moves, splits and repairs, and list the moves that were in progress."""
     client.submit(requests.Pause(), "halt all moves, splits and repairs")
     halted = [move for move in client.watch().moves if move.step != "waits"]
     for line in screens.move_lines(halted):
@@ -225,12 +266,14 @@ def _pause(client: AdminClient) -> str:
 
 
 def _resume(client: AdminClient) -> str:
+    """Continue the moves, splits and repairs after a pause."""
     plan = client.submit(requests.Resume(), "end the pause")
-    return "resumed" if plan.changes else "it was not paused"
+    return "resumed" if plan.changes else "the cluster was not paused"
 
 
 def _cancel(client: AdminClient, job: int) -> str:
-    client.submit(requests.Cancel(job), f"end job {job}, and drop its copies under way")
+    """Cancel a job, and wait until its moves in progress have ended or are undone."""
+    client.submit(requests.Cancel(job), f"cancel job {job}, and drop its unfinished copies")
     status = client.watch(lambda now: screens.move_lines([m for m in now.moves if m.job == job]))
     found = client.result["job"] = next((each for each in status.jobs if each.id == job), None)
     if found and found.kind == "split":
@@ -243,18 +286,22 @@ def _cancel(client: AdminClient, job: int) -> str:
 
 
 def _split(client: AdminClient, shards: int) -> str:
+    """Split shards until there are `shards` of them, and wait for that."""
     before = counted(client.status().shards, "shard")
     would = f"split {before} into {shards}, one at a time; no data leaves its node"
     plan = client.submit(requests.Split(shards), would)
     if not plan.job:
-        return f"already there: {counted(shards, 'shard')}"
+        return f"the cluster has {counted(shards, 'shard')} already"
     client.follow(plan.job)
     return f"there are {shards} shards now"
 
 
 def _rotate_key(client: AdminClient) -> str:
+    """Replace the cluster's admin key, also in the copy of the key file that this command uses."""
     client.new_key = key = secrets.token_bytes(admin_key.KEY_BYTES)
-    client.submit(requests.RotateKey(key), "replace the admin key, and end all copies of it")
+    client.submit(
+        requests.RotateKey(key), "replace the admin key, so that all copies of it stop working"
+    )
     if client.dry_run or not _has_copy_of_key(client):
         return f"the admin key is replaced: copies of {admin.FILE_NAME} no longer work"
     file = client.directory / admin.FILE_NAME

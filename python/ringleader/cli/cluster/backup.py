@@ -1,4 +1,4 @@
-"""`ringleader backup` and `ringleader restore`."""
+"""`ringleader backup` and `ringleader restore`: save a cluster's data to a file, and load it."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from ringleader.runtime.config.cluster import ClusterConfig
 
 LOSS_WARNING = (
-    "Acknowledged writes that only the missing nodes held are lost for good, and writes that were "
-    "never acknowledged may take effect."
+    "Acknowledged writes that only the missing nodes held are lost for good, and writes that "
+    "were never acknowledged may take effect."
 )
 
 _PATH = click.Path(path_type=Path)
@@ -41,15 +41,22 @@ _no_locks = click.option("--no-locks", is_flag=True, help="Leave out the lock se
 @_file
 @dir_option
 @config_option
-@click.option("--verify", is_flag=True, help="Only check FILE, and describe it.")
-@click.option("--prefer", multiple=True, metavar="NODE", help="Read from this node if possible.")
+@click.option(
+    "--verify", is_flag=True, help="Make no backup: check the existing FILE, and describe it."
+)
+@click.option(
+    "--prefer",
+    multiple=True,
+    metavar="NODE",
+    help="Read from this node if possible. Repeat it for several nodes.",
+)
 @click.option(
     "--patience",
     type=click.IntRange(0, 86_400),
     default=30,
     show_default=True,
     metavar="SECONDS",
-    help="How long to retry a shard.",
+    help="How long to retry a shard that no replica can serve.",
 )
 @_no_locks
 @click.option(
@@ -58,13 +65,26 @@ _no_locks = click.option("--no-locks", is_flag=True, help="Leave out the lock se
     multiple=True,
     type=_PATH,
     metavar="DIR",
-    help="Read a stopped node's directory, or a copy.  Repeat it for each survivor.",
+    help="Read the data directory of a stopped node, or a copy of it, instead of the running "
+    "cluster. Repeat it for each surviving node.",
 )
-@click.option("--accept-loss", is_flag=True, help="With --from-dir: go on without a majority.")
 @click.option(
-    "--fill-from", type=_PATH, metavar="FILE", help="Older backup, for shards that no DIR holds."
+    "--accept-loss",
+    is_flag=True,
+    help="With --from-dir: continue even if the directories hold no majority of a shard's "
+    "replicas.",
 )
-@click.option("--allow-empty", is_flag=True, help="Give up shards that no DIR holds.")
+@click.option(
+    "--fill-from",
+    type=_PATH,
+    metavar="FILE",
+    help="With --from-dir: take the shards that no DIR holds from this older backup.",
+)
+@click.option(
+    "--allow-empty",
+    is_flag=True,
+    help="With --from-dir: leave the shards empty that no DIR holds. Their keys are lost.",
+)
 @json_option
 def backup(
     path: Path,
@@ -83,16 +103,16 @@ def backup(
     """Save a cluster's data to a file, or verify such a file.
 
     Each shard is saved as of one moment, with every write that was acknowledged before the backup
-    began.  Different shards have different moments.  FILE appears only after it was read back,
-    which takes the memory of one shard.  Only its owner can read it; it is not encrypted.
+    began. Different shards have different moments. FILE appears only after it has been read back,
+    which needs enough memory for one shard. Only its owner can read FILE, but it is not encrypted.
 
-    The cluster file gives the addresses, the password and tls.ca.  The lock service needs the
-    password in locks.super_file, unless there is none and no znode has an ACL.  After moves and
-    splits the old file still serves, while one of its nodes does.
+    The cluster file gives the addresses, the password and tls.ca. Saving the lock service needs the
+    password in locks.super_file, unless there is none and no znode has an ACL. The original cluster
+    file still works after moves and splits, as long as one of its nodes serves.
 
-    If a majority is lost for good, stop the surviving nodes, use --from-dir, and restore the
-    result.  Acknowledged writes that only the missing nodes held are then lost, and writes that
-    were never acknowledged may take effect.
+    If a majority of the nodes is lost for good, stop the surviving nodes, use --from-dir, and
+    restore the result. Acknowledged writes that only the missing nodes held are then lost, and
+    writes that were never acknowledged may take effect.
 
     Exit codes: 0 done; 1 a shard is unavailable; 2 refused, or FILE is damaged.
     """
@@ -134,7 +154,7 @@ def backup(
                 )
                 if writer.doubtful and not accept_loss:
                     advice = "Add the directories of more nodes, or give --accept-loss"
-                    raise SettingError(f"{_loss_warning(writer.doubtful)}  {advice}")
+                    raise SettingError(f"{_loss_warning(writer.doubtful)} {advice}")
                 writer.finish(name, report)
     made = Backup(path)
     click.echo(json_text(_summary(made)) if as_json else _describe(made))
@@ -142,10 +162,12 @@ def backup(
 
 @click.command()
 @_file
-@click.option("--config", "file", required=True, metavar="FILE", help="The new cluster's file.")
+@click.option(
+    "--config", "file", required=True, metavar="FILE", help="Cluster file of the new cluster."
+)
 @click.option("--node", "name", required=True, metavar="NAME", help="Name of this node.")
 @click.option("--dir", "directory", type=_PATH, metavar="DIR", help="Data directory, as for serve.")
-@click.option("--token", type=int, help="What the first node's restore printed.")
+@click.option("--token", type=int, help="The number that the restore of the first node printed.")
 @_no_locks
 @json_option
 def restore(
@@ -157,19 +179,20 @@ def restore(
     no_locks: bool,
     as_json: bool,
 ) -> None:
-    """Make a node's data directory from a backup.
+    """Create a node's data directory from a backup.
 
-    Stop the old cluster.  Run this for every node, as the node's user, with an empty directory.
-    Then start the nodes.  They form a new cluster at the newest level, which refuses old nodes and
-    those of other restores.  All settings but the number of shards may differ from the old ones.
-    Shards that were split become equal again, so other keys may share a shard than before.
+    Stop the old cluster. Run this command for every node, as the node's user, with an empty
+    directory. Then start the nodes. They form a new cluster at the newest feature level, which
+    refuses old nodes and those of other restores. All settings but the number of shards may differ
+    from the old ones. Shards that were split become equal again, so other keys may share a shard
+    than before.
 
-    All nodes need the same token: the time of the restore, as `date +%s` prints it.  The first
-    node can go without, and prints one.  Never use a token for a second restore.
+    All nodes need the same --token: the time of the restore, as `date +%s` prints it. On the first
+    node you can leave it out, and the command prints one. Never use a token for a second restore.
 
-    Keys expire at their original times.  In the lock service, all sessions end, and generations
-    (zxids) go on above all earlier ones, if the clock is right.  Versions and sequence numbers of
-    znodes go back with the data.
+    Keys expire at their original times. In the lock service, all sessions end, and new zxids (lock
+    generations) are higher than all earlier ones, if the clock is right. The versions and sequence
+    numbers of znodes go back to those in the backup.
     """
     from ringleader.node.backup import restore as restoring
     from ringleader.node.backup.file import Backup
@@ -196,13 +219,16 @@ def restore(
     if config.locks:
         click.echo(
             f"Clients may rely on their locks for {config.locks.timeout_ms_max / 1000:g} s after "
-            "the old cluster has stopped, plus any lock-delay.  Do not start before that."
+            "the old cluster has stopped, plus any lock-delay. Do not start before that."
         )
 
 
 @contextlib.contextmanager
 def writing(path: Path) -> Iterator[BackupWriter]:
-    """A writer of a new file that only its owner can read.  If the block fails, nothing stays."""
+    """Open a writer for a new backup file, which only its owner can read.
+
+    The file appears when the `with` block ends. If the block fails, nothing is left behind.
+    """
     from ringleader.node.backup.file import BackupWriter
     from ringleader.storage import durable
 
@@ -214,12 +240,17 @@ def writing(path: Path) -> Iterator[BackupWriter]:
 
 
 def _check_free(path: Path) -> None:
+    """Raise `OutputExists` if anything exists at this path, because a backup never overwrites."""
     if os.path.lexists(path):
         raise OutputExists(f"{path}: exists, and a backup replaces nothing: choose another name")
 
 
 def read_map(directory: Path) -> KnownLayout | None:
-    """What a salvage needs of a directory's cluster map."""
+    """Return where each group's replicas are, according to the cluster map in a data directory.
+
+    A backup from stopped nodes uses this to tell current replicas from former ones. The result is
+    None if the directory has no map.
+    """
     from ringleader.node.backup.salvage import KnownLayout
     from ringleader.runtime.config.outline import GroupOutline
     from ringleader.runtime.datadir import identity, replica_ids
@@ -251,7 +282,7 @@ def read_map(directory: Path) -> KnownLayout | None:
 
 
 def _client_config(file: str) -> ClusterConfig:
-    """The cluster with its passwords.  A node's certificate and key need not be on this machine."""
+    """Load a cluster file with its passwords, but without needing a node's certificate and key."""
     from ringleader.runtime.config.parse import load_config, parse_config
 
     public = load_config(file, secrets=False)
@@ -261,12 +292,16 @@ def _client_config(file: str) -> ClusterConfig:
 
 @contextlib.contextmanager
 def reporting() -> Iterator[ReportProgress]:
-    """Show progress on a terminal.  Signals raise, so that partial files are removed."""
+    """Provide a callback that shows the progress of a backup or restore on the terminal.
+
+    Within the `with` block, signals raise exceptions, so that partial files are removed.
+    """
     with signals_unwind(), working("beginning") as bar:
         yield lambda step, done, of: bar.update(done, of, f"{step}: {done} of {of}")
 
 
 def _summary(saved: Backup) -> dict[str, Any]:
+    """Return the description of a backup file that --json prints."""
     manifest, cell = saved.manifest, saved.parts.get(CELL_GROUP)
     return {
         "file": str(saved.path),
@@ -283,16 +318,22 @@ def _summary(saved: Backup) -> dict[str, Any]:
 
 
 def _describe(saved: Backup) -> str:
+    """Describe a verified backup file in one line, and add a warning if it may lack writes."""
     facts = _summary(saved)
     locks = "no lock service" if facts["znodes"] is None else f"{facts['znodes']:,} znodes"
-    words = (
+    message = (
         f"{saved.path}: verified: {facts['cluster']} at {facts['began']}, {facts['keys']:,} keys "
         f"in {facts['shards']} shards, {locks}, {facts['bytes']:,} bytes."
     )
-    return f"{words}\nwarning: {_loss_warning(facts['doubtful'])}" if facts["doubtful"] else words
+    return (
+        f"{message}\nwarning: {_loss_warning(facts['doubtful'])}" if facts["doubtful"] else message
+    )
 
 
 def _loss_warning(groups: list[int]) -> str:
+    """Return the warning for groups that were saved from fewer than a majority of
+    their replicas.
+    """
     from ringleader.node.backup.file import name_of
 
-    return f"no majority was read of {', '.join(map(name_of, groups))}.  {LOSS_WARNING}"
+    return f"no majority was read of {', '.join(map(name_of, groups))}. {LOSS_WARNING}"

@@ -29,8 +29,9 @@ if TYPE_CHECKING:
     from ringleader.cli.cluster.load import BenchPlan, BenchResult
 
 DEFAULT_ADDRESS = "127.0.0.1:7000"
-#: Seconds without output after which processes count as stuck, and seconds that they get to end.
+#: How long the client processes may print nothing before they count as stuck.
 READY_SECONDS = 120.0
+#: How long a client process gets to exit.
 LAST_SECONDS = 30.0
 
 
@@ -39,13 +40,14 @@ class BenchError(RingleaderError, RuntimeError):
 
 
 class _Mix(click.ParamType[dict[str, float]]):
-    """`set=1,get=9`"""
+    """The type of the --mix option: a weight for each kind of command, such as `set=1,get=9`."""
 
     name = "mix"
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> dict[str, float]:
+        """Parse the option's text into a weight for each kind of command."""
         from ringleader.cli.cluster.load import KINDS
 
         if isinstance(value, dict):
@@ -71,7 +73,7 @@ class _Mix(click.ParamType[dict[str, float]]):
 @click.command()
 @click.option(
     "--at", "addresses", multiple=True, metavar="HOST:PORT",
-    help="Address of a node.  Repeat it to spread the clients over several nodes.  "
+    help="Address of a node. Repeat it to spread the clients over several nodes. "
     f"[default: all nodes of the cluster, or {DEFAULT_ADDRESS} if none is found]",
 )  # fmt: skip
 @dir_option
@@ -81,7 +83,7 @@ class _Mix(click.ParamType[dict[str, float]]):
 )
 @click.option(
     "--clients", type=click.IntRange(1, 20_000), default=32, show_default=True,
-    help="Number of connections.  Each waits for the replies before it sends more.",
+    help="Number of connections. Each waits for the replies before it sends more.",
 )  # fmt: skip
 @click.option(
     "--pipeline", type=click.IntRange(1, 10_000), default=1, show_default=True,
@@ -98,7 +100,7 @@ class _Mix(click.ParamType[dict[str, float]]):
 )  # fmt: skip
 @click.option(
     "--keys", type=click.IntRange(1, 10**12), default=100_000, show_default=True,
-    help="Number of different keys: bench:000000000000 and so on.  Each command draws one of them "
+    help="Number of different keys: bench:000000000000 and so on. Each command draws one of them "
     "at random, and all are equally likely.",
 )  # fmt: skip
 @click.option("--fill", is_flag=True, help="Write every key once before the measurement.")
@@ -111,16 +113,16 @@ class _Mix(click.ParamType[dict[str, float]]):
 )
 @click.option(
     "--rate", type=click.FloatRange(0.001), default=None,
-    help="Commands per second, even if the server is slower.  The latency of a late command counts "
+    help="Commands per second, even if the server is slower. The latency of a late command counts "
     "from the time at which it was due.  [default: as fast as replies arrive]",
 )  # fmt: skip
 @click.option(
     "--warmup", type=click.FloatRange(0), default=0.0, metavar="SECONDS",
-    help="Seconds before the measurement begins.",
+    help="Seconds of load before the measurement begins.",
 )  # fmt: skip
 @click.option(
     "--processes", type=click.IntRange(1, 256), default=1, show_default=True,
-    help="Number of client processes.  Each uses one core.",
+    help="Number of client processes. Each uses one core.",
 )  # fmt: skip
 @click.option(
     "--seed", type=click.IntRange(0, 2**63), default=0, help="Seed for the choice of keys."
@@ -135,7 +137,7 @@ class _Mix(click.ParamType[dict[str, float]]):
 )  # fmt: skip
 @click.option(
     "--insecure", is_flag=True,
-    help="Use TLS without checking the server's certificate.  Any server then gets the password.",
+    help="Use TLS without checking the server's certificate. Any server then gets the password.",
 )  # fmt: skip
 @json_option
 def bench(
@@ -153,7 +155,7 @@ def bench(
 ) -> None:
     """Measure throughput and latency of a cluster, or of any Redis server.
 
-    This writes and reads keys that begin with "bench:".  Exit codes: 0 success; 1 some commands
+    This writes and reads keys that begin with "bench:". Exit codes: 0 success; 1 some commands
     failed; 2 the benchmark could not run.
     """
     directory = cluster_directory(directory, file, {"--at": addresses or None}, required=False)
@@ -197,7 +199,7 @@ def bench(
 def _nodes(
     addresses: tuple[str, ...], directory: str | None, file: str | None
 ) -> tuple[list[tuple[str, int]], str, str | None]:
-    """The servers' addresses, their password, and their TLS authority (None: no TLS)."""
+    """Return the servers' addresses, their password, and their TLS authority (None without TLS)."""
     if directory is not None or file is not None:
         from ringleader.cli.cluster.finding import cluster_of
 
@@ -221,7 +223,7 @@ def _nodes(
 
 
 def _parts(plan: BenchPlan, processes: int) -> list[BenchPlan]:
-    """The part of the load for each process."""
+    """Divide a benchmark's clients, commands, rate and keys to fill among the client processes."""
     from dataclasses import replace
 
     def share(total: int, number: int) -> int:
@@ -243,7 +245,7 @@ def _parts(plan: BenchPlan, processes: int) -> list[BenchPlan]:
 
 
 def run_load(plan: BenchPlan, processes: int) -> BenchResult:
-    """Run the load in `processes` processes, with a progress bar.
+    """Run a benchmark in client processes, show a progress bar, and return the merged results.
 
     Raises:
         BenchError: a process could not connect, or ended early.
@@ -272,9 +274,11 @@ def run_load(plan: BenchPlan, processes: int) -> BenchResult:
             ).start()
         with working("writing the keys" if plan.fill else "connecting"):
             for _ in workers:
-                _, said = _next_message(queue, set())
-                if "ready" not in said:
-                    raise BenchError(f"the benchmark cannot start: {said.get('failed', said)}")
+                _, message = _next_message(queue, set())
+                if "ready" not in message:
+                    raise BenchError(
+                        f"the benchmark cannot start: {message.get('failed', message)}"
+                    )
         for worker in workers:
             assert worker.stdin is not None
             worker.stdin.write("go\n")
@@ -283,18 +287,18 @@ def run_load(plan: BenchPlan, processes: int) -> BenchResult:
             states: dict[int, dict[str, Any]] = {}
             finished: set[int] = set()
             while len(finished) < len(workers):
-                number, said = _next_message(queue, finished)
-                if "result" in said:
-                    result.merge(said["result"])
+                number, message = _next_message(queue, finished)
+                if "result" in message:
+                    result.merge(message["result"])
                     finished.add(number)
-                elif "done" in said:
-                    states[number] = said
+                elif "done" in message:
+                    states[number] = message
                     show(
                         sum(state["done"] for state in states.values()),
                         sum(state["errors"] for state in states.values()),
                     )
                 else:
-                    raise BenchError(f"a client process ended early: {said}")
+                    raise BenchError(f"a client process ended early: {message}")
         return result
     finally:
         for worker in workers:
@@ -313,7 +317,7 @@ def run_load(plan: BenchPlan, processes: int) -> BenchResult:
 def _listen(
     number: int, lines: IO[str], queue: SimpleQueue[tuple[int, dict[str, Any] | None]]
 ) -> None:
-    """Queue the messages of one process, and None when it ends."""
+    """Put each JSON line that one client process prints into the queue, and None when it ends."""
     try:
         for line in lines:
             queue.put((number, json.loads(line)))
@@ -325,25 +329,27 @@ def _listen(
 def _next_message(
     queue: SimpleQueue[tuple[int, dict[str, Any] | None]], finished: set[int]
 ) -> tuple[int, dict[str, Any]]:
-    """The next message of any process.  Only finished processes may end.
+    """Wait for the next message from any client process, and return it with that process's number.
 
     Raises:
         BenchError: an unfinished process ended, or there was no message in time.
     """
     while True:
         try:
-            number, said = queue.get(timeout=READY_SECONDS)
+            number, message = queue.get(timeout=READY_SECONDS)
         except Empty:
             raise BenchError(f"no client process has reported for {READY_SECONDS:.0f} s") from None
-        if said is not None:
-            return number, said
+        if message is not None:
+            return number, message
         if number not in finished:
             raise BenchError("a client process ended early: see its output above")
 
 
 @contextmanager
 def _progress(plan: BenchPlan) -> Iterator[Callable[[int, int], None]]:
-    """A function that shows the numbers of commands and of errors so far."""
+    """Show a progress bar, and provide a function that updates its counts of
+    commands and errors.
+    """
     with working("measuring", seconds=None if plan.requests else plan.warmup + plan.seconds) as bar:
         begun = time.monotonic()
 
@@ -358,7 +364,7 @@ def _progress(plan: BenchPlan) -> Iterator[Callable[[int, int], None]]:
 
 
 def _rows(result: BenchResult) -> list[tuple[str, Any]]:
-    """The histogram of each kind, and of all kinds together if there are several."""
+    """Return the latency histogram of each kind of command, and their sum if there are several."""
     from ringleader.cli.cluster.histogram import Histogram
     from ringleader.cli.cluster.load import KINDS
 
@@ -372,7 +378,7 @@ def _rows(result: BenchResult) -> list[tuple[str, Any]]:
 
 
 def table(result: BenchResult) -> RenderableType:
-    """A line for each kind."""
+    """Return a table of the throughput and latencies of a benchmark, by kind of command."""
     from rich.table import Table
 
     from ringleader.cli.tables import TABLE_STYLE
@@ -393,7 +399,10 @@ def table(result: BenchResult) -> RenderableType:
 
 
 def summary(plan: BenchPlan, processes: int, result: BenchResult) -> dict[str, Any]:
-    """The output of --json: times in ms, the histogram as [upper bound in us, count]."""
+    """Return the settings and results of a benchmark as the object that --json prints.
+
+    Latencies are in milliseconds. A histogram is a list of [upper bound in microseconds, count].
+    """
     from ringleader.cli.cluster.histogram import QUANTILES, upper_us
 
     kinds = {}

@@ -1,4 +1,7 @@
-"""`ringleader cluster`: its commands and their options.  `errands` carries them out."""
+"""Declares the subcommands of `ringleader cluster`, with their options and help texts.
+
+`admin_commands` carries them out.
+"""
 
 from __future__ import annotations
 
@@ -17,23 +20,32 @@ from ringleader.cli.cluster.upgrade import upgrade
 def cluster() -> None:
     """Grow, shrink and change a running cluster.
 
-    These commands need the cluster's admin.key, which is in every node's directory.  --dir may
-    also name a directory with a copy of that file.  A copy works until the key changes: with
-    `rotate-key`, and whenever a node is removed.
+    These commands need the cluster's admin.key, which is in every node's data directory. --dir may
+    also name a directory with a copy of that file. A copy works until the key changes, which
+    happens with `rotate-key` and whenever a node is removed.
 
-    It is safe to repeat a command.  Ctrl-C stops the watching, not the work.  Exit codes: 0 done;
-    1 not yet; 2 refused, with the reason on standard error and nothing changed.
+    A change that moves replicas runs in the cluster as a job, and the command shows its progress.
+    Ctrl-C stops only the command: the job continues. It is safe to repeat a command.
+
+    Exit codes: 0 done; 1 not done yet; 2 refused, with the reason on standard error and nothing
+    changed.
     """
 
 
 _dry_run = click.option("--dry-run", is_flag=True, help="Show the plan, and change nothing.")
 _wait = click.option(
-    "--wait", metavar="TIME", help="Stop watching after this time, such as 0 or 10m."
+    "--wait",
+    metavar="TIME",
+    help="Wait at most this long, such as 0 or 10m, and exit with 1 if the work is not done. "
+    "The cluster continues the work.  [default: no limit]",
 )
 
 
 def _admin_command(declared: Callable[[], None]) -> click.Command:
-    """Make a command of a function that has only its name, help and options."""
+    """Register a subcommand of `ringleader cluster` with the name, help and options of a function.
+
+    The function's body is never run. `admin_commands.run` does the work.
+    """
     name = declared.__name__.rstrip("_").replace("_", "-")
 
     @cluster.command(name)
@@ -51,27 +63,43 @@ def _admin_command(declared: Callable[[], None]) -> click.Command:
 
 
 @_admin_command
-@click.option("--watch", is_flag=True, help="First watch all jobs to their end.")
+@click.option("--watch", is_flag=True, help="First show the progress of all jobs until they end.")
 @_wait
 def status() -> None:
-    """Show the nodes, the policy and the jobs.
+    """Show the cluster's nodes, settings and jobs.
 
-    A move that has stood still for 30 seconds is shown with the reason.  The exit code is 1 if
-    there is a problem.
+    A move that has made no progress for 30 seconds is shown with the reason. The exit code is 1 if
+    the cluster has a problem.
+
+    This command asks the cluster's coordinator. To ask every node directly, and to list the shards,
+    use `ringleader status`.
     """
 
 
 @_admin_command
 @click.argument("name")
-@click.option("--dc", metavar="NAME", help="Its datacenter.  Default: the only one.")
-@click.option("--zone", metavar="NAME", default="", help="Its zone.")
-@click.option("--weight", default=1.0, show_default=True, help="Its share, relative to others.")
+@click.option(
+    "--dc", metavar="NAME", help="Datacenter of the new node.  [default: the cluster's only one]"
+)
+@click.option(
+    "--zone",
+    metavar="NAME",
+    default="",
+    help="Zone of the new node. The replicas of a shard are spread over zones.",
+)
+@click.option(
+    "--weight",
+    default=1.0,
+    show_default=True,
+    help="The node's share of the replicas, relative to the weights of the other nodes.",
+)
 @_dry_run
 def add() -> None:
-    """Invite a machine, and print the command with which it joins.
+    """Invite a new node, and print the command with which it joins.
 
-    The secret admits one machine, within an hour.  Another `add` of the name replaces it, and
-    `remove` withdraws it.
+    Run the printed `ringleader join` command on the new machine within an hour. Replicas then move
+    to the node. The command contains a secret that admits one machine. Another `add` of the same
+    NAME replaces the secret, and `remove` withdraws it.
     """
 
 
@@ -80,37 +108,51 @@ def add() -> None:
 @_dry_run
 @_wait
 def set_() -> None:
-    """Change a node, or the cluster's policy.
+    """Change a node's settings, or those of the whole cluster.
 
     \b
-    Of a node, as in `set eu-1 weight=2 zone=eu-c`:
-      weight, dc, zone    replicas move to match
+    Settings of a node, as in `set eu-1 weight=2 zone=eu-c`:
+      weight          its share of the replicas; replicas move to match
+      dc, zone        its datacenter and zone; replicas move to match
       host, port, peer-port, http-port, locks-port, second-port
-                          one node at a time: restart it next.  If that fails,
-                          correct the address, and start it again.  Without a
-                          quorum, use `ringleader readdress`
+                      its addresses. Change one node at a time, and then restart
+                      it. If that fails, correct the address and start it again.
+                      Without a quorum, use `ringleader readdress`.
 
     \b
-    Of the cluster, as in `set replicas eu=3,us=2`:
-      replicas        of each shard: a number, or one for each datacenter
-      lock-replicas   of the lock service; 0: up to five
-      leaders         datacenters, best first: eu,us
-      rate            what one node sends for moves: 32MB/s
-      moves           at a time, to one node and from one node: 2
-      repair-after    when a dead node's replicas are made anew: 30m, or never
-      moved           who gets -MOVED: auto (cluster clients), always, never
+    Settings of the cluster, as in `set replicas eu=3,us=2`:
+      replicas        replicas of each shard: a number, or one per datacenter
+      lock-replicas   replicas of the lock service; 0 chooses up to five
+      leaders         datacenters for leaders, best first, such as eu,us
+      rate            the most that one node sends for moves, such as 32MB/s
+      moves           the most moves at a time to one node, and from one node
+      repair-after    how long a node may be down before its replicas are rebuilt
+                      on other nodes, such as 30m, or never
+      moved           which clients are redirected with -MOVED: auto (only Redis
+                      Cluster clients), always or never
     """
 
 
 @_admin_command
 @click.argument("node")
-@click.option("--for", "time", metavar="TIME", default="1h", show_default=True, help="0 ends it.")
+@click.option(
+    "--for",
+    "time",
+    metavar="TIME",
+    default="1h",
+    show_default=True,
+    help="How long the node stays drained, such as 90s, 30m or 2h. 0 ends the drain.",
+)
 @_dry_run
 @_wait
 def drain() -> None:
-    """Prepare a node for a stop: others lead, its data stays, and no repair begins.
+    """Move all leaders off a node, so that it can be stopped for a while.
 
-    The command fails unless every group keeps an up-to-date majority without the node.
+    The node keeps its replicas. While it is drained, they are not rebuilt on other nodes, even if
+    it is down.
+
+    The command exits with 1 unless the node is safe to stop, which means that every shard, the lock
+    service and the cluster map keep an up-to-date majority without it.
     """
 
 
@@ -119,13 +161,17 @@ def drain() -> None:
 @click.option(
     "--gone",
     is_flag=True,
-    help="It is lost for good: where it has one of two replicas, the other goes on alone.  "
-    "This cannot be cancelled.",
+    help="Declare that NODE is down and lost for good. Where it has one of two replicas, the "
+    "other continues alone. This cannot be cancelled.",
 )
 @_dry_run
 @_wait
 def remove() -> None:
-    """Move everything off a node, dead or alive, and forget it."""
+    """Move all replicas off a node, and remove it from the cluster.
+
+    NODE may be up or down. At the end, the command says whether its machine is safe to shut down.
+    If NODE is invited but has not joined, its invitation is withdrawn.
+    """
 
 
 @_admin_command
@@ -134,9 +180,10 @@ def remove() -> None:
 @_dry_run
 @_wait
 def replace() -> None:
-    """Give NEW exactly the replicas of OLD, dead or alive, and forget OLD.
+    """Move all replicas of node OLD to node NEW, and remove OLD.
 
-    A new name is invited as by `add`, with the place and weight of OLD.
+    OLD may be up or down. If NEW is not in the cluster yet, it is invited as by `add`, with the
+    datacenter, zone and weight of OLD. The moves then begin when it joins.
     """
 
 
@@ -144,24 +191,34 @@ def replace() -> None:
 @_dry_run
 @_wait
 def rebalance() -> None:
-    """Give every node its share: after a cancel, a repair or a split."""
+    """Move replicas and leaders until every node has its share.
+
+    A node's share follows from its weight and its zone. Use this after a cancelled job, a repair or
+    a split. Adding or removing a node rebalances the cluster by itself.
+    """
 
 
 @_admin_command
 def plan() -> None:
-    """Show the moves that are left until every node has its share."""
+    """Show the moves that `rebalance` would make, and change nothing.
+
+    The list includes the remaining moves of running jobs.
+    """
 
 
 @_admin_command
 @_dry_run
 def pause() -> None:
-    """Halt all moves, splits and repairs."""
+    """Halt all moves of replicas, splits and repairs until `resume`.
+
+    The cluster keeps serving clients.
+    """
 
 
 @_admin_command
 @_dry_run
 def resume() -> None:
-    """Go on after a pause."""
+    """Continue the moves, splits and repairs after `pause`."""
 
 
 @_admin_command
@@ -169,9 +226,11 @@ def resume() -> None:
 @_dry_run
 @_wait
 def cancel() -> None:
-    """End a job.  Copies under way are dropped; what has moved stays.
+    """Cancel a running job.
 
-    A node that was leaving stays, and `replicas` goes back.  Other settings remain.
+    JOB is the number that `ringleader cluster status` shows. Unfinished copies are dropped, and
+    replicas that have already moved stay where they are. A node that the job was removing stays in
+    the cluster, and a change of `replicas` is undone. Other settings keep their new values.
     """
 
 
@@ -180,14 +239,24 @@ def cancel() -> None:
 def rotate_key() -> None:
     """Replace the admin key, so that all copies of admin.key stop working.
 
-    Running nodes rewrite their admin.key at once, and stopped ones when they return.  If --dir has
-    a copy, it gets the new key too.  Secrets for joining that are still unused end.
+    Running nodes rewrite their admin.key at once, and stopped ones when they return. If --dir has a
+    copy of the file, that copy gets the new key too. Secrets from `add` or `replace` that are still
+    unused stop working.
     """
 
 
 @_admin_command
-@click.option("--shards", type=int, required=True, help="How many there should be.")
+@click.option(
+    "--shards",
+    type=int,
+    required=True,
+    help="Number of shards that the cluster should have in the end.",
+)
 @_dry_run
 @_wait
 def split() -> None:
-    """Split shards in halves, one at a time.  This cannot be undone."""
+    """Split shards in halves, one at a time, to get more shards.
+
+    This cannot be undone, because shards cannot be merged. Each shard pauses briefly when it is
+    split. No data leaves its node, so run `rebalance` afterwards.
+    """

@@ -35,7 +35,7 @@ PLAIN_WIDTH = 96
 
 
 def _check_pictures(plot: str | None, force: bool, latency_plot: str | None) -> None:
-    """Refuse at the start a picture that could not be written at the end."""
+    """Refuse to start the demo if one of its pictures could not be written at the end."""
     from ringleader.cli.plots import check_output
 
     for flag, path, replaces in (("--plot", plot, force), ("--latency-plot", latency_plot, True)):
@@ -49,7 +49,9 @@ def _check_pictures(plot: str | None, force: bool, latency_plot: str | None) -> 
 def _show_store(
     out: Console, paths: list[bytes], nodes_per_dc: int, picture: str | None
 ) -> dict[str, Any]:
-    """Run the store's steps, and end on the verdict.  Returns the figures."""
+    """Run the demo's steps with the store, print whether writes were lost, and
+    return the figures.
+    """
     from ringleader.cli.cluster import demo_cluster
 
     outcome = demo_cluster.run(out, paths, nodes_per_dc)
@@ -67,7 +69,9 @@ def _show_store(
 
 
 def _program() -> str:
-    """What starts this ringleader in the user's shell, where its environment may not be active."""
+    """Return the shell command that starts this ringleader, even if its environment
+    is not active.
+    """
     found = shutil.which("ringleader")
     if found and os.path.dirname(found) == os.path.dirname(sys.executable):
         return "ringleader"
@@ -95,7 +99,7 @@ def _program() -> str:
 @click.option(
     "--cluster/--no-cluster",
     default=True,
-    help="Run the replicated store.  --no-cluster shows only placement, with all its tables.",
+    help="Run the replicated store. --no-cluster shows only placement, with all its tables.",
 )
 @click.option(
     "--nodes-per-dc",
@@ -109,7 +113,7 @@ def _program() -> str:
     metavar="FILE",
     default="ringleader-demo.png",
     show_default=True,
-    help="Draw the store's latency over time to FILE, a .png or .svg file.  An existing file is "
+    help="Draw the store's latency over time to FILE, a .png or .svg file. An existing file is "
     "replaced; -: no picture.",
 )
 @json_option
@@ -125,7 +129,7 @@ def demo(
 ) -> None:
     """Place keys, kill a datacenter of a replicated store, and check that nothing is lost.
 
-    Everything runs on this machine, and needs no input files.  With --json, the text goes to
+    Everything runs on this machine, and needs no input files. With --json, the text goes to
     standard error.
 
     Exit codes: 0 no acknowledged write was lost; 1 one was lost; 2 the demo could not run.

@@ -30,7 +30,7 @@ NO_CONNECTION = "no connection"
 
 @dataclass(frozen=True)
 class TimedWrite:
-    """One write of a client.
+    """The record of one SET that a client of the demo sent, with its times and its outcome.
 
     Attributes:
         dc: the client's datacenter.
@@ -46,10 +46,12 @@ class TimedWrite:
 
     @property
     def slot(self) -> int:
+        """The Redis Cluster hash slot of the written key."""
         return redis_slot(self.key.encode())
 
     @property
     def value(self) -> bytes:
+        """The value that the client wrote, which follows from the key and the datacenter."""
         return _value_of(self.key, self.dc)
 
 
@@ -59,7 +61,8 @@ def _value_of(key: str, dc: str) -> bytes:
 
 @dataclass
 class Timeline:
-    """All writes, and when the datacenter was killed and restarted and when a node joined.
+    """The record of a demo: all writes, and the times of the kill, the restart and
+    the new node's join.
 
     Times are seconds since the clients began.
     """
@@ -70,16 +73,19 @@ class Timeline:
     joined: float = float("inf")
 
     def acknowledged(self) -> list[TimedWrite]:
+        """Return the writes that the store has acknowledged."""
         return [write for write in self.writes if not write.failure]
 
     def during_outage(self) -> list[TimedWrite]:
-        """The acknowledged writes that began and ended while the datacenter was down."""
+        """Return the acknowledged writes that began and ended while the datacenter was down."""
         return [
             w for w in self.acknowledged() if self.killed < w.begun and w.ended < self.restarted
         ]
 
     def pauses(self, shard_of_slot: Sequence[int]) -> dict[int, float]:
-        """For each shard, the seconds from the kill until it acknowledged a new write."""
+        """Return for each shard the seconds from the datacenter's kill to its next
+        acknowledged write.
+        """
         found: dict[int, float] = {}
         for write in self.during_outage():
             shard = shard_of_slot[write.slot]
@@ -102,7 +108,7 @@ class Writers:
         self._thread = threading.Thread(target=lambda: asyncio.run(self._run()), daemon=True)
 
     def now(self) -> float:
-        """Seconds since the clients began."""
+        """Return the seconds since the clients began to write."""
         return time.perf_counter() - self._begun
 
     def __enter__(self) -> Writers:
@@ -119,6 +125,9 @@ class Writers:
         )
 
     async def _write(self, dc: str) -> None:
+        """Run one client: write new keys through a node of this datacenter, and
+        record each outcome.
+        """
         connection: RespConnection | None = None
         while not self._stop.is_set():
             key, begun, failure = f"demo:{next(self._numbers)}", self.now(), ""
@@ -141,7 +150,9 @@ class Writers:
 
 
 async def pipeline(address: Address, commands: list[Command]) -> list[Any]:
-    """Send commands that are safe to repeat all at once, and return their replies.
+    """Send Redis commands to a node all at once, and return their replies.
+
+    After any failure all commands are sent again, so they must be safe to repeat.
 
     Raises:
         LocalClusterError: one of them still fails after `RETRY_SECONDS`.
@@ -158,7 +169,7 @@ async def pipeline(address: Address, commands: list[Command]) -> list[Any]:
 
 
 async def latency_ms(address: Address, keys: Sequence[bytes]) -> dict[str, float]:
-    """The median latency of a write, and of each kind of read, over these keys.
+    """Measure the median latency of a write, a linearizable read and a READONLY read at one node.
 
     Raises:
         LocalClusterError: a command still fails after `RETRY_SECONDS`.
@@ -184,7 +195,9 @@ async def latency_ms(address: Address, keys: Sequence[bytes]) -> dict[str, float
 
 
 async def _retried(address: Address, work: Callable[[RespConnection], Awaitable[_T]]) -> _T:
-    """Do the work on a new connection until it succeeds, because leaders may change at any time."""
+    """Call `work` with a new connection until it succeeds, because leaders may
+    change at any time.
+    """
     deadline = time.perf_counter() + RETRY_SECONDS
     while True:
         try:

@@ -1,6 +1,6 @@
 """The store of `ringleader demo`: it runs in three datacenters, one of which is killed.
 
-The nodes are real processes on this machine, with simulated delays between the datacenters.  Every
+The nodes are real processes on this machine, with simulated delays between the datacenters. Every
 acknowledged write is read back three times: while the datacenter is down, after its restart, and
 after a node has joined.
 """
@@ -42,7 +42,7 @@ from ringleader.runtime.monitor.collect import collect_status, is_serving
 DCS = ("eu", "us", "ap")
 HOME = "eu"  #: the leaders' datacenter, which is killed
 SHARDS = 6
-#: The most file paths to load as keys.  Each value is the file's size.
+#: The most file paths to load as keys. Each value is the file's size.
 LOADED_KEYS = 5_000
 #: The number of commands of each kind whose median latency is shown.
 ROUNDS = 5
@@ -51,13 +51,13 @@ OUTAGE_SECONDS = 2.0
 #: How long the store may take to start, to elect leaders, or to catch up.
 WAIT_SECONDS = 60.0
 POLL_SECONDS = 0.2
-#: The base ports to choose from.  They are below those that the system gives out.
+#: The base ports to choose from. They are below those that the system gives out.
 BASE_PORTS = range(21_000, 32_000, 500)
 
 
 @dataclass
 class DemoOutcome:
-    """What the store acknowledged, and what was found again.
+    """The result of the demo: the writes that the store acknowledged, and those that were lost.
 
     Attributes:
         loaded: the keys and values that were stored before the clients began.
@@ -75,13 +75,14 @@ class DemoOutcome:
 
     @property
     def verdict(self) -> str:
+        """The demo's last sentence, which says whether any acknowledged write was lost."""
         if self.lost:
             share = f"{len(self.lost):,} of the {self.checked:,}"
             return f"A datacenter died, and the store LOST {share} acknowledged writes."
         return f"A datacenter died, and none of the {self.checked:,} acknowledged writes was lost."
 
     def figures(self) -> dict[str, Any]:
-        """What --json prints."""
+        """Return the demo's measurements as the object that --json prints."""
         return {
             "latency_ms": self.latency_ms,
             "pauses_s": self.pauses_s,
@@ -93,7 +94,9 @@ class DemoOutcome:
 
 
 def run(out: Console, paths: Sequence[bytes], nodes_per_dc: int) -> DemoOutcome:
-    """Start the store, take it through all steps, and remove it.  Each step prints to `out`.
+    """Start a temporary cluster, kill and restart a datacenter, add a node, and check every write.
+
+    Each step prints to `out`. The cluster is removed at the end.
 
     Args:
         paths: the files whose paths are loaded as keys.
@@ -141,7 +144,7 @@ def _heading(out: Console, text: str) -> None:
 
 
 def _free_base_port(nodes: int) -> int:
-    """A base port for which all ports of the nodes are free."""
+    """Return a base port from which a local cluster of this many nodes finds all its ports free."""
     bases = list(BASE_PORTS)
     first = os.getpid() % len(bases)  # two demos at once should not choose the same
     for base in bases[first:] + bases[:first]:
@@ -156,7 +159,9 @@ def _free_base_port(nodes: int) -> int:
 
 
 def _address(config: ClusterConfig, dc: str) -> Address:
-    """Where the clients of a datacenter connect: to its first node."""
+    """Return the address to which the clients of a datacenter connect, which is its
+    first node's.
+    """
     return next((node.host, node.port) for node in config.nodes if node.dc == dc)
 
 
@@ -172,11 +177,11 @@ def _wait_until(cluster: local.LocalCluster, what: str, is_so: Callable[[], bool
             for name, code in cluster.ended().items():
                 if code != -signal.SIGKILL:
                     last = "\n".join(cluster.tail(name))
-                    raise LocalClusterError(f"node {name} ended.  Its log ends with:\n{last}")
+                    raise LocalClusterError(f"node {name} ended. Its log ends with:\n{last}")
             if time.perf_counter() - begun > WAIT_SECONDS:
                 logs = "\n".join(line for name in cluster.names for line in cluster.tail(name)[-3:])
                 raise LocalClusterError(
-                    f"the demo gave up waiting until {what}, after {WAIT_SECONDS:.0f} s.  "
+                    f"the demo gave up waiting until {what}, after {WAIT_SECONDS:.0f} s. "
                     f"The nodes' logs end with:\n{logs}"
                 )
             time.sleep(POLL_SECONDS)
@@ -184,6 +189,7 @@ def _wait_until(cluster: local.LocalCluster, what: str, is_so: Callable[[], bool
 
 
 def _is_led_from_home(config: ClusterConfig) -> bool:
+    """Return whether all nodes serve, and the leader of every shard is in the `HOME` datacenter."""
     seen = asyncio.run(collect_status(config))
     dc_of = {node["name"]: node["dc"] for node in seen["nodes"]}
     return is_serving(seen) and all(dc_of.get(shard["leader"]) == HOME for shard in seen["shards"])
@@ -193,6 +199,7 @@ def _is_led_from_home(config: ClusterConfig) -> bool:
 
 
 def _start(out: Console, cluster: local.LocalCluster) -> None:
+    """Start the nodes, and wait until they serve with all leaders in the `HOME` datacenter."""
     config = cluster.config
     delays = f"{min(config.wan.values()):g} to {max(config.wan.values()):g} ms"
     out.print(f"{len(config.nodes)} nodes run on this machine, in the datacenters eu, us and ap.")
@@ -203,7 +210,7 @@ def _start(out: Console, cluster: local.LocalCluster) -> None:
 
 
 def _load(out: Console, config: ClusterConfig, paths: Sequence[bytes]) -> dict[bytes, bytes]:
-    """Store file paths with their sizes, and return them."""
+    """Store file paths as keys with the files' sizes as values, and return what was stored."""
     sizes = {}
     for path in paths[:: max(1, len(paths) // LOADED_KEYS)][:LOADED_KEYS]:
         with suppress(OSError):  # a broken link, or a file that is gone
@@ -232,7 +239,9 @@ def _measure(out: Console, config: ClusterConfig) -> dict[str, dict[str, float]]
 
 
 def _keys_held(config: ClusterConfig, dc: str) -> list[bytes]:
-    """Keys that this datacenter's first node holds, so that READONLY reads stay on that node."""
+    """Return keys that a datacenter's first node holds, so that READONLY reads stay
+    on that node.
+    """
     layout = config.layout
     node = next(node for node in config.nodes if node.dc == dc)
     held = {shard.number for shard in layout.of(node.name)}
@@ -242,7 +251,9 @@ def _keys_held(config: ClusterConfig, dc: str) -> list[bytes]:
 
 
 def _kill(out: Console, cluster: local.LocalCluster, writers: Writers) -> list[float]:
-    """Kill the home datacenter.  Returns for how many seconds each shard took no writes."""
+    """Kill the nodes of the `HOME` datacenter, and return how many seconds each
+    shard took no writes.
+    """
     timeline, config = writers.timeline, cluster.config
     names = [node.name for node in config.nodes if node.dc == HOME]
     for name in names:
@@ -255,7 +266,7 @@ def _kill(out: Console, cluster: local.LocalCluster, writers: Writers) -> list[f
 
     _wait_until(cluster, "all shards take writes again", lambda: len(pauses()) == config.shards)
     out.print(
-        f"New leaders are elected.  After {max(pauses()):.1f} s, all shards take writes again."
+        f"New leaders are elected. After {max(pauses()):.1f} s, all shards take writes again."
     )
     with working(f"the clients write without {HOME}", seconds=OUTAGE_SECONDS):
         time.sleep(OUTAGE_SECONDS)
@@ -263,15 +274,17 @@ def _kill(out: Console, cluster: local.LocalCluster, writers: Writers) -> list[f
 
 
 def _restart(out: Console, cluster: local.LocalCluster, writers: Writers) -> None:
+    """Restart the nodes of the `HOME` datacenter, and wait until they lead all shards again."""
     writers.timeline.restarted = writers.now()
     for node in cluster.config.nodes:
         if node.dc == HOME:
             cluster.start_node(node.name)
     took = _wait_until(cluster, f"{HOME} has caught up", lambda: _is_led_from_home(cluster.config))
-    out.print(f"{HOME} restarts.  After {took:.1f} s, it has caught up and leads all shards again.")
+    out.print(f"{HOME} restarts. After {took:.1f} s, it has caught up and leads all shards again.")
 
 
 def _add_node(out: Console, cluster: local.LocalCluster, writers: Writers) -> None:
+    """Add a node to the `HOME` datacenter, and wait until shards have moved to it."""
     writers.timeline.joined = writers.now()
     name, shards = grow(cluster, HOME)
     took = writers.now() - writers.timeline.joined

@@ -37,7 +37,7 @@ NUMPY_BLOCK_KEYS = 64 * BLOCK_KEYS
 
 
 def demo_ring() -> HashRing:
-    """12 nodes in 3 datacenters."""
+    """Return the demo's hash ring, which has 12 nodes in 3 datacenters."""
     return HashRing(
         [
             Node(f"{dc}-{number}", dc=dc, zone=f"{dc}-{'abc'[number % 3]}")
@@ -49,7 +49,7 @@ def demo_ring() -> HashRing:
 
 @working("listing files")
 def file_paths() -> list[bytes]:
-    """Every file path under the Python installation: its library and what is installed in it.
+    """List the path of every file in the Python installation, for use as realistic keys.
 
     Paths are bytes, so names that are not valid UTF-8 also work as keys.
     """
@@ -66,11 +66,13 @@ def file_paths() -> list[bytes]:
     return sorted(paths)
 
 
-# --- the rivals -------------------------------------------------------------------------------
+# --- other implementations to compare with
 
 
 class PythonRing:
-    """A typical Python ring: md5 and bisect."""
+    """A typical hash ring in plain Python, with md5 and bisect, that the demo
+    compares speed with.
+    """
 
     def __init__(self, names: Sequence[str], vnodes: int) -> None:
         points = sorted(
@@ -91,7 +93,7 @@ class PythonRing:
 
 
 def splitmix64(keys: NDArray[np.uint64]) -> NDArray[np.uint64]:
-    """The finalizer of splitmix64: about the cheapest good hash of integers in NumPy."""
+    """Hash an array of integers with the finalizer of splitmix64, about the cheapest good hash."""
     x = keys + np.uint64(0x9E3779B97F4A7C15)
     x ^= x >> np.uint64(30)
     x *= np.uint64(0xBF58476D1CE4E5B9)
@@ -102,7 +104,7 @@ def splitmix64(keys: NDArray[np.uint64]) -> NDArray[np.uint64]:
 
 
 class NumpyRing:
-    """A fast NumPy ring: a vector hash and `np.searchsorted`."""
+    """A hash ring in NumPy, with `np.searchsorted`, that the demo compares speed with."""
 
     def __init__(self, ring: HashRing) -> None:
         self._tokens = ring.tokens
@@ -110,6 +112,7 @@ class NumpyRing:
         self._owners = np.append(owners, owners[0])
 
     def lookup(self, keys: NDArray[np.uint64], out: NDArray[np.uint32]) -> None:
+        """Write the index of the node that owns each key into `out`."""
         for at in range(0, len(keys), NUMPY_BLOCK_KEYS):
             block = slice(at, at + NUMPY_BLOCK_KEYS)
             points = np.searchsorted(self._tokens, splitmix64(keys[block]))
@@ -121,7 +124,7 @@ class NumpyRing:
 
 @dataclass(frozen=True)
 class Candidate:
-    """An implementation to time."""
+    """One implementation whose speed the demo measures: a function that places `key_count` keys."""
 
     name: str
     key_count: int
@@ -129,7 +132,7 @@ class Candidate:
 
 
 def median_ns(candidates: Sequence[Candidate], rounds: int) -> list[float]:
-    """Each contender's nanoseconds per key: the median of alternating rounds."""
+    """Time the implementations in alternating rounds, and return the median ns per key of each."""
     seconds: list[list[float]] = [[] for _ in candidates]
     with working("timing") as bar:
         for done in range(rounds):
@@ -146,7 +149,9 @@ def median_ns(candidates: Sequence[Candidate], rounds: int) -> list[float]:
 
 @dataclass(frozen=True)
 class Moved:
-    """The keys that one change of a ring moved."""
+    """The number of keys that changed their node when a node joined a hash ring,
+    and the ideal number.
+    """
 
     moved: int
     between_old: int  #: moved, but not to the node that joined
@@ -155,7 +160,7 @@ class Moved:
 
 @working("counting the keys that move")
 def movement(before: HashRing, after: HashRing, joined: str, keys: Any) -> Moved:
-    """Count the keys whose node differs."""
+    """Count the keys that change their node when the node `joined` is added to a hash ring."""
     after_names = after.names
     old = np.array([after_names.index(name) for name in before.names], np.uint32)
     owners_before = old[before.lookup(keys)]
@@ -171,15 +176,18 @@ def movement(before: HashRing, after: HashRing, joined: str, keys: Any) -> Moved
 
 @working("counting the keys that move")
 def modulo_movement(before: int, after: int, keys: NDArray[np.uint64]) -> int:
-    """How many keys move when hash(key) % n gets another n."""
+    """Count the keys that change their node under hash(key) % n, when n goes from
+    `before` to `after`.
+    """
     hashes = splitmix64(keys)
     return int((hashes % np.uint64(before) != hashes % np.uint64(after)).sum())
 
 
-# --- the show: each part prints its table, and returns the figures for --json -----------------
+# --- tables: each function prints one, and returns its figures for --json
 
 
 def _show_load(out: Console, ring: HashRing, columns: dict[str, Any]) -> dict[str, Any]:
+    """Print how many keys each node gets, for each set of keys."""
     from ringleader.cli.tables import ascii_only, load_table, loads_of
 
     space, figures = loads_of(ring), {}
@@ -202,6 +210,7 @@ def _show_load(out: Console, ring: HashRing, columns: dict[str, Any]) -> dict[st
 def _show_movement(
     out: Console, ring: HashRing, grown: HashRing, joined: str, columns: dict[str, Any]
 ) -> dict[str, Any]:
+    """Print how many keys move when a node joins, for each set of keys."""
     from rich.box import SIMPLE_HEAD
     from rich.table import Table
 
@@ -236,6 +245,7 @@ def _show_movement(
 def _show_speed(
     out: Console, title: str, candidates: Sequence[Candidate], rounds: int
 ) -> list[dict[str, Any]]:
+    """Time the implementations, and print their speeds."""
     from rich.box import SIMPLE_HEAD
     from rich.table import Table
 
@@ -254,6 +264,7 @@ def _show_speed(
 def _int_candidates(
     ring: HashRing, python: PythonRing, ints: NDArray[np.uint64]
 ) -> list[Candidate]:
+    """Return the implementations to time on integer keys, with ringleader's first."""
     results = np.empty(len(ints), np.uint32)
     numpy, first = NumpyRing(ring), ints[:NUMPY_SAMPLE_KEYS]
     # Spread over the whole column; as bytes, which is what md5 takes.
@@ -276,6 +287,7 @@ def _int_candidates(
 
 
 def _path_candidates(ring: HashRing, python: PythonRing, paths: list[bytes]) -> list[Candidate]:
+    """Return the implementations to time on file paths, with ringleader's first."""
     return [
         Candidate("ringleader, ring.lookup(list)", len(paths), lambda: ring.lookup(paths)),
         Candidate(
@@ -286,7 +298,9 @@ def _path_candidates(ring: HashRing, python: PythonRing, paths: list[bytes]) -> 
 
 
 def show_placement(out: Console, paths: list[bytes], int_count: int, rounds: int) -> dict[str, Any]:
-    """Measure load, movement and speed, and print their tables.  Returns the figures."""
+    """Measure a hash ring's balance, key movement and speed, print tables, and
+    return the figures.
+    """
 
     def heading(text: str) -> None:
         out.print()
@@ -322,13 +336,13 @@ def show_placement(out: Console, paths: list[bytes], int_count: int, rounds: int
 
 
 def summarize_placement(out: Console, figures: dict[str, Any]) -> None:
-    """Print the main figures of `show_placement` as sentences."""
+    """Print the main figures that `show_placement` has measured, in three lines of prose."""
     loads, moved, speeds = (figures[part]["integer keys"] for part in ("load", "movement", "speed"))
     count, ours, python = moved["keys"], speeds[0]["ns_per_key"], speeds[-1]["ns_per_key"]
     took_ms = count * ours / 1e6
     out.print(f"A hash ring places {count:,} keys on {len(loads)} nodes in {took_ms:,.0f} ms.")
-    out.print(f"That is {ours:,.1f} ns for a key.  A ring in plain Python takes {python:,.0f} ns.")
+    out.print(f"That is {ours:,.1f} ns for a key. A ring in plain Python takes {python:,.0f} ns.")
     out.print(
-        f"When a node is added, {moved['moved'] / count:.1%} of the keys move.  "
+        f"When a node is added, {moved['moved'] / count:.1%} of the keys move. "
         f"With hash(key) % n, {moved['moved_by_modulo'] / count:.1%} would."
     )

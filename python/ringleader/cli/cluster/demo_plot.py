@@ -1,4 +1,4 @@
-"""The picture of `ringleader demo`: the latency of every write, over time."""
+"""Draws the picture of `ringleader demo`: the latency of every write, over time."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _INK, _ALERT = "#222831", "#c0392b"
 
 @working("drawing")
 def draw(timeline: Timeline, killed_dc: str, title: str, path: str) -> None:
-    """Draw a dot for each write into a PNG or SVG file."""
+    """Plot the latency of each of the demo's writes over time, and save it as a PNG or SVG file."""
     figure = Figure(figsize=(10, 5), layout="constrained")
     axes = figure.add_subplot()
 

@@ -1,4 +1,4 @@
-"""Fetches a backup from a running cluster.  `node.backup.source` is the other side."""
+"""Downloads a backup from a running cluster. `node.backup.source` serves it on the nodes."""
 
 from __future__ import annotations
 
@@ -20,12 +20,21 @@ _LAYOUT_TIMEOUT_S = 3.0
 
 
 class GroupUnavailableError(Exception):
-    """No replica of a group could serve it.  A later backup may succeed."""
+    """A backup failed because no replica of some group could serve it.
+
+    A later backup may succeed.
+    """
 
 
 class Download:
-    """One backup.  It reads from the nodes in `prefer` where it can, and gives up `timeout_s`
-    after a group's first failure.  It follows moves and splits, also those during the backup."""
+    """Copies a snapshot of every shard, and of the lock service, from a cluster into a backup file.
+
+    The download follows replicas that move and shards that split, also while it runs.
+
+    Args:
+        prefer: the nodes to read from where possible.
+        timeout_s: how long to retry a group after all its replicas have failed once.
+    """
 
     def __init__(
         self,
@@ -37,21 +46,22 @@ class Download:
         timeout_s: float,
     ) -> None:
         self._config = config
-        self._filed = {node.name: node for node in config.nodes}
+        self._file_nodes = {node.name: node for node in config.nodes}
         self._cluster_id = config.identity().cluster_id
         self._writer = writer
         self._with_locks = with_locks
         self._timeout_s = timeout_s
         self._tls = tls(config.tls.ca if config.tls.clients else None)
-        #: Nodes are tried by this, the lowest first.  Each failure raises it.
+        #: Nodes are tried in the order of their ranks, lowest first. A failure raises the rank.
         self._ranks = dict.fromkeys(prefer, -1)
         self._restored: bytes | None = None
 
     async def run(self, report: ReportProgress) -> None:
-        """Write all groups.
+        """Download the snapshot of every group, one after the other, and write it
+        to the backup file.
 
         Raises:
-            Unavailable: see there.
+            GroupUnavailableError: no replica of some group could serve it in time.
             SettingError: a node refuses, or belongs to another cluster.
             StorageError: the file cannot be written.
         """
@@ -67,7 +77,7 @@ class Download:
             await self._copy_group(specs[self._writer.done])
 
     async def _refresh(self) -> bool:
-        """Ask all nodes where the groups are.  Returns whether that has changed."""
+        """Ask all nodes where the groups' replicas are, and return whether that has changed."""
         before = self._config
         for found in await asyncio.gather(*map(self._outline, before.nodes)):
             is_ours = found and (not self._config.epoch or found.cluster_id == self._cluster_id)
@@ -77,7 +87,10 @@ class Download:
         return (self._config.layout, self._config.cell) != (before.layout, before.cell)
 
     async def _outline(self, node: NodeConfig) -> outline.Outline | None:
-        """None after a failure: `_copy_from` meets it again, and reports it."""
+        """Ask one node for the cluster's layout, and return None if that fails.
+
+        The failure is not reported here, because `_copy_from` meets it again if it needs the node.
+        """
         with suppress(OSError, RespError, FormatError):
             connection = await self._open(node.name, _LAYOUT_TIMEOUT_S)
             with closing(connection):
@@ -87,7 +100,10 @@ class Download:
         return None
 
     async def _open(self, name: str, seconds: float) -> RespConnection:
-        """The file's address comes first: it may be the only one that works from here."""
+        """Connect to a node, first at its address in the cluster file and then at its current one.
+
+        The address in the file comes first because it may be the only one that works from here.
+        """
 
         async def at(node: NodeConfig) -> RespConnection:
             password = self._config.password
@@ -95,16 +111,19 @@ class Download:
             return await asyncio.wait_for(opening, seconds)
 
         now = self._config.node(name)
-        filed = self._filed.get(name, now)
-        if (filed.host, filed.port) != (now.host, now.port):
+        from_file = self._file_nodes.get(name, now)
+        if (from_file.host, from_file.port) != (now.host, now.port):
             with suppress(OSError):
-                return await at(filed)
-            del self._filed[name]
+                return await at(from_file)
+            del self._file_nodes[name]
         return await at(now)
 
     async def _copy_group(self, spec: ShardLayout) -> None:
-        """Copy a group, or return when the groups are no longer where they were."""
-        troubles: dict[str, str] = {}
+        """Copy one group from any of its replicas.
+
+        Return without a copy if the layout has changed.
+        """
+        failures: dict[str, str] = {}
         names = spec.replicas[::-1]  # the likely leader comes last: it has the most to do
         until_s = None
         while until_s is None or time.monotonic() < until_s:
@@ -114,22 +133,23 @@ class Download:
                 except StorageError:
                     raise
                 except RespError as error:
-                    troubles[name] = _retryable_reason(name, str(error))
+                    failures[name] = _retryable_reason(name, str(error))
                 except TimeoutError:
-                    troubles[name] = "no answer"
+                    failures[name] = "no answer"
                 except OSError as error:
-                    troubles[name] = describe_error(error)
+                    failures[name] = describe_error(error)
                 self._ranks[name] = self._ranks.get(name, 0) + 2
             if await self._refresh():
                 return None
             until_s = until_s or time.monotonic() + self._timeout_s
             await asyncio.sleep(_PAUSE_S)
-        said = "; ".join(f"{name}: {why}" for name, why in sorted(troubles.items()))
+        details = "; ".join(f"{name}: {why}" for name, why in sorted(failures.items()))
         raise GroupUnavailableError(
-            f"no backup was made: no replica serves {name_of(spec.number)} ({said})"
+            f"no backup was made: no replica serves {name_of(spec.number)} ({details})"
         )
 
     async def _copy_from(self, name: str, spec: ShardLayout) -> None:
+        """Copy the snapshot of one group from the node `name` into the backup file."""
         config, group = self._config, spec.number
         seconds = config.limits.patience_ms / 1000 + 5  # the node's own refusal comes first
         connection = await self._open(name, seconds)
@@ -148,6 +168,10 @@ class Download:
             connection.close()
 
     def _checked(self, name: str, spec: ShardLayout, reply: Any) -> tuple[int, int]:
+        """Check that a node's first reply is for the expected cluster and shard.
+
+        Returns the snapshot's log index and its number of keys or znodes.
+        """
         config = self._config
         match reply:
             case [bytes(cluster), bytes(restored), int(has_cell), int(index), int(count), *more]:
@@ -163,9 +187,17 @@ class Download:
 
 
 def _retryable_reason(name: str, error: str) -> str:
-    """The words for an error that another replica may not have.  Any other is raised."""
-    kind, _, words = error.partition(" ")
+    """Return the text of a node's error reply, if another replica may still serve the backup.
+
+    Raises:
+        SettingError: the node refuses the password or the access, as all others would.
+    """
+    kind, _, message = error.partition(" ")
     if kind in ("NOAUTH", "WRONGPASS", "DENIED", "NOPERM"):
         advice = ": set it on all nodes and here, or use --no-locks" if kind == "NOPERM" else ""
-        raise SettingError(f"{name} refuses: {words}{advice}")
-    return "its release has no backups" if words.startswith("unknown subcommand") else words
+        raise SettingError(f"{name} refuses: {message}{advice}")
+    return (
+        "its release does not support backups"
+        if message.startswith("unknown subcommand")
+        else message
+    )

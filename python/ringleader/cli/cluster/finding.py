@@ -1,4 +1,4 @@
-"""Reads the cluster from the directory or file that `options.cluster_directory` has chosen."""
+"""Loads a cluster's configuration or finds its admin key, given --dir or --config."""
 
 from __future__ import annotations
 
@@ -18,10 +18,15 @@ from ringleader.runtime.peers import admin
 def cluster_of(
     directory: str | None, file: str | None, *, secrets: bool = False, read_only: bool = False
 ) -> ClusterConfig:
-    """From a cluster file, a node's directory, or that of `ringleader up`.  A directory also has
-    the nodes that joined later.
+    """Load a cluster's configuration from a cluster file, a node's directory, or
+    that of `ringleader up`.
 
-    Unless the command `read_only`, a directory that may be a copy is refused.
+    A directory also knows the nodes that joined later, which a cluster file does not.
+
+    Args:
+        secrets: whether to read the passwords too.
+        read_only: whether the command changes nothing. Otherwise a directory that may be a copy is
+            refused, because its addresses could lead to the original cluster.
     """
     if directory is None:
         return load_config(file or "", secrets=secrets)
@@ -29,8 +34,9 @@ def cluster_of(
     if is_node_directory(folder):
         if not (folder / identity.FILE_NAME).exists():
             raise RefusedError(
-                f"{folder} has only a copy of {admin.FILE_NAME}, which serves the commands of "
-                "`ringleader cluster` that change a cluster: give --config, or a node's --dir"
+                f"{folder} has only a copy of {admin.FILE_NAME}, which is enough only for the "
+                "commands of `ringleader cluster` that change a cluster: give --config, or a "
+                "node's --dir"
             )
         if not read_only:
             addresses.check_in_place(folder)
@@ -58,13 +64,19 @@ def _check_map_has_followed(config: ClusterConfig, name: str, directory: Path) -
 
 
 def is_node_directory(directory: Path) -> bool:
-    """Whether this is one node's directory, or has a copy of its key, and no cluster file."""
+    """Return whether a directory has one node's data or a copy of the admin key,
+    but no cluster file.
+    """
     has_own = any((directory / name).exists() for name in (identity.FILE_NAME, admin.FILE_NAME))
     return has_own and not (directory / local.FILE_NAME).exists()
 
 
 def key_directory(directory: str | None, file: str | None) -> str:
-    """Where to look for the admin key: in the directory, or else in that of a node of the file."""
+    """Return the directory in which to look for the cluster's admin key file.
+
+    That is `directory` if it is given. Otherwise it is the data directory of that node of the
+    cluster file which has written its key file last.
+    """
     if directory is not None:
         return directory
     config = load_config(file or "", secrets=False)
@@ -88,11 +100,14 @@ def _check_same_addresses(config: ClusterConfig, directory: Path) -> None:
     if now and not relocation.unchanged(now, addresses.read(directory), map):
         raise RefusedError(
             f"{config.path} has none of the addresses that {directory} knows, so this command "
-            f"could reach another cluster.  {addresses.MOVED_OR_COPIED}"
+            f"could reach another cluster. {addresses.MOVED_OR_COPIED}"
         )
 
 
 def current_config(config: ClusterConfig) -> ClusterConfig:
-    """A local cluster after all changes.  Its file says only how it began."""
+    """Return the configuration of a cluster on this machine, updated by its newest cluster map.
+
+    The cluster file alone describes only how the cluster began.
+    """
     map = standalone.newest_map(config)
     return effective(config, map) if map else config

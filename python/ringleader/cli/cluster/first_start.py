@@ -1,6 +1,6 @@
 """Removes the cluster that a failed first `ringleader up` has made.
 
-Otherwise its cluster file would contradict the options of the next try.  Only what did not exist
+Otherwise its cluster file would contradict the options of the next try. Only what did not exist
 before is removed, and nothing at all once a client has written: nodes can acknowledge writes
 before the whole cluster is ready.
 """
@@ -18,16 +18,18 @@ from ringleader.node import local
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.storage import durable
 
-#: Each path, and for a file its size and the time of its last change.
+#: The paths in a directory. A file has its size and modification time, and a directory has None.
 _Contents = dict[Path, tuple[int, int] | None]
 
 
 class StartAttempt:
-    """One start of the cluster in a directory.
+    """One run of `ringleader up`, which removes a newly made cluster again if it
+    never becomes ready.
 
     Attributes:
-        is_first: the directory had no cluster file.
-        is_kept: the cluster stays.  Set it when the cluster is ready.
+        is_first: whether the directory had no cluster file before.
+        is_kept: whether the cluster stays afterwards. The caller sets this when the cluster is
+            ready.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -37,8 +39,11 @@ class StartAttempt:
 
     @contextlib.contextmanager
     def prepared(self, options: local.Options) -> Iterator[ClusterConfig]:
-        """As `local.prepare`.  Unless it `is_kept`, the cluster is removed after the block, which
-        must have stopped the nodes."""
+        """Create the local cluster's file, or load the existing one, and provide its configuration.
+
+        Unless `is_kept` is set by then, a new cluster is removed after the `with` block, which must
+        have stopped the nodes.
+        """
         if self.is_kept:
             yield local.prepare(self._directory, options)
             return
@@ -86,7 +91,9 @@ class StartAttempt:
 
 
 def _contents(directory: Path) -> _Contents:
-    """The directory, if it exists, and everything in it."""
+    """List a directory and everything below it, with the size and modification time
+    of each file.
+    """
     contents: _Contents = {}
     for path in (directory, *directory.rglob("*")):
         with contextlib.suppress(FileNotFoundError):

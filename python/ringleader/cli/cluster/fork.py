@@ -1,7 +1,7 @@
 """`ringleader fork`: makes a new cluster from copies of node directories.
 
 A node's log holds the keys of its cluster, and copies that were not taken at one moment contradict
-each other.  So no file of a copy is kept: its data goes through a backup and a restore.
+each other. So no file of a copy is kept: its data goes through a backup and a restore.
 """
 
 from __future__ import annotations
@@ -27,35 +27,38 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@click.option("--config", "file", required=True, metavar="FILE", help="The new cluster's file.")
+@click.option(
+    "--config", "file", required=True, metavar="FILE", help="Cluster file of the new cluster."
+)
 @click.option(
     "--from-dir",
     "directories",
     multiple=True,
     type=click.Path(path_type=Path),
     metavar="DIR",
-    help="A copy that is not in data_dir.  It is only read.  Repeat it for each such copy.",
+    help="A copy of a node's directory outside data_dir. It is only read. Repeat the option for "
+    "each such copy.",
 )
-@click.option("--allow-empty", is_flag=True, help="Give up shards that no copy holds.")
+@click.option("--allow-empty", is_flag=True, help="Leave the shards empty that no copy holds.")
 @click.option(
     "--same-addresses",
     is_flag=True,
-    help="Allow addresses that the copies have: the original is in another network, or the copies "
-    "have already run at their new addresses.",
+    help="Allow FILE to use addresses that the copies know. Use this if the original is in "
+    "another network, or if the copies have already run at their new addresses.",
 )
 @json_option
 def fork(
     file: str, directories: Sequence[Path], allow_empty: bool, same_addresses: bool, as_json: bool
 ) -> None:
-    """Make a new cluster from copies of node directories, as for staging.
+    """Make a new cluster from copies of node directories, such as for staging.
 
-    Put the copies into the data_dir of FILE, on one machine.  Together they must hold one replica
-    of each shard.  This command REPLACES them with a directory for each node of FILE.  Run it as
-    the nodes' user.  Then move each new directory to its machine, and start the nodes.
+    Put the copies into the data_dir of FILE, on one machine. Together they must hold one replica
+    of each shard. This command REPLACES them with a directory for each node of FILE. Run it as
+    the nodes' user. Then move each new directory to its machine, and start the nodes.
 
     The new cluster has its own identity and admin key, and it and the original refuse each other.
-    FILE must have other addresses than the original, and the same number of shards.  Everything
-    else may differ.  Without [locks] in FILE, the lock service is left out.
+    FILE must have other addresses than the original, and the same number of shards. Everything
+    else may differ. Without [locks] in FILE, the lock service is left out.
 
     To copy a running cluster, use `ringleader backup` and `ringleader restore` instead.
     """
@@ -65,16 +68,16 @@ def fork(
     from ringleader.storage import durable
 
     config = load_config(file, secrets=False)
-    home = Path(config.data_dir)
-    replaced = sorted(path.parent for path in home.glob(f"*/{identity.FILE_NAME}"))
+    data_dir = Path(config.data_dir)
+    replaced = sorted(path.parent for path in data_dir.glob(f"*/{identity.FILE_NAME}"))
     inside = {path.resolve() for path in replaced}
     kept = [path for path in directories if path.resolve() not in inside]
     _check_directories(config, replaced, kept)
     if not same_addresses:
         _check_addresses(config, [*replaced, *kept])
-    durable.make_directory(home)
+    durable.make_directory(data_dir)
     with backup.reporting() as report:
-        work = Path(tempfile.mkdtemp(prefix="fork-", dir=home))
+        work = Path(tempfile.mkdtemp(prefix="fork-", dir=data_dir))
         try:
             saved = _build(config, [*replaced, *kept], work, report, allow_empty=allow_empty)
         except BaseException:
@@ -89,13 +92,16 @@ def fork(
         print_json(result | {"may_lack_writes": bool(doubtful), "kept": [*map(str, kept)]})
         return
     names = listed([node.name for node in config.nodes])
-    click.echo(f"{config.name} is a new cluster with {count:,} keys.  {home} has {names}.")
+    click.echo(f"{config.name} is a new cluster with {count:,} keys. {data_dir} has {names}.")
     if doubtful:
         click.echo(
             "warning: the last writes may be missing: some shards had no majority of copies."
         )
     if kept:
-        click.echo(f"warning: the original's keys are still in {listed([*map(str, kept)])}.")
+        click.echo(
+            "warning: the secret keys of the original cluster are still in "
+            f"{listed([*map(str, kept)])}."
+        )
     if config.password_file or config.password_env:
         click.echo("Give the new cluster another password than the original has.")
     click.echo("Move each directory to its node's machine, and start the nodes.")
@@ -104,7 +110,7 @@ def fork(
 def _check_directories(
     config: ClusterConfig, replaced: Sequence[Path], kept: Sequence[Path]
 ) -> None:
-    """Refuse if there is no copy, or if a new node's directory holds something else."""
+    """Refuse the fork if there is no copy, or if a new node's directory holds unrelated files."""
     from ringleader.runtime.datadir import identity
 
     if not replaced and not kept:
@@ -118,7 +124,7 @@ def _check_directories(
 
 
 def _check_addresses(config: ClusterConfig, copies: Sequence[Path]) -> None:
-    """Refuse a cluster file that may be the original's."""
+    """Refuse a cluster file that gives a node an address of the original cluster."""
     from ringleader.runtime.datadir import addresses
     from ringleader.runtime.membership.map.effective import stored_map
     from ringleader.runtime.membership.map.relocation import addresses_of
@@ -131,7 +137,7 @@ def _check_addresses(config: ClusterConfig, copies: Sequence[Path]) -> None:
             if name := new.get((host, port)):
                 raise SettingError(
                     f"{config.path}: {name} has an address of the original cluster, {host} port "
-                    f"{port}: give every node a new one.  If the original does not use that "
+                    f"{port}: give every node a new one. If the original does not use that "
                     "address, or is in another network, give --same-addresses"
                 )
 
@@ -144,7 +150,10 @@ def _build(
     *,
     allow_empty: bool,
 ) -> Backup:
-    """Write the directory of each new node into `work`.  The copies are only read."""
+    """Back up the copies, restore each new node's directory below `work`, and return the backup.
+
+    The copies are only read.
+    """
     from ringleader.node.backup.file import Backup
     from ringleader.node.backup.restore import restore
     from ringleader.node.backup.salvage import salvage
@@ -174,7 +183,7 @@ def _build(
 def _install(config: ClusterConfig, replaced: Sequence[Path], work: Path) -> None:
     """Replace the copies with the new directories.
 
-    The directories themselves stay, because they may be links or mount points.  Each loses its
+    The directories themselves stay, because they may be links or mount points. Each loses its
     identity first and gets the new one last, so that no node starts on a mixture.
     """
     from ringleader.runtime.datadir import identity
@@ -198,7 +207,7 @@ def _install(config: ClusterConfig, replaced: Sequence[Path], work: Path) -> Non
                 _move(work / "new" / node.name, config.directory(node.name))
         except BaseException:
             click.echo(
-                f"The fork is unfinished.  The new directories are in {work / 'new'}, and "
+                f"The fork is unfinished. The new directories are in {work / 'new'}, and "
                 f"{work / 'backup'} has all data for `ringleader restore`.",
                 err=True,
             )
@@ -210,6 +219,7 @@ def _install(config: ClusterConfig, replaced: Sequence[Path], work: Path) -> Non
 
 
 def _empty(directory: Path) -> None:
+    """Delete the contents of a node's data directory, but keep the directory itself."""
     from ringleader.runtime.datadir import identity
 
     for name in identity.contents(directory):

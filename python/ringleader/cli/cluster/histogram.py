@@ -1,4 +1,4 @@
-"""Latencies in logarithmic buckets: bounded memory, a bounded relative error, mergeable.
+"""A histogram of latencies with logarithmic buckets, which has a fixed size and can be merged.
 
 As in HdrHistogram (Tene), each power of two of microseconds has 64 equal buckets. So the relative
 error is at most 1/64, from a microsecond to hours.
@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Sequence
 
-#: Bits of a value that are kept.
+#: The number of bits after a value's leading one that choose its bucket.
 _BITS = 6
 _PARTS = 1 << _BITS
 #: Powers of two of microseconds: up to 2**36 us, which is 19 hours.
@@ -20,7 +20,7 @@ QUANTILES = (0.5, 0.9, 0.99, 0.999)
 
 
 class Histogram:
-    """A distribution of latencies.
+    """Counts latencies in logarithmic buckets, to compute quantiles with an error of at most 1/64.
 
     Attributes:
         counts: samples in each bucket.
@@ -37,7 +37,7 @@ class Histogram:
         self.max_us = 0
 
     def add(self, us: int, count: int = 1) -> None:
-        """Add `count` samples of `us` microseconds."""
+        """Record `count` latencies of `us` microseconds each."""
         shift = us.bit_length() - _BITS - 1
         at = us if shift <= 0 else shift * _PARTS + (us >> shift)
         self.counts[at if at < BUCKETS else BUCKETS - 1] += count
@@ -47,7 +47,7 @@ class Histogram:
             self.max_us = us
 
     def merge(self, other: Histogram) -> None:
-        """Add the samples of `other`."""
+        """Add all samples of another histogram to this one."""
         self.counts = [one + two for one, two in zip(self.counts, other.counts, strict=True)]
         self.count += other.count
         self.total_us += other.total_us
@@ -55,11 +55,15 @@ class Histogram:
 
     @property
     def mean_us(self) -> float:
-        """The mean, or NaN if empty."""
+        """The mean latency in microseconds, or NaN if there are no samples."""
         return self.total_us / self.count if self.count else math.nan
 
     def quantile_us(self, share: float) -> float:
-        """The quantile, rounded up to the end of its bucket, or NaN if empty."""
+        """Return the latency in microseconds that the fraction `share` of all
+        samples does not exceed.
+
+        The result is rounded up to the end of its bucket, and is NaN if there are no samples.
+        """
         if not self.count:
             return math.nan
         wanted = max(1, math.ceil(share * self.count - 1e-9))
@@ -71,17 +75,19 @@ class Histogram:
         return float(self.max_us)
 
     def quantiles_us(self, shares: Iterable[float] = QUANTILES) -> list[float]:
-        """Several quantiles."""
+        """Return the latency quantile in microseconds for each of these fractions."""
         return [self.quantile_us(share) for share in shares]
 
     def to_list(self) -> list[list[int]]:
-        """Buckets that are not empty, as [bucket, count], after [total_us, max_us]."""
+        """Serialize the histogram as [total_us, max_us], then [bucket, count] for
+        each used bucket.
+        """
         pairs = [[at, count] for at, count in enumerate(self.counts) if count]
         return [[self.total_us, self.max_us], *pairs]
 
     @classmethod
     def from_list(cls, saved: Sequence[Sequence[int]]) -> Histogram:
-        """Load the result of `to_list`."""
+        """Rebuild a histogram from the list that `to_list` has returned."""
         made = cls()
         made.total_us, made.max_us = saved[0]
         for at, count in saved[1:]:
@@ -91,6 +97,6 @@ class Histogram:
 
 
 def upper_us(bucket: int) -> int:
-    """The largest value of a bucket."""
+    """Return the largest latency, in microseconds, that falls into a bucket of the histogram."""
     shift = max(0, (bucket >> _BITS) - 1)
     return ((bucket - shift * _PARTS + 1) << shift) - 1

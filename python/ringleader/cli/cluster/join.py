@@ -22,6 +22,7 @@ _FILE = click.Path(exists=True, dir_okay=False)
 
 
 def _address(context: click.Context, parameter: click.Parameter, text: str) -> tuple[str, int]:
+    """Parse the ADDRESS argument into a host and a peer port."""
     host, _, port = text.rpartition(":")
     if not host.strip("[]") or not port.isdecimal():
         raise click.BadParameter("write HOST:PEER_PORT, as `ringleader cluster add` prints it")
@@ -35,20 +36,53 @@ def _address(context: click.Context, parameter: click.Parameter, text: str) -> t
     required=True,
     envvar="RINGLEADER_SECRET",
     show_envvar=True,
-    help="From `ringleader cluster add` or `replace`.",
+    help="The secret that `ringleader cluster add` or `replace` has printed.",
 )
-@click.option("--dir", "directory", required=True, metavar="DIR", help="An empty data directory.")
-@click.option("--host", default="", help="Where others reach it.  [default: as ADDRESS sees it]")
+@click.option(
+    "--dir",
+    "directory",
+    required=True,
+    metavar="DIR",
+    help="Data directory of the new node. It must be empty or not exist yet.",
+)
+@click.option(
+    "--host",
+    default="",
+    help="Host name or address at which others reach this node.  [default: the one that the node "
+    "at ADDRESS sees]",
+)
 @click.option("--bind", default="", help="Address to listen on.  [default: --host]")
-@click.option("--port", type=_PORT, metavar="PORT", help="For clients.")
-@click.option("--peer-port", type=_PORT, metavar="PORT", help="For other nodes.")
-@click.option("--http-port", type=_PORT, metavar="PORT", help="For metrics and health.")
-@click.option("--locks-port", type=_PORT, metavar="PORT", help="For the lock service.")
-@click.option("--second-port", type=_PORT, metavar="PORT", help="For cluster clients.")
+@click.option("--port", type=_PORT, metavar="PORT", help="Port for Redis clients.")
+@click.option("--peer-port", type=_PORT, metavar="PORT", help="Port for other nodes.")
+@click.option(
+    "--http-port",
+    type=_PORT,
+    metavar="PORT",
+    help="Port for the console, metrics and health checks.",
+)
+@click.option(
+    "--locks-port",
+    type=_PORT,
+    metavar="PORT",
+    help="Port for ZooKeeper clients of the lock service.",
+)
+@click.option(
+    "--second-port",
+    type=_PORT,
+    metavar="PORT",
+    help="Second port for Redis clients, through which running Redis Cluster clients find new "
+    "nodes.",
+)
 @click.option("--cert", type=_FILE, help="This node's certificate, if the cluster uses TLS.")
-@click.option("--key", type=_FILE, help="Its private key.")
-@click.option("--ca", type=_FILE, help="The authority's certificate, only if nodes use TLS.")
-@click.option("--no-serve", is_flag=True, help="Only write the directory, then exit.")
+@click.option("--key", type=_FILE, help="The private key of --cert.")
+@click.option(
+    "--ca",
+    type=_FILE,
+    help="The certificate authority's certificate. Give it only if nodes use TLS among themselves.",
+)
+@click.option(
+    "--no-serve", is_flag=True, help="Join and write the data directory, then exit without serving."
+)
 @click.option("--until-eof", is_flag=True, hidden=True, help="Stop when standard input ends.")
 def join(
     address: tuple[str, int],
@@ -63,14 +97,17 @@ def join(
     until_eof: bool,
     **ports: int | None,
 ) -> None:
-    """Join a running cluster, and serve.
+    """Join a running cluster as a new node, and run that node.
 
-    ADDRESS is the host and peer port of any node.  The new node takes over that node's ports,
-    settings and passwords, over an encrypted connection.  With --port, its other ports shift by as
-    much.  The settings go to DIR/node.toml, the clients' password to DIR/password.
+    First invite the node with `ringleader cluster add`, which prints this command with its secret.
+    ADDRESS is the host and peer port of any running node.
 
-    After an interruption, repeat the command.  Later starts: `ringleader serve --dir DIR`.  The
-    exit codes are those of `serve`.
+    The new node copies that node's port numbers, settings and passwords, over an encrypted
+    connection. If you give --port, the other ports shift by the same amount. The settings go to
+    DIR/node.toml, and the clients' password to DIR/password.
+
+    After an interruption, repeat the command. To start the node again later, run `ringleader serve
+    --dir DIR`. The exit codes are those of `serve`.
     """
     if bool(cert) != bool(key) or (ca and not cert):
         raise click.UsageError("TLS needs both --cert and --key.")
@@ -88,25 +125,28 @@ def join(
         try:
             _join(address, shared, folder, host, bind, given, Tls(cert, key, ca, peers=bool(ca)))
         except UnreachableError as error:
-            raise TransientStartError(f"{error}.  It is safe to repeat this command") from error
+            raise TransientStartError(f"{error}. It is safe to repeat this command") from error
     if not no_serve:
         click.get_current_context().invoke(serve, directory=directory, until_eof=until_eof)
 
 
-def _terms(newcomer: JoinClient, address: tuple[str, int], tls: Tls) -> JoinTerms:
-    """The first request.  If no peer port answers it, the error says what listens there."""
+def _terms(client: JoinClient, address: tuple[str, int], tls: Tls) -> JoinTerms:
+    """Ask a member of the cluster for the new node's name, default addresses and TLS settings.
+
+    If the address is not a peer port, the error says what listens there instead.
+    """
     from ringleader.cli.cluster import resp, wrong_port
 
     try:
-        return newcomer.terms()
+        return client.terms()
     except (RefusedError, UnreachableError) as error:
         if isinstance(error, RefusedError) and error.__cause__ is None:
             raise  # a node has refused, with its own reason
-        if words := wrong_port.diagnose(address, resp.tls(None, insecure=bool(tls.cert))):
-            raise RefusedError(words) from error
+        if message := wrong_port.diagnose(address, resp.tls(None, insecure=bool(tls.cert))):
+            raise RefusedError(message) from error
         if isinstance(error, UnreachableError) and error.__cause__ is not None:
             raise TransientStartError(
-                f"{error}.  Check that the node runs, and that this is its peer port: "
+                f"{error}. Check that the node runs, and that this is its peer port: "
                 f"{wrong_port.ADDRESS_HINT}"
             ) from error
         raise
@@ -121,6 +161,9 @@ def _join(
     ports: dict[str, int],
     tls: Tls,
 ) -> None:
+    """Check the new node's ports and certificates, join the cluster, and write the
+    data directory.
+    """
     from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
     from ringleader.runtime.membership import joining, standalone
     from ringleader.runtime.membership.map.cluster_map import decode
@@ -129,9 +172,9 @@ def _join(
 
     if host in ("0.0.0.0", "::"):
         raise SettingError(f"nobody can reach --host {host}: give it as --bind")
-    newcomer = joining.JoinClient(address, key, tls)
+    client = joining.JoinClient(address, key, tls)
     with working("asking the cluster"):
-        terms = _terms(newcomer, address, tls)
+        terms = _terms(client, address, tls)
     name, host, ports = terms.name, host or terms.host, joining.ports_for(terms, ports)
     tls = replace(tls, clients=terms.tls_clients)
     if tls.clients and not tls.cert:
@@ -144,9 +187,9 @@ def _join(
     if faults := certificates.check_certificate(alone, name).faults:
         raise SettingError("\n".join(faults))
     with durable.removed_if_empty(folder), working("joining"):
-        welcome = newcomer.apply(folder, host, ports)
-    map = decode(welcome.map)
-    standalone.write_directory(folder, name, key, map, welcome.settings, tls, bind)
+        accepted = client.apply(folder, host, ports)
+    map = decode(accepted.map)
+    standalone.write_directory(folder, name, key, map, accepted.settings, tls, bind)
     count = sum(name in shard.goal for shard in map.shards)
-    coming = "1 shard is on its way" if count == 1 else f"{count} shards are on their way"
+    coming = "1 shard is moving to it" if count == 1 else f"{count} shards are moving to it"
     click.echo(f"{name} joined {map.head.name} at epoch {map.epoch}; {coming}")

@@ -1,8 +1,9 @@
-"""One process of `ringleader bench`: clients that send commands and time the answers.
+"""A client process of `ringleader bench`, which sends Redis commands and times their replies.
 
     python -m ringleader.cli.cluster.load
 
-It reads a plan (JSON), then "go". It writes JSON lines; the last one is the result.
+The process reads a `BenchPlan` in JSON from standard input, connects, and waits for the line "go".
+It writes JSON lines with its progress, and the last line has the result.
 
 A client sends a pipeline of commands of one kind, waits for all replies, and sends the next. With a
 rate, each pipeline has a scheduled start. If slow replies delay it, its latency counts from that
@@ -31,7 +32,7 @@ from ringleader.cli.cluster.pipelines import Address, Owners, Pipeline, key_of, 
 from ringleader.cli.cluster.resp import Command, RespError, describe_error, packed, tls
 from ringleader.runtime.config.slots import SLOTS
 
-#: What a client can do: a write, a linearizable read, a read that may be stale.
+#: The kinds of commands: a write, a linearizable read, and a read that may be stale.
 KINDS = ("set", "get", "readonly")
 REPORT_SECONDS = 0.25
 #: Pause before reconnecting, and between two queries for leaders.
@@ -43,7 +44,7 @@ LAST_SECONDS = 5.0
 
 @dataclass
 class BenchPlan:
-    """The load of one process.
+    """The settings of a benchmark: the servers, the number of clients, and the commands to send.
 
     Attributes:
         nodes: initial addresses, assigned to clients round robin.
@@ -53,7 +54,8 @@ class BenchPlan:
         seconds, requests: stop at the first of these limits; 0: no limit.
         rate: commands per second of this process; 0: as fast as replies arrive.
         warmup: seconds that are not counted.
-        ca, insecure: as in `resp.tls`.
+        ca: the file of the certificate authority to trust; "": the system's; None: no TLS.
+        insecure: use TLS without checking the server's certificate.
     """
 
     nodes: list[Address]
@@ -77,25 +79,25 @@ class BenchPlan:
 
     @classmethod
     def from_json(cls, text: str) -> BenchPlan:
-        """Load the result of `json.dumps(asdict(plan))`."""
+        """Rebuild the settings of a benchmark from `json.dumps(asdict(plan))`."""
         given = json.loads(text)
         given["nodes"] = [(host, port) for host, port in given["nodes"]]
         return cls(**given)
 
     def tls(self) -> ssl.SSLContext | None:
-        """The TLS context, or None without TLS."""
+        """Return the TLS context for the benchmark's connections, or None if they use no TLS."""
         return tls(self.ca, insecure=self.insecure)
 
 
 @dataclass
 class BenchResult:
-    """The measurements of a run.
+    """The latencies and errors that a benchmark has measured.
 
     Attributes:
         seconds: measured time, without the warm-up.
         histograms: latencies by kind. Each command counts with its whole pipeline's latency.
         errors: counts by the error's first word, or by the kind of connection failure.
-        examples: the first text of each.
+        examples: the first message of each kind of error.
         late_us: with a rate, the longest delay that this process itself caused. If it is large, the
             client is the bottleneck.
     """
@@ -107,6 +109,7 @@ class BenchResult:
     late_us: int = 0
 
     def to_json(self) -> dict[str, Any]:
+        """Return the measurements as plain data, which `merge` accepts in the parent process."""
         return {
             "seconds": self.seconds,
             "histograms": {kind: each.to_list() for kind, each in self.histograms.items()},
@@ -116,7 +119,7 @@ class BenchResult:
         }
 
     def merge(self, saved: dict[str, Any]) -> None:
-        """Add the `to_json` result of another process."""
+        """Add the measurements of another client process, as its `to_json` has returned them."""
         self.seconds = max(self.seconds, saved["seconds"])
         self.late_us = max(self.late_us, saved["late_us"])
         self.errors.update(saved["errors"])
@@ -126,7 +129,7 @@ class BenchResult:
 
 
 class BenchConnection(asyncio.Protocol):
-    """One connection of a client."""
+    """A benchmark client's connection to one server, which counts the replies to each pipeline."""
 
     def __init__(self, client: BenchClient) -> None:
         self.client = client
@@ -137,9 +140,11 @@ class BenchConnection(asyncio.Protocol):
         self.failed = 0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Keep the transport of the new connection."""
         self.transport = transport
 
     def data_received(self, data: bytes) -> None:
+        """Parse replies, count errors, and tell the client when its whole pipeline is answered."""
         self.reader.feed(data)
         try:
             while self.expected and (reply := self.reader.gets()) is not False:
@@ -155,11 +160,19 @@ class BenchConnection(asyncio.Protocol):
             self.transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Tell the benchmark client that this connection has closed."""
         self.client.lost(self)
 
 
 class BenchClient:
-    """Sends, waits for the answer, and sends again."""
+    """One client of a benchmark: it sends a pipeline of commands, awaits all replies, and repeats.
+
+    Attributes:
+        started: the time from which the latency of the current pipeline counts.
+        due: with a fixed rate, the time at which the next pipeline is scheduled.
+        left: the number of pipelines still to send; negative if there is no limit.
+        busy: the connection on which replies are outstanding.
+    """
 
     def __init__(self, load: LoadGenerator, number: int) -> None:
         self.load = load
@@ -173,7 +186,8 @@ class BenchClient:
         self.stopped = asyncio.Event()
 
     async def link(self, address: Address, readonly: bool) -> BenchConnection:
-        """A connection to this node, open already or new.
+        """Return this client's connection to a node, after opening and
+        authenticating it if necessary.
 
         Raises:
             OSError: the node cannot be reached.
@@ -201,11 +215,15 @@ class BenchClient:
         return made
 
     def begin(self, due: float) -> None:
-        """Send the first pipeline at time `due`."""
+        """Start sending pipelines.
+
+        With a fixed rate, the first one is scheduled for the time `due`.
+        """
         self.due = due
         self._next()
 
     def _next(self) -> None:
+        """Send the next pipeline, schedule it if it is not due yet, or stop if the run is over."""
         load = self.load
         if load.ended or self.left == 0:
             self.stopped.set()
@@ -246,7 +264,10 @@ class BenchClient:
         link.transport.write(data)
 
     async def _send_later(self, address: Address, data: bytes) -> None:
-        """Connect first."""
+        """Connect to a node and then send a pipeline.
+
+        After a failure, count it and try the next one.
+        """
         try:
             link = await self.link(address, self.kind == "readonly")
         except (OSError, hiredis.HiredisError, RespError) as error:
@@ -260,14 +281,18 @@ class BenchClient:
         link.transport.write(data)
 
     def answered(self, failed: int) -> None:
-        """Record a completed pipeline with `failed` error replies."""
+        """Record the latency of a completed pipeline with `failed` error replies,
+        and send the next one.
+        """
         self.busy = None
         now = time.perf_counter()
         self.load.count(self.kind, int((now - self.started) * 1e6), self.started, failed)
         self._next()
 
     def lost(self, link: BenchConnection) -> None:
-        """Handle a lost connection. Its pending commands count as errors."""
+        """Forget a closed connection, count its unanswered commands as errors, and
+        schedule a retry.
+        """
         for where in [where for where, each in self.links.items() if each is link]:
             del self.links[where]
         if self.busy is link:
@@ -280,7 +305,7 @@ class BenchClient:
             self.load.loop.call_later(RETRY_SECONDS, self._next)
 
     def close(self) -> None:
-        """Close all connections."""
+        """Close all connections of this benchmark client."""
         for link in list(self.links.values()):
             link.transport.abort()
         self.links.clear()
@@ -326,7 +351,7 @@ async def _skip(link: BenchConnection, count: int) -> None:
 
 
 class LoadGenerator:
-    """All clients of this process."""
+    """Runs all benchmark clients of one process, and collects their latencies and errors."""
 
     def __init__(self, plan: BenchPlan) -> None:
         self.plan = plan
@@ -350,18 +375,23 @@ class LoadGenerator:
                 client.left = count // plan.clients + (client.number < count % plan.clients)
 
     def _pipelines(self, owners: Owners | None) -> Iterator[Pipeline]:
-        """The pipelines for this slot map. With a new map, the keys do not start over."""
+        """Return the stream of pipelines for a slot map.
+
+        A new map does not restart the random keys.
+        """
         plan = self.plan
         return pipelines(self._random, plan.mix, plan.keys, plan.pipeline, self._value, owners)
 
     # --- what clients call ----------------------------------------------------------------------
 
     def home(self, number: int) -> Address:
-        """The node that a client talks to when any will do."""
+        """Return the address that client `number` uses for commands that any node may receive."""
         return self._homes[number % len(self._homes)]
 
     def count(self, kind: str, us: int, started: float, failed: int) -> None:
-        """Record a pipeline's latency, except for its `failed` commands."""
+        """Record the latency of a pipeline's successful commands, unless it began
+        during the warm-up.
+        """
         self.done += self.plan.pipeline
         if started >= self.counts_from and failed < self.plan.pipeline:
             histogram = self.result.histograms.get(kind)
@@ -370,7 +400,10 @@ class LoadGenerator:
             histogram.add(us, self.plan.pipeline - failed)
 
     def error(self, text: str, count: int = 1) -> None:
-        """Count an error. `MOVED` refreshes the slot map."""
+        """Count `count` commands that failed with this message.
+
+        A MOVED error refreshes the slot map.
+        """
         first = text.partition(" ")[0]
         kind = first[:40] if first.isupper() else text[:40]
         if not self.ended:
@@ -380,13 +413,15 @@ class LoadGenerator:
             self.reroute(0)
 
     def spawn(self, work: Any) -> None:
-        """Run a coroutine in the background."""
+        """Run a coroutine as a background task, which is cancelled when the benchmark ends."""
         task = self.loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     def reroute(self, number: int) -> None:
-        """After a node failed, rotate the addresses, or refresh a cluster's slot map."""
+        """Steer the clients away from a failed node: rotate their addresses, or
+        refresh the slot map.
+        """
         if not self.plan.cluster:
             if len(self._homes) > 1 and number < len(self._homes):
                 self._homes = self._homes[1:] + self._homes[:1]
@@ -395,6 +430,7 @@ class LoadGenerator:
             self.spawn(self._refresh())
 
     async def _refresh(self) -> None:
+        """Fetch the cluster's slot map again after a short pause, and route new pipelines by it."""
         try:
             await asyncio.sleep(RETRY_SECONDS)
             self.pipelines = self._pipelines(await owners_of(self.plan))
@@ -406,7 +442,8 @@ class LoadGenerator:
     # --- the run --------------------------------------------------------------------------------
 
     async def ready(self) -> None:
-        """Connect, and fill keys if asked.
+        """Prepare the benchmark: connect the clients or fetch the slot map, and
+        write the keys if asked.
 
         Raises:
             OSError: a node cannot be reached.
@@ -426,7 +463,10 @@ class LoadGenerator:
             await fill(self.plan, self._value)
 
     async def run(self, report: Any) -> BenchResult:
-        """Run the load, and call `report` regularly with the progress."""
+        """Run the benchmark to its end and return the measurements.
+
+        `report` gets regular progress.
+        """
         begun = time.perf_counter()
         self.counts_from = begun + self.plan.warmup
         for client in self.clients:
@@ -452,7 +492,9 @@ class LoadGenerator:
 
 
 async def owners_of(plan: BenchPlan) -> list[list[Address]]:
-    """For each slot, the addresses of its leader and its replicas, by the first node that answers.
+    """Fetch CLUSTER SLOTS, and return for each slot the addresses of its leader and other replicas.
+
+    The first node that answers with a complete slot map is used.
 
     Raises:
         OSError: no node returned a complete slot map.
@@ -489,7 +531,7 @@ async def owners_of(plan: BenchPlan) -> list[list[Address]]:
 
 
 async def fill(plan: BenchPlan, value: bytes) -> None:
-    """Write this process' part of the keys once.
+    """Write each key of this process's share once, so that the benchmark's reads find values.
 
     Raises:
         OSError: writes still fail after all retries.
@@ -521,7 +563,7 @@ async def fill(plan: BenchPlan, value: bytes) -> None:
 
 
 def main() -> None:
-    """Run the plan from standard input."""
+    """Run one client process of a benchmark, whose settings arrive on standard input."""
     try:
         import uvloop
 

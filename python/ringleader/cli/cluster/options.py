@@ -1,4 +1,4 @@
-"""What the commands that ask a running cluster share, above all the way they find it.
+"""The options that commands for a running cluster share, and the rule by which they find it.
 
 A flag comes first, then the directory in $RINGLEADER_DIR, then ./ringleader-data.
 """
@@ -24,15 +24,18 @@ dir_option = click.option(
     "--dir",
     "directory",
     metavar="DIR",
-    help=f"Directory of a node, or of `ringleader up`.  {DEFAULT_HELP}",
+    help=f"Data directory of a node, or the directory of `ringleader up`.  {DEFAULT_HELP}",
 )
 config_option = click.option(
-    "--config", "file", metavar="FILE", help="Cluster file, instead of a directory."
+    "--config",
+    "file",
+    metavar="FILE",
+    help="Find the cluster by its cluster file, instead of --dir.",
 )
 
 
 def default_directory() -> str:
-    """The directory that is meant if no flag names a cluster.  It need not exist."""
+    """Return the cluster directory that commands use if no flag names one. It need not exist."""
     return os.environ.get(DIRECTORY_VARIABLE) or DEFAULT_DIRECTORY
 
 
@@ -43,7 +46,7 @@ def cluster_directory(
     *,
     required: bool = True,
 ) -> str | None:
-    """The directory of the cluster that a command is for, or None if another flag names it.
+    """Return the directory of the cluster that a command is for, or None if another flag names it.
 
     Args:
         directory, file: the values of --dir and --config.
@@ -65,20 +68,23 @@ def cluster_directory(
         return found
     if os.environ.get(DIRECTORY_VARIABLE):
         raise RefusedError(
-            f"{DIRECTORY_VARIABLE} is {found}, but there is no such directory.  Correct the "
+            f"{DIRECTORY_VARIABLE} is {found}, but there is no such directory. Correct the "
             "variable, or start a cluster there with `ringleader up`"
         )
     if not required:
         return None
     raise RefusedError(
         f"no cluster was found: there is no ./{DEFAULT_DIRECTORY}, and {DIRECTORY_VARIABLE} is not "
-        f"set.  Start one with `ringleader up`, or name one with {', '.join(first)} or {last}"
+        f"set. Start one with `ringleader up`, or name one with {', '.join(first)} or {last}"
     )
 
 
 @contextmanager
 def refusals(*, as_json: bool) -> Iterator[None]:
-    """With --json, a refusal prints an object too."""
+    """Print a refusal that is raised in the `with` block as a JSON object, if `as_json` is set.
+
+    The exception is raised again in any case.
+    """
     try:
         yield
     except (RingleaderError, OSError) as error:

@@ -1,4 +1,4 @@
-"""The commands that `ringleader bench` sends: an endless stream of pipelines.
+"""Generates the commands that `ringleader bench` sends, as an endless stream of pipelines.
 
 The kind of each pipeline and the key of each command are drawn at random, and all keys are equally
 likely. NumPy draws and formats the keys in batches, so that the client spends little time on them.
@@ -17,7 +17,7 @@ from ringleader.hashing import redis_slot_column
 BATCH = 1024
 
 Address = tuple[str, int]
-#: Its kind, the address that it has to go to (None: any), and its bytes.
+#: A pipeline's kind of command, the address that it must go to (None for any), and its bytes.
 Pipeline = tuple[str, Address | None, bytes]
 #: For each slot, the addresses of its leader and its replicas.
 Owners = Sequence[Sequence[Address]]
@@ -29,7 +29,7 @@ _KEY = np.dtype([("prefix", "S6"), ("high", "S4"), ("middle", "S4"), ("low", "S4
 
 
 def key_of(number: int) -> bytes:
-    """The key of this number. All keys have the same length."""
+    """Return the benchmark's key with this number, such as `bench:000000000007`."""
     return b"bench:%012d" % number
 
 
@@ -41,7 +41,8 @@ def pipelines(
     value: bytes,
     owners: Owners | None = None,
 ) -> Iterator[Pipeline]:
-    """Pipelines of `depth` commands of one kind, without end.
+    """Generate encoded pipelines without end, each with `depth` commands of one
+    kind on random keys.
 
     Args:
         mix: the weight of each kind: "set", "get" or "readonly".
@@ -65,13 +66,16 @@ def pipelines(
 def _mixed(
     random: np.random.Generator, sources: list[Iterator[Pipeline]], shares: NDArray[np.float64]
 ) -> Iterator[Pipeline]:
+    """Yield pipelines from sources that are chosen at random, with the
+    probabilities in `shares`.
+    """
     while True:
         for at in random.choice(len(sources), BATCH, p=shares).tolist():
             yield next(sources[at])
 
 
 def _encoded(kind: str, keys: _Keys, head: bytes, tail: bytes) -> Iterator[Pipeline]:
-    """Each command is `head`, its key, and `tail`."""
+    """Encode each list of keys as a pipeline, in which a command is `head`, a key, and `tail`."""
     between = tail + head
     for address, some in keys:
         some[0] = head + some[0]
@@ -80,7 +84,7 @@ def _encoded(kind: str, keys: _Keys, head: bytes, tail: bytes) -> Iterator[Pipel
 
 
 def _drawn(random: np.random.Generator, key_count: int, count: int) -> NDArray[np.bytes_]:
-    """`key_of` for `count` random numbers below `key_count`."""
+    """Draw `count` random keys out of `key_count`, formatted as `key_of` does."""
     numbers = random.integers(key_count, size=count)
     upper = numbers // 10_000
     high = upper // 10_000
@@ -93,6 +97,7 @@ def _drawn(random: np.random.Generator, key_count: int, count: int) -> NDArray[n
 
 
 def _for_any_node(random: np.random.Generator, key_count: int, depth: int) -> _Keys:
+    """Yield lists of `depth` random keys that may be sent to any node."""
     count = depth * max(1, BATCH // depth)
     while True:
         for keys in _drawn(random, key_count, count).reshape(-1, depth):
@@ -100,7 +105,8 @@ def _for_any_node(random: np.random.Generator, key_count: int, depth: int) -> _K
 
 
 def _routes(owners: Owners, readonly: bool) -> tuple[list[Address], NDArray[np.intp]]:
-    """All addresses, and a row for each slot with the positions of those that serve it.
+    """Return all addresses, and for each slot a row with the indexes of the
+    addresses that serve it.
 
     A read that may be stale goes to a replica, if there is one. All else goes to the leader.
     """
@@ -124,7 +130,10 @@ def _by_node(
     addresses: list[Address],
     routes: NDArray[np.intp],
 ) -> _Keys:
-    """Each key that is drawn waits until its node has enough keys for a pipeline."""
+    """Yield lists of `depth` random keys that all belong to one node, with that node's address.
+
+    A key that is drawn waits until its node has enough keys for a pipeline.
+    """
     waiting: list[list[bytes]] = [[] for _ in addresses]
     while True:
         keys = _drawn(random, key_count, BATCH)

@@ -9,7 +9,7 @@ from statistics import median
 from ringleader.cli.cluster.resp import RespConnection, RespError, tls
 from ringleader.runtime.config.cluster import ClusterConfig
 
-#: Keys that are read to measure latency, and never written.  They are in different shards.
+#: Keys that are read to measure latency, and never written. They are in different shards.
 PROBES = tuple(f"ringleader:probe:{number}".encode() for number in range(5))
 PROBE_SECONDS = 3.0
 
@@ -29,16 +29,22 @@ class ReadProbes:
         self.times: dict[str, tuple[float | None, float | None]] = {}
 
     async def run(self) -> None:
-        """Measure once, all datacenters at the same time."""
+        """Measure the read latencies of all datacenters at the same time, and store
+        them in `times`.
+        """
         dcs = self.config.dcs
         found = await asyncio.gather(*(self._of(dc) for dc in dcs))
         self.times = dict(zip(dcs, found, strict=True))
 
     async def _of(self, dc: str) -> tuple[float | None, float | None]:
+        """Return the latencies of a READONLY read and of a linearizable read in one datacenter."""
         stale, strong = await asyncio.gather(self._measured(dc, True), self._measured(dc, False))
         return stale, strong
 
     async def _measured(self, dc: str, stale: bool) -> float | None:
+        """Return the median latency in ms of one kind of read in a datacenter, or
+        None if it fails.
+        """
         connection = self._open.pop((dc, stale), None)
         try:
             async with asyncio.timeout(PROBE_SECONDS):
@@ -61,6 +67,9 @@ class ReadProbes:
         return median(times)
 
     async def _connected(self, dc: str, stale: bool) -> RespConnection:
+        """Connect to the first reachable node of a datacenter, in READONLY mode if
+        `stale` is set.
+        """
         last: OSError = OSError("no node")
         for node in self.config.nodes:
             if node.dc == dc:
@@ -80,7 +89,7 @@ class ReadProbes:
         raise last
 
     async def close(self) -> None:
-        """Close the connections."""
+        """Close the connections that were kept open between measurements."""
         for connection in self._open.values():
             connection.close()
         self._open.clear()

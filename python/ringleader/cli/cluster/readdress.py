@@ -31,21 +31,22 @@ _Given = dict[str, dict[str, Any]]
     required=True,
     type=click.Path(path_type=Path),
     metavar="DIR",
-    help="Data directory of a node that is stopped, or that waits at a new address.",
+    help="Data directory of a node that is stopped, or that has started at a new address and "
+    "waits there.",
 )
 @json_option
 def readdress(words: Sequence[str], directory: Path, as_json: bool) -> None:
     """Give a stopped node the new addresses of its cluster.
 
     Use this when nodes have moved, and too few are left at their old addresses for `ringleader
-    cluster set`.  Run it for every node's directory, as the node's user, and name all nodes that
-    have moved.  Then start the nodes.  A node that waits at a new address goes on by itself.
+    cluster set`. Run it for every node's directory, as the node's user, and name all nodes that
+    have moved. Then start the nodes. A node that already waits at a new address continues.
 
     \b
       ringleader readdress --dir DIR eu-1 host=10.1.0.1 eu-2 host=10.1.0.2
 
-    The keys are host, port, peer-port, http-port, locks-port and second-port.  As after `cluster
-    set`, these values no longer follow the cluster file.  To correct one, run the command again.
+    The keys are host, port, peer-port, http-port, locks-port and second-port. As after `cluster
+    set`, these values no longer follow the cluster file. To correct one, run the command again.
 
     Never use this on a copy of a cluster that still exists: use `ringleader fork`.
     """
@@ -99,10 +100,11 @@ def readdress(words: Sequence[str], directory: Path, as_json: bool) -> None:
         )
     if map is None:
         click.echo("This cluster has no map yet: put the same addresses into its cluster file.")
-    click.echo(f"{name} has these addresses now.  Do the same for each other node.")
+    click.echo(f"{name} has these addresses now. Do the same for each other node.")
 
 
 def _parsed(words: Sequence[str]) -> _Given:
+    """Parse the command's arguments into the new host and ports of each node that they name."""
     from ringleader.cli.cluster import settings
     from ringleader.runtime.membership.map.effective import ADDRESS
 
@@ -131,7 +133,9 @@ def _parsed(words: Sequence[str]) -> _Given:
 
 
 def _overrides(map: ClusterMap, earlier: Overrides, given: _Given) -> Overrides:
-    """Return the earlier overrides with the given ones, after the checks of `cluster set`."""
+    """Validate the given addresses as `cluster set` would, and merge them into the
+    earlier overrides.
+    """
     from ringleader.runtime.membership.map import relocation
     from ringleader.runtime.membership.map.cluster_map import PORTS
     from ringleader.runtime.membership.planner import validate

@@ -1,4 +1,4 @@
-"""A small Redis client on asyncio, for `bench` and `up`."""
+"""A small Redis client on asyncio, for the commands that talk to a node's client port."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ packed: Callable[[Command], bytes] = hiredis.pack_command  # type: ignore[assign
 
 
 def tls(ca: str | None, *, insecure: bool = False) -> ssl.SSLContext | None:
-    """The client's TLS context, or None without TLS.
+    """Return the TLS context for a client's connections, or None if they use no TLS.
 
     Args:
         ca: a PEM file: trust this authority's certificates, for any host name. "": trust the
@@ -45,7 +45,7 @@ def tls(ca: str | None, *, insecure: bool = False) -> ssl.SSLContext | None:
 
 
 def describe_error(error: Exception) -> str:
-    """The message for a connection error."""
+    """Return the message for a failed connection, with a remedy if a certificate is not trusted."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return (
             f"the server's certificate is not trusted: {error.verify_message}: name its authority "
@@ -56,11 +56,13 @@ def describe_error(error: Exception) -> str:
 
 
 class RespError(Exception):
-    """The server answered with an error."""
+    """A Redis server has answered a command with an error reply."""
 
 
 class RespConnection(asyncio.Protocol):
-    """One connection: commands go out, replies come in the same order."""
+    """A connection to a Redis server that pipelines commands, and matches replies
+    to them in order.
+    """
 
     def __init__(self) -> None:
         self._reader = hiredis.Reader()
@@ -72,7 +74,7 @@ class RespConnection(asyncio.Protocol):
     async def open(
         cls, host: str, port: int, *, password: str = "", tls: ssl.SSLContext | None = None
     ) -> RespConnection:
-        """Connect and authenticate.
+        """Connect to a Redis server, and send AUTH if there is a password.
 
         Raises:
             OSError: the server cannot be reached, or is not trusted.
@@ -92,7 +94,7 @@ class RespConnection(asyncio.Protocol):
         return made
 
     async def call(self, *command: bytes) -> Any:
-        """The reply to one command.
+        """Send one Redis command, and return its reply.
 
         Raises:
             RespError: the reply is an error.
@@ -123,9 +125,11 @@ class RespConnection(asyncio.Protocol):
             self._transport.abort()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Keep the transport of the new connection."""
         self._transport = cast(asyncio.Transport, transport)
 
     def data_received(self, data: bytes) -> None:
+        """Resolve the oldest waiting futures with the replies that have arrived."""
         self._reader.feed(data)
         try:
             while (reply := self._reader.gets()) is not False:
@@ -136,6 +140,7 @@ class RespConnection(asyncio.Protocol):
             self.close()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Fail the futures of all commands that have no reply yet."""
         self._lost = exc or ConnectionResetError("the server closed the connection")
         for future in self._waiting:
             if not future.done():

@@ -1,4 +1,4 @@
-"""What `ringleader cluster` prints: the status, plans, and the progress of jobs."""
+"""Formats the output of `ringleader cluster`: the status, plans, and the progress of jobs."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from ringleader.cli.rings.amounts import bytes_in_words, seconds_in_words
+from ringleader.cli.rings.amounts import format_bytes, format_seconds
 from ringleader.cli.tables import TABLE_STYLE
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Policy, title
 from ringleader.runtime.membership.planner.forecast import MOVE_SECONDS
@@ -22,32 +22,34 @@ from ringleader.runtime.membership.report import (
 )
 
 BAR_WIDTH: Final = 16
-#: Moves listed under a job, beside those that are stuck.  --json has all.
+#: The most moves that are listed under a job, besides those that are stuck. --json has all.
 MOVES_SHOWN: Final = 6
-#: Shards named in a row of a plan.
+#: The most shards that a row of a plan names. Beyond that, the row only counts them.
 SHARDS_SHOWN: Final = 12
 _COLOURS: Final = {"up": "green", "down": "bold red"}
 
 
 def counted(count: int, noun: str) -> str:
-    """1 node, 2 nodes."""
+    """Format a count with its noun in the singular or plural, such as "1 node" or "2 nodes"."""
     return f"{count:,} {noun}{'s' * (count != 1)}"
 
 
 def duration(seconds: float) -> str:
-    """A time, without the fractions that an estimate does not have."""
-    return f"{max(1, round(seconds))} s" if seconds < 59.5 else seconds_in_words(round(seconds))
+    """Format a duration for people, rounded to whole seconds, and as at least "1 s"."""
+    return f"{max(1, round(seconds))} s" if seconds < 59.5 else format_seconds(round(seconds))
 
 
 def policy_line(policy: Policy) -> str:
-    """The policy, under the names that `set` takes."""
+    """Format the cluster's settings in one line, under the names that `ringleader
+    cluster set` takes.
+    """
     replicas = policy.replicas
     by_dc = [] if isinstance(replicas, int) else [f"{dc}={n}" for dc, n in replicas.items()]
     values = {
         "replicas": ",".join(by_dc) or replicas,
         "lock-replicas": policy.cell_replicas,
         "leaders": ",".join(policy.leaders),
-        "rate": f"{bytes_in_words(policy.rate)}/s",
+        "rate": f"{format_bytes(policy.rate)}/s",
         "moves": policy.moves,
         "repair-after": duration(policy.repair_after_s) if policy.repair_after_s else "never",
         "moved": policy.moved != "auto" and policy.moved,
@@ -56,7 +58,9 @@ def policy_line(policy: Policy) -> str:
 
 
 def status_screen(status: ClusterStatus) -> Iterator[RenderableType]:
-    """The cluster, its nodes, its problems, and its jobs."""
+    """Yield the parts of `ringleader cluster status`: a heading, the settings,
+    nodes, problems and jobs.
+    """
     problems = counted(len(status.problems), "problem")
     yield Text.assemble(
         (status.name, "bold"),
@@ -67,10 +71,10 @@ def status_screen(status: ClusterStatus) -> Iterator[RenderableType]:
     yield Text(policy_line(status.policy) + "\n", "dim")
     yield _nodes_table(status)
     lines = [Text(problem, "red") for problem in status.problems]
-    lines += [Text(f"warning: {words}", "yellow") for words in status.warnings]
+    lines += [Text(f"warning: {message}", "yellow") for message in status.warnings]
     lines += [Text(f"{name} is invited, and has not joined yet") for name in status.invited]
     lines += [
-        Text(words) for node in status.nodes for words in _pending_changes(node, status.policy)
+        Text(message) for node in status.nodes for message in _pending_changes(node, status.policy)
     ]
     shown = [job for job in status.jobs if job.state == "running"] or status.jobs[-1:]
     for job in shown:
@@ -82,12 +86,15 @@ def status_screen(status: ClusterStatus) -> Iterator[RenderableType]:
 
 
 def _pending_changes(node: ClusterNodeStatus, policy: Policy) -> Iterator[str]:
-    """What will happen to a node without a command."""
+    """Yield a line for each thing that will happen to a node without a further command."""
     left_s = policy.repair_after_s - node.down_s
     if node.drained_s:
         yield f"{node.name} is drained for another {duration(node.drained_s)}"
     elif node.state == "down" and node.goal and left_s > 0:
-        yield f"in {duration(left_s)}, the replicas of {node.name} are rebuilt where there is room"
+        yield (
+            f"in {duration(left_s)}, the replicas of {node.name} are rebuilt on other nodes that "
+            "have room"
+        )
     if node.state == "down" and node.debts:
         yield f"{node.name} will delete {counted(node.debts, 'former replica')} when it is back"
 
@@ -110,14 +117,16 @@ def _nodes_table(status: ClusterStatus) -> Table:
             *(getattr(node, key) for key in places),
             Text(state, colour),
             *(f"{number:g}" for number in (node.weight, node.shards, node.goal, node.leads)),
-            "" if is_down else bytes_in_words(node.bytes),
+            "" if is_down else format_bytes(node.bytes),
             node.version,
         )
     return table
 
 
 def job_lines(status: ClusterStatus, job: JobStatus) -> list[Text]:
-    """A job with its bar, then its moves."""
+    """Return the lines that show a job: its title, its progress bar or final state,
+    and its moves.
+    """
     lines = [Text.assemble((f"job {job.id}  {job.title}", "bold"))]
     if job.state == "running":
         lines.append(Text(f"  {_progress(status, job)}"))
@@ -129,83 +138,90 @@ def job_lines(status: ClusterStatus, job: JobStatus) -> list[Text]:
 
 
 def _progress(status: ClusterStatus, job: JobStatus) -> str:
+    """Format the progress bar of a running job, with its counts, its speed and the time left."""
     move_bytes = MOVE_SECONDS * status.policy.rate  # an empty shard takes its time, too
     done = job.bytes_done + job.moves_done * move_bytes
     share = done / (job.bytes + job.moves * move_bytes or 1)
     parts = [f"{job.moves_done}/{job.moves} {'splits' if job.kind == 'split' else 'moves'}"]
     if job.bytes:
-        parts.append(f"{bytes_in_words(job.bytes_done)} of {bytes_in_words(job.bytes)}")
+        parts.append(f"{format_bytes(job.bytes_done)} of {format_bytes(job.bytes)}")
     begun = [move for move in status.moves if move.job == job.id and move.step != "waits"]
     if status.policy.paused:
         parts.append("paused")
     elif begun and all(move.is_stuck for move in begun):
-        parts.append("stands still")
+        parts.append("stuck")
     elif job.moves_done == job.moves:
         later = any(move.job > job.id for move in status.moves)
-        parts.append("goes on in a later job" if later else "finishing")
+        parts.append("continues in a later job" if later else "finishing")
     else:
-        parts += [f"{bytes_in_words(job.rate)}/s"] if job.rate else []
+        parts += [f"{format_bytes(job.rate)}/s"] if job.rate else []
         parts += [f"{duration(job.left_s)} left"] if job.left_s else []
     return "  ".join([f"[{'#' * int(share * BAR_WIDTH):.<{BAR_WIDTH}}]", *parts])
 
 
 def move_lines(moves: Sequence[MoveStatus]) -> list[Text]:
-    """The first few moves, and all that are stuck."""
+    """Return a line for each of the first `MOVES_SHOWN` replica moves, and for each
+    that is stuck.
+    """
     shown = [move for at, move in enumerate(moves) if at < MOVES_SHOWN or move.is_stuck]
     width = max((len(title(move.group)) for move in shown), default=0)
     lines = []
     for move in shown:
-        words = f"  {title(move.group):{width}}  {_direction(move)}  {move.step}"
+        message = f"  {title(move.group):{width}}  {_direction(move)}  {move.step}"
         if move.step == "copy" and move.bytes:
-            words += f" {100 * move.bytes_done // move.bytes} %"
+            message += f" {100 * move.bytes_done // move.bytes} %"
         if move.is_stuck:
-            words += f"\n    stuck for {duration(move.still_s)}"
-        lines.append(Text(f"{words}: {move.why}" if move.why else words, "red" * move.is_stuck))
+            message += f"\n    stuck for {duration(move.still_s)}"
+        lines.append(Text(f"{message}: {move.why}" if move.why else message, "red" * move.is_stuck))
     return lines + [Text("  ...")] * (len(shown) < len(moves))
 
 
 def _direction(move: MoveStatus | PlannedMove) -> str:
+    """Format the nodes of a move as "a > b", or as "new on b" or "off a" if it has only one."""
     if move.source and move.target:
         return f"{move.source} > {move.target}"
     return f"new on {move.target}" if move.target else f"off {move.source}"
 
 
 def plan_table(plan: ChangePlan) -> Table:
-    """A row for each pair of nodes."""
-    ways: dict[str, list[PlannedMove]] = {}
+    """Return a table of a plan's replica moves, with one row for each pair of source and target."""
+    by_direction: dict[str, list[PlannedMove]] = {}
     for move in plan.moves:
-        ways.setdefault(_direction(move), []).append(move)
-    table = Table("move", "data", "of", **TABLE_STYLE)
+        by_direction.setdefault(_direction(move), []).append(move)
+    table = Table("move", "data", "replicas of", **TABLE_STYLE)
     table.columns[1].justify = "right"
-    for way, moves in sorted(ways.items()):
+    for direction, moves in sorted(by_direction.items()):
         shards = [str(move.group) for move in moves if move.group < MAP_GROUP]
         names = [title(move.group) for move in moves if move.group >= MAP_GROUP]
         if len(shards) > SHARDS_SHOWN:
             names.insert(0, counted(len(shards), "shard"))
         elif shards:
             names.insert(0, f"shard{'s' * (len(shards) > 1)} {', '.join(shards)}")
-        table.add_row(way, bytes_in_words(sum(move.bytes for move in moves)), "; ".join(names))
+        table.add_row(direction, format_bytes(sum(move.bytes for move in moves)), "; ".join(names))
     return table
 
 
 def plan_lines(plan: ChangePlan) -> Iterator[str]:
-    """The sums of a plan, and what the cluster survives after it."""
+    """Yield the summary of a plan: its moves, bytes and duration, and the fault
+    tolerance afterwards.
+    """
     when = f"once {plan.invited} joins: " if plan.invited else ""
     if plan.moves:
         targets = {move.target for move in plan.moves}
         where = f" to {plan.moves[0].target}" if len(targets) == 1 and "" not in targets else ""
-        pace = f" at {bytes_in_words(plan.rate)}/s" if plan.bytes else ""
+        speed = f" at {format_bytes(plan.rate)}/s" if plan.bytes else ""
         yield (
-            f"{when}{counted(len(plan.moves), 'move')}{where}, {bytes_in_words(plan.bytes)}, "
-            f"about {duration(plan.seconds)}{pace}"
+            f"{when}{counted(len(plan.moves), 'move')}{where}, {format_bytes(plan.bytes)}, "
+            f"about {duration(plan.seconds)}{speed}"
         )
     elif plan.leads:
         yield f"{when}another leader for {counted(plan.leads, 'shard')}; nothing is copied"
     if plan.moves or plan.before != plan.after:
         now = ", as now" if plan.before == plan.after else f" (now: {_losses(plan.before)})"
-        yield f"after it: survives the loss of {_losses(plan.after)}{now}"
+        yield f"afterwards, the cluster survives the loss of {_losses(plan.after)}{now}"
 
 
 def _losses(survives: FaultTolerance) -> str:
+    """Format the failures that a cluster survives, such as "1 node or 1 zone"."""
     kinds = ((survives.nodes, "node"), (survives.zones, "zone"), (survives.dcs, "datacenter"))
     return " or ".join(counted(count, kind) for count, kind in kinds if count) or "no node"

@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING
 
 import click
 
-from ringleader.cli.app import in_words
+from ringleader.cli.app import describe_error
 from ringleader.cli.cluster.options import DEFAULT_HELP, cluster_directory
 from ringleader.errors import ClusterFileError
 
 if TYPE_CHECKING:
     from ringleader.runtime.config.cluster import ClusterConfig
 
-#: Open files besides connections: the log, snapshots, ports, and Python's own.
+#: The open files that a node needs besides connections: the log, snapshots, ports and Python's own.
 OTHER_FILES = 256
 #: Errors that may disappear by themselves: an address that does not exist yet, a port still used by
 #: a process that is ending, a full disk, too many open files.
@@ -35,7 +35,7 @@ EXIT_LATER = 1
 
 
 class TransientStartError(click.ClickException):
-    """The node cannot start now.  A later start may succeed."""
+    """The node cannot start or join now, but a later attempt may succeed. The exit code is 1."""
 
     exit_code = EXIT_LATER
 
@@ -47,7 +47,7 @@ class TransientStartError(click.ClickException):
     "--dir",
     "directory",
     metavar="DIR",
-    help="Data directory; with --config, data_dir/NAME by default.  Without --config, it may also "
+    help="Data directory; with --config, data_dir/NAME by default. Without --config, it may also "
     f"be the directory of `ringleader up`.  {DEFAULT_HELP}",
 )
 @click.option("--check", is_flag=True, help="Check the cluster file and the data, then exit.")
@@ -61,8 +61,8 @@ class TransientStartError(click.ClickException):
     "--new",
     "is_new",
     is_flag=True,
-    help="Confirm that this node never held data, so that it begins while some peers are down, or "
-    "in spite of signs of an earlier cluster.",
+    help="Confirm that this node has never held data. It then starts even if some peers are "
+    "down, or if there are signs of a prior cluster.",
 )
 @click.option("--until-eof", is_flag=True, hidden=True, help="Stop when standard input ends.")
 def serve(
@@ -76,15 +76,23 @@ def serve(
 ) -> None:
     """Run one node of a cluster.
 
-    Give --config and --node, or only --dir: a node that has the cluster map needs no cluster file.
-    It then reads its settings from DIR/node.toml.  For a node of `ringleader up`, --node is enough.
+    Give --config and --node, or only --dir. A node that has the cluster map in its data directory
+    needs no cluster file, and reads its settings from DIR/node.toml. For a node of `ringleader up`,
+    --node is enough.
 
-    SIGHUP reloads certificates, passwords and the log level; after any error, none of them.
+    SIGHUP reloads the certificates, the passwords and the log level. If any of them has an error,
+    none is changed.
 
-    SIGTERM and SIGINT stop it cleanly: it hands over leadership, answers pending commands and
-    closes its data.  Exit codes: 0 stopped on request; 1 start it again: it failed while running,
-    or cannot start yet (an address is missing, a port or the directory is in use, the disk is
-    full); 2 correct the cluster file or the data first: it refused to start.
+    SIGTERM and SIGINT stop the node cleanly: it transfers its leaderships, answers pending commands
+    and closes its data.
+
+    \b
+    Exit codes:
+      0  The node was stopped on request.
+      1  Start the node again. It failed while running, or cannot start yet: an
+         address is missing, a port or the directory is in use, or the disk is
+         full.
+      2  Correct the cluster file or the data first. The node refused to start.
     """
     if refetch and is_new:
         raise click.UsageError(
@@ -110,9 +118,9 @@ def serve(
             config.check_identity(data, name)
             LockMembership.of(written, data)
         last = stored_map(data)
-        in_vain = ignored_settings(written, last) if last else ()
-        for words in (*found.advice, *config.warnings(), *in_vain):
-            click.echo(f"warning: {words}")
+        ignored = ignored_settings(written, last) if last else ()
+        for warning in (*found.advice, *config.warnings(), *ignored):
+            click.echo(f"warning: {warning}")
         own = len(config.layout.of(name))
         click.echo(
             f"{config.name}: {len(config.nodes)} nodes, {config.shards} shards by "
@@ -130,7 +138,7 @@ def serve(
         )
     except OSError as error:
         if error.errno in TRANSIENT_ERRNOS or isinstance(error, socket.gaierror):
-            raise TransientStartError(in_words(error)) from error
+            raise TransientStartError(describe_error(error)) from error
         raise
     if until_eof:
         # The thread must not run while the interpreter shuts down.
@@ -143,7 +151,9 @@ def serve(
 def _node(
     file: str | None, name: str | None, directory: str | None
 ) -> tuple[ClusterConfig, str, Path]:
-    """The cluster, the node's name and its data directory, from the flags that were given."""
+    """Return the cluster's configuration, the node's name and its data directory,
+    given the flags.
+    """
     from ringleader.node import local
     from ringleader.runtime.config.parse import load_config
     from ringleader.runtime.datadir import identity
@@ -175,8 +185,10 @@ def _node(
 
 
 def _with_files(config: ClusterConfig) -> ClusterConfig:
-    """The configuration, with `clients_max` limited by the files that this process may open.
-    Otherwise, connections could keep the log from opening its next file."""
+    """Raise the limit on open files, and return the configuration with `clients_max` cut to fit it.
+
+    Otherwise, connections could keep the log from opening its next file.
+    """
     others = 4 * len(config.nodes) + OTHER_FILES
     clients = config.limits.clients_max + (config.locks.clients_max if config.locks else 0)
     wanted = clients + others
@@ -198,7 +210,9 @@ def _with_files(config: ClusterConfig) -> ClusterConfig:
 
 def _allow_open_files(wanted: int) -> int:
     """Raise this process's limit on open files to `wanted`, or as far as the system allows.
-    Returns the limit, at most `wanted`."""
+
+    Returns the resulting limit, but at most `wanted`.
+    """
     try:
         import resource
     except ImportError:  # Windows has no such limit

@@ -1,4 +1,4 @@
-"""Reads the words of `ringleader cluster set`."""
+"""Parses the arguments of `ringleader cluster set` into an admin request."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ _SECONDS: Final = {"s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400}
 
 
 def seconds(key: str, text: str) -> int:
-    """A time with its unit, or 0."""
+    """Parse a duration such as "90s", "30m" or "0" into whole seconds.
+
+    Errors name the option `key`.
+    """
     if text == "0":
         return 0
     parts = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]+)?) ?(s|m|min|h|d)", text)
@@ -27,12 +30,14 @@ def seconds(key: str, text: str) -> int:
 
 
 def _whole(key: str, text: str) -> int:
+    """Parse the value of a setting as a whole number that is not negative."""
     if not re.fullmatch(r"[0-9]{1,9}", text):
         raise SettingError(f"{key} {text!r}: use a whole number")
     return int(text)
 
 
 def _real(key: str, text: str) -> float:
+    """Parse the value of a setting as a floating-point number."""
     try:
         return float(text)
     except ValueError:
@@ -40,6 +45,7 @@ def _real(key: str, text: str) -> float:
 
 
 def _replicas(key: str, text: str) -> int | dict[str, int]:
+    """Parse a number of replicas, such as "3" or "eu=3,us=2". Datacenters with 0 are left out."""
     if "=" not in text:
         return _whole(key, text)
     pairs = [part.strip().partition("=") for part in text.split(",")]
@@ -50,6 +56,7 @@ def _replicas(key: str, text: str) -> int | dict[str, int]:
 
 
 def _repair_after(key: str, text: str) -> int:
+    """Parse a duration of at least a second, or "never", which becomes 0."""
     if text == "never":
         return 0
     if not (found := seconds(key, text)):
@@ -57,7 +64,7 @@ def _repair_after(key: str, text: str) -> int:
     return found
 
 
-#: For each key: the field of the wish, and what reads its value.
+#: For each setting, its field in the admin request and the function that parses its value.
 _Keys = Mapping[str, tuple[str, Callable[[str, str], Any]]]
 _POLICY: Final[_Keys] = {
     "replicas": ("replicas", _replicas),
@@ -76,7 +83,11 @@ _NODE: Final[_Keys] = {
 
 
 def parse_request(words: Sequence[str]) -> SetNode | SetPolicy:
-    """NODE KEY=VALUE ..., or KEY VALUE ... of the policy.  A space and "=" mean the same.
+    """Parse the arguments of `ringleader cluster set` into a request to change a
+    node or the policy.
+
+    The forms are NODE KEY=VALUE... for a node, and KEY=VALUE... for the policy. A space may stand
+    for the "=".
 
     Raises:
         SettingError: an unknown key, or an invalid value.
@@ -97,6 +108,7 @@ def parse_request(words: Sequence[str]) -> SetNode | SetPolicy:
 
 
 def _values(words: Sequence[str], keys: _Keys) -> dict[str, Any]:
+    """Parse KEY=VALUE and KEY VALUE arguments into the fields of an admin request."""
     values, rest = {}, iter(words)
     for word in rest:
         written, equals, text = word.partition("=")

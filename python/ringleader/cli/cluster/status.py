@@ -37,8 +37,8 @@ ASK_AGAIN_S = 0.2
     "wait_s",
     type=click.IntRange(1, 86_400),
     metavar="SECONDS",
-    help="Give problems this long to end, and then exit with 1.  Writes that are refused with "
-    "-OOM count only with --check.",
+    help="Wait up to this long for problems to end, and exit with 1 if they do not. Writes that "
+    "are refused with -OOM count as a problem only with --check.",
 )
 @click.option(
     "--timeout",
@@ -58,8 +58,10 @@ def status(
 ) -> None:
     """Show the nodes and shards of a cluster.
 
-    Nodes that do not answer are also listed.  Exit codes: 0 success; 1 with --check or --wait, if
-    there is a problem; 2 no such cluster.
+    This command asks every node directly, so it needs no quorum, and also lists the nodes that do
+    not answer. For jobs and moves, use `ringleader cluster status`.
+
+    Exit codes: 0 success; 1 with --check or --wait, if there is a problem; 2 no such cluster.
     """
     import asyncio
 
@@ -89,14 +91,16 @@ def status(
 
 
 def show(out: Console, seen: dict[str, Any]) -> None:
-    """Print the result of `collect_status`, beginning with what is wrong."""
+    """Print the combined status of all nodes: first the problems, then tables of
+    nodes and shards.
+    """
     from ringleader.runtime.monitor.collect import problems
 
-    lines = [(words, "red") for words in problems(seen)]
+    lines = [(message, "red") for message in problems(seen)]
     for node in seen["nodes"]:
-        lines += [(f"{node['name']}: warning: {words}", "yellow") for words in node["warnings"]]
-    for words, style in lines:
-        out.print(words, style=style, soft_wrap=True)
+        lines += [(f"{node['name']}: warning: {message}", "yellow") for message in node["warnings"]]
+    for message, style in lines:
+        out.print(message, style=style, soft_wrap=True)
     if lines:
         out.print()
     out.print(nodes_table(seen))
@@ -109,7 +113,9 @@ def show(out: Console, seen: dict[str, Any]) -> None:
 
 
 def locks_lines(locks: dict[str, Any]) -> str:
-    """The lock service, and a line for each replica that does not serve."""
+    """Format the state of the lock service, with a line for each of its replicas
+    that does not serve.
+    """
     state = "no leader"
     if locks["leader"]:
         state = "leader {leader}, znodes {znodes:,}, sessions {sessions:,}".format_map(locks)
@@ -118,7 +124,7 @@ def locks_lines(locks: dict[str, Any]) -> str:
 
 
 def level_line(seen: dict[str, Any]) -> str:
-    """The level in force, and a higher one if a node knows it."""
+    """Format the cluster's active feature level, and mention a higher one if a node supports it."""
     answering = [node for node in seen["nodes"] if node["alive"]]
     if not answering:
         return "level unknown: no node answers"
@@ -130,7 +136,7 @@ def level_line(seen: dict[str, Any]) -> str:
 
 
 def state_of(node: dict[str, Any]) -> str:
-    """A node's state, in one or two words."""
+    """Summarize a node's status in one or two words, such as "ready" or "no answer"."""
     if not node["alive"]:
         return "no answer"
     if node["failed"]:
@@ -147,7 +153,9 @@ def state_of(node: dict[str, Any]) -> str:
 
 
 def worst_lag(seen: dict[str, Any]) -> dict[str, int]:
-    """For each node, the most entries that one of its replicas lacks."""
+    """Return for each node the most log entries by which one of its replicas is
+    behind its leader.
+    """
     worst: dict[str, int] = {}
     for shard in seen["shards"]:
         for name, behind in shard["lag"].items():
@@ -156,7 +164,7 @@ def worst_lag(seen: dict[str, Any]) -> dict[str, int]:
 
 
 def nodes_table(seen: dict[str, Any]) -> RenderableType:
-    """A line for each node."""
+    """Return a table with the state, address, version and counts of each node of a cluster."""
     from rich.table import Table
 
     from ringleader.cli.tables import TABLE_STYLE
@@ -185,7 +193,9 @@ def nodes_table(seen: dict[str, Any]) -> RenderableType:
 
 
 def shards_table(seen: dict[str, Any]) -> RenderableType:
-    """A line for each shard."""
+    """Return a table with the slots, leader, replicas and log position of each
+    shard of a cluster.
+    """
     from rich.table import Table
 
     from ringleader.cli.tables import TABLE_STYLE

@@ -39,13 +39,14 @@ LINES_MAX = 6
 
 
 class _Names(click.ParamType[tuple[str, ...]]):
-    """`eu,us,ap`"""
+    """The type of options that take distinct names with commas between them, such as `eu,us,ap`."""
 
     name = "names"
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> tuple[str, ...]:
+        """Split the option's text into names, and refuse empty or repeated ones."""
         if isinstance(value, tuple):
             return value
         names = tuple(name.strip() for name in str(value).split(","))
@@ -89,7 +90,7 @@ class _Names(click.ParamType[tuple[str, ...]]):
     "--dir",
     "directory",
     metavar="DIR",
-    help=f"Data directory.  An existing cluster in it is restarted.  {DEFAULT_HELP}",
+    help=f"Data directory. An existing cluster in it is restarted.  {DEFAULT_HELP}",
 )
 @click.option(
     "--base-port",
@@ -109,11 +110,11 @@ class _Names(click.ParamType[tuple[str, ...]]):
 def up(directory: str | None, as_json: bool, **given: Any) -> None:
     """Run a cluster on this machine, with one process per node.
 
-    Ctrl-C or SIGTERM stops it cleanly.  Exit codes: 0 stopped on request; 1 a node failed during
+    Ctrl-C or SIGTERM stops it cleanly. Exit codes: 0 stopped on request; 1 a node failed during
     the start; 2 refused, with the reason on standard error and nothing started.
 
     If a new cluster fails or is stopped before it is ready, it is removed again, unless a client
-    has written to it.  An existing cluster is never removed.
+    has written to it. An existing cluster is never removed.
 
     --json prints one line when the cluster is ready: what `ringleader status --json` would.
     """
@@ -127,14 +128,17 @@ def up(directory: str | None, as_json: bool, **given: Any) -> None:
     start = StartAttempt(folder)
     with _signals_interrupt(), start.prepared(local.Options(**given)) as config:
         if not (names := standalone.local_node_names(config)):
-            raise RefusedError(f"{folder}: its nodes were removed: start others by `serve --dir`")
+            raise RefusedError(
+                f"{folder}: all its original nodes were removed from the cluster: start the "
+                "remaining nodes with `ringleader serve --dir`"
+            )
         with local.LocalCluster(config, folder, names) as cluster:
             try:
-                for words in config.warnings():
-                    out.print(f"warning: {words}")
+                for message in config.warnings():
+                    out.print(f"warning: {message}")
                 cluster.start(is_new=start.is_first)
-                for words in local.tighten(folder):
-                    out.print(f"warning: {words}")
+                for message in local.tighten(folder):
+                    out.print(f"warning: {message}")
                 code = asyncio.run(_run(out, cluster, start, as_json))
             except KeyboardInterrupt:
                 code = 0
@@ -144,14 +148,16 @@ def up(directory: str | None, as_json: bool, **given: Any) -> None:
     if slow:
         out.print(f"Killed, because they did not stop in time: {', '.join(slow)}")
     if start.is_kept:
-        out.print(f"Stopped.  The data is in {folder}; the same command restarts the cluster.")
+        out.print(f"Stopped. The data is in {folder}; the same command restarts the cluster.")
     else:
-        out.print("Stopped.  The cluster never became ready, so what this start made was removed.")
+        out.print("Stopped. The cluster never became ready, so what this start made was removed.")
     sys.exit(code)
 
 
 def _folder(out: Console, directory: str | None) -> Path:
-    """The cluster's directory.  That of a single node cannot hold a whole cluster."""
+    """Return the directory for the local cluster, which must not be the directory
+    of a single node.
+    """
     from ringleader.cli.cluster.finding import is_node_directory
 
     folder = Path(default_directory() if directory is None else directory)
@@ -161,13 +167,15 @@ def _folder(out: Console, directory: str | None) -> Path:
         raise RefusedError(f"{folder} belongs to one node of another cluster: choose another --dir")
     out.print(
         f"warning: {DIRECTORY_VARIABLE} names a single node, so this cluster is in "
-        f"./{DEFAULT_DIRECTORY}.  Other commands reach it with --dir {DEFAULT_DIRECTORY}."
+        f"./{DEFAULT_DIRECTORY}. Other commands reach it with --dir {DEFAULT_DIRECTORY}."
     )
     return Path(DEFAULT_DIRECTORY)
 
 
 class _signals_interrupt(contextlib.ContextDecorator):
-    """Handle SIGTERM like Ctrl-C, and SIGHUP too unless it is ignored (nohup)."""
+    """A context in which SIGTERM acts like Ctrl-C, and so does SIGHUP unless it is
+    ignored (nohup).
+    """
 
     def __enter__(self) -> None:
         def interrupt(number: int, frame: Any) -> None:
@@ -213,11 +221,11 @@ async def _run(out: Console, cluster: LocalCluster, start: StartAttempt, as_json
         print_json(seen)
     if reasons := problems(seen):
         out.print(f"Not all nodes are ready after {START_SECONDS:.0f} s:", style="bold red")
-        for words in reasons[:LINES_MAX]:
-            out.print(f"    {words}", soft_wrap=True)
+        for message in reasons[:LINES_MAX]:
+            out.print(f"    {message}", soft_wrap=True)
         if len(reasons) > LINES_MAX:
             out.print(f"    and {len(reasons) - LINES_MAX} more, which `ringleader status` lists")
-        out.print(f"The nodes keep trying.  Their logs are in {cluster.directory / 'logs'}.")
+        out.print(f"The nodes keep trying. Their logs are in {cluster.directory / 'logs'}.")
     else:
         out.print(f"Ready after {time.monotonic() - begun:.1f} s.")
     first = next((node for node in seen["nodes"] if node["alive"]), seen["nodes"][0])
@@ -231,12 +239,12 @@ async def _run(out: Console, cluster: LocalCluster, start: StartAttempt, as_json
 
 
 def page_address(host: str, http_port: int) -> str:
-    """Of a node's console."""
+    """Return the URL of a node's web console."""
     return f"http://[{host}]:{http_port}/" if ":" in host else f"http://{host}:{http_port}/"
 
 
 def kazoo_line(config: ClusterConfig, hosts: str) -> str:
-    """One line of Python that takes a lock."""
+    """Return one line of Python that connects to the cluster's lock service and takes a lock."""
     imports, args = "from kazoo.client import KazooClient", repr(hosts)
     if config.password:
         imports += "; from getpass import getpass"
@@ -249,14 +257,17 @@ def kazoo_line(config: ClusterConfig, hosts: str) -> str:
 async def _watch(
     out: Console, cluster: LocalCluster, start: StartAttempt, seen: dict[str, Any]
 ) -> None:
-    """A live table on a terminal; otherwise one table, then only the nodes that end."""
+    """Show the running cluster until interrupted, and report each node whose process ends.
+
+    On a terminal, the tables are refreshed every second. Otherwise they are printed once.
+    """
     from rich.live import Live
 
     from ringleader.cli.cluster.finding import current_config
     from ringleader.cli.cluster.read_probes import ReadProbes
     from ringleader.runtime.monitor.collect import collect_status, is_serving
 
-    told: set[str] = set()
+    reported: set[str] = set()
     was_ready = is_serving(seen)
     async with contextlib.AsyncExitStack() as stack:
         probes = ReadProbes(current_config(cluster.config))
@@ -272,10 +283,10 @@ async def _watch(
         while True:
             await asyncio.sleep(REFRESH_SECONDS)
             ended = cluster.ended()
-            for name in ended.keys() - told:
+            for name in ended.keys() - reported:
                 _show_end(out, cluster, name, ended[name])
                 _show_restart(out, cluster, name)
-            told = set(ended)
+            reported = set(ended)
             if live is None and was_ready:
                 continue
             probes.config = current_config(cluster.config)  # nodes come and go
@@ -289,6 +300,7 @@ async def _watch(
 
 
 def _is_removed(cluster: LocalCluster, name: str) -> bool:
+    """Return whether a node is no longer in the local cluster's newest map."""
     from ringleader.cli.cluster.finding import current_config
 
     return all(node.name != name for node in current_config(cluster.config).nodes)
@@ -297,6 +309,7 @@ def _is_removed(cluster: LocalCluster, name: str) -> bool:
 def _show_end(
     out: Console, cluster: LocalCluster, name: str, code: int, *, is_log_kept: bool = True
 ) -> None:
+    """Print how a node's process has ended, with the last problems in its log."""
     if _is_removed(cluster, name):
         out.print(f"{name} was removed from the cluster.")
         return
@@ -310,6 +323,7 @@ def _show_end(
 
 
 def _show_restart(out: Console, cluster: LocalCluster, name: str) -> None:
+    """Print the command that restarts a node, unless the node was removed from the cluster."""
     if not _is_removed(cluster, name):
         command = shlex.join(
             ["ringleader", "serve", "--dir", str(cluster.directory), "--node", name]
@@ -318,13 +332,14 @@ def _show_restart(out: Console, cluster: LocalCluster, name: str) -> None:
 
 
 def _view(cluster: LocalCluster, seen: dict[str, Any], probes: ReadProbes) -> RenderableType:
+    """Return the live view: the tables of nodes and datacenters, and hints on how to connect."""
     from rich.console import Group
     from rich.text import Text
 
     from ringleader.cli.cluster.status import nodes_table
 
     first = next((node for node in seen["nodes"] if node["alive"]), None)
-    lines = ["", "Press Ctrl-C to stop.  Connect any Redis client to any node:"]
+    lines = ["", "Press Ctrl-C to stop. Connect any Redis client to any node:"]
     if first is not None:
         secret = " --askpass" if cluster.config.password else ""
         lines.append(f"    redis-cli -c -p {first['port']}{secret}")
@@ -334,7 +349,7 @@ def _view(cluster: LocalCluster, seen: dict[str, Any], probes: ReadProbes) -> Re
 
 
 def _dcs_table(seen: dict[str, Any], probes: ReadProbes) -> RenderableType:
-    """A line for each datacenter."""
+    """Return a table with the ready nodes, read latencies and round trips of each datacenter."""
     from rich.table import Table
 
     from ringleader.cli.cluster.status import state_of, worst_lag
@@ -375,6 +390,7 @@ def _dcs_table(seen: dict[str, Any], probes: ReadProbes) -> RenderableType:
 
 
 def _ms(value: float | None) -> str:
+    """Format a latency in milliseconds, or "-" if it is unknown."""
     if value is None:
         return "-"
     return f"{value:.2f} ms" if value < 10 else f"{value:.0f} ms"

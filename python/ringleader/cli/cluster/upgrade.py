@@ -1,4 +1,4 @@
-"""`ringleader cluster upgrade`: the nodes' releases, and the level in force."""
+"""`ringleader cluster upgrade`: shows the nodes' releases, and activates a new feature level."""
 
 from __future__ import annotations
 
@@ -22,7 +22,8 @@ from ringleader.errors import RingleaderError
 if TYPE_CHECKING:
     from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 
-#: Nodes announce a new level to each other at once, but a busy machine may answer late.
+#: How long to wait for all nodes to report a new level. Nodes announce it to each other at once,
+#: but a busy machine may answer late.
 SPREAD_SECONDS = 10.0
 
 
@@ -32,19 +33,22 @@ SPREAD_SECONDS = 10.0
 @click.option(
     "--finish",
     is_flag=True,
-    help="Put the newest level in force.  This cannot be undone: afterwards, older releases cannot "
-    "use the data.",
+    help="Activate the newest feature level. This cannot be undone: afterwards, older releases "
+    "cannot use the data.",
 )
 @click.option("--dry-run", is_flag=True, help="Change nothing, even with --finish.")
 @json_option
 def upgrade(
     directory: str | None, file: str | None, finish: bool, dry_run: bool, as_json: bool
 ) -> None:
-    """Show each node's release, and finish an upgrade.
+    """Show each node's release, and finish a rolling upgrade.
 
-    First install the new release on one node after the other.  Until you run this with --finish,
-    you can go back to the old release.  Exit codes: 0 the newest level is in force on all nodes; 1
-    not yet; 2 refused, with the reason on standard error.
+    First install the new release on one node after the other. The cluster stays at its old feature
+    level, which fixes the formats that it stores and sends, so you can still go back to the old
+    release. Then run this command with --finish.
+
+    Exit codes: 0 the newest level is active on all nodes; 1 not yet; 2 refused, with the reason on
+    standard error.
     """
     finish = finish and not dry_run
     from ringleader.cli.cluster.finding import cluster_of
@@ -61,26 +65,29 @@ def upgrade(
             seen = asyncio.run(collect_status(config))
     is_done = not reasons and is_active(seen, newest)
     if is_done:
-        words = f"Level {newest} is in force on all nodes."
+        message = f"Level {newest} is active on all nodes."
     elif reasons:
-        words = f"Not yet: level {newest or 'unknown'} needs all nodes."
+        message = f"Not yet: level {newest or 'unknown'} needs all nodes to be up, and to know it."
     else:
-        words = f"All nodes know level {newest}.  To put it in force, use --finish."
+        message = f"All nodes know level {newest}. To activate it, use --finish."
     due = next_to_restart(seen, newest)
     if as_json:
         keys = ("name", "alive", "version", "level", "knows")
         nodes = [{key: node[key] for key in keys} for node in seen["nodes"]]
-        result = {"outcome": "done" if is_done else "not yet", "message": words, "nodes": nodes}
+        result = {"outcome": "done" if is_done else "not yet", "message": message, "nodes": nodes}
         print_json(result | {"reasons": reasons, "next": due}, indent=2)
     else:
         advice = [f"{due} may restart next: all nodes serve."] if due else []
-        console().print(nodes_table(seen), "", *reasons, *advice, words, sep="\n")
+        console().print(nodes_table(seen), "", *reasons, *advice, message, sep="\n")
     if not is_done:
         click.get_current_context().exit(EXIT_NOT_YET)
 
 
 def next_to_restart(seen: dict[str, Any], newest: int) -> str | None:
-    """The node of an older level that leads least, if no group is a leader or a voter short."""
+    """Choose the node to upgrade next: of those with an older release, the one that leads least.
+
+    The result is None if all nodes are upgraded, or while some group lacks a leader or a voter.
+    """
     from ringleader.runtime.monitor.collect import is_serving
 
     if not is_serving(seen):
@@ -90,7 +97,9 @@ def next_to_restart(seen: dict[str, Any], newest: int) -> str | None:
 
 
 def missing(seen: dict[str, Any], newest: int) -> list[str]:
-    """The nodes that do not know the newest level or do not answer, with the reason."""
+    """Return a line for each node that does not answer or does not know the feature
+    level `newest`.
+    """
     return [
         f"{node['name']} does not answer: {node['trouble']}"
         if not node["alive"]
@@ -101,12 +110,12 @@ def missing(seen: dict[str, Any], newest: int) -> list[str]:
 
 
 def is_active(seen: dict[str, Any], level: int) -> bool:
-    """Whether this level is in force on every node."""
+    """Return whether every node answers, and has activated this feature level or a higher one."""
     return all(node["alive"] and node["level"] >= level for node in seen["nodes"])
 
 
 def nodes_table(seen: dict[str, Any]) -> Any:
-    """A line for each node."""
+    """Return a table with each node's version, active feature level and highest known level."""
     from rich.table import Table
 
     from ringleader.cli.tables import TABLE_STYLE
@@ -114,17 +123,18 @@ def nodes_table(seen: dict[str, Any]) -> Any:
     table = Table(**TABLE_STYLE)
     for header in ("node", "version"):
         table.add_column(header)
-    for header in ("level in force", "knows levels up to"):
+    for header in ("active level", "knows levels up to"):
         table.add_column(header, justify="right")
     for node in seen["nodes"]:
-        said = [node["version"], node["level"], node["knows"]] if node["alive"] else ["", "", ""]
-        table.add_row(node["name"], *map(str, said))
+        cells = [node["version"], node["level"], node["knows"]] if node["alive"] else ["", "", ""]
+        table.add_row(node["name"], *map(str, cells))
     return table
 
 
 async def _finish(config: ClusterConfig, level: int) -> list[str]:
-    """Ask a node to put a level in force.  Returns the reasons why that is not possible yet, or []
-    when it is in force on all nodes.
+    """Ask a node to activate a feature level, and wait until all nodes report it.
+
+    Returns the reasons why that has not happened yet, or [] when the level is active on all nodes.
 
     Raises:
         RingleaderError: the node refused.
@@ -155,6 +165,7 @@ async def _finish(config: ClusterConfig, level: int) -> list[str]:
 
 
 async def _ask(config: ClusterConfig, node: NodeConfig, level: int) -> list[str]:
+    """Send CLUSTER LEVEL to one node, and return its reasons for not activating the level yet."""
     from ringleader.cli.cluster.resp import RespConnection, RespError, describe_error, tls
 
     context = tls(config.tls.ca if config.tls.clients else None)
@@ -168,9 +179,9 @@ async def _ask(config: ClusterConfig, node: NodeConfig, level: int) -> list[str]
             finally:
                 connection.close()
     except RespError as error:
-        kind, _, words = str(error).partition(" ")
+        kind, _, message = str(error).partition(" ")
         if kind == "NOTYET":
-            return words.split("; ")
+            return message.split("; ")
         raise RingleaderError(f"{node.name} refuses: {error}") from error
     except TimeoutError as error:
         raise OSError(f"{node.name} does not answer") from error

@@ -1,4 +1,4 @@
-"""`ringleader wal`: shows and checks a node's log."""
+"""`ringleader wal`: shows and checks a node's write-ahead log."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ EXIT_DAMAGED = 1
 
 
 def _log_in(ctx: click.Context, parameter: click.Parameter, directory: Path) -> Path:
-    """The log of a node's directory.  Any other directory is taken for a log itself."""
+    """Return the log directory within a node's data directory.
+
+    Any other is taken as a log itself.
+    """
     if (directory / "log").is_dir():
         return directory / "log"
     if nodes := sorted(str(log.parent) for log in directory.glob("*/log") if log.is_dir()):
@@ -33,7 +36,7 @@ _DIRECTORY = click.argument("directory", type=click.Path(path_type=Path), callba
 
 @click.group()
 def wal() -> None:
-    """Show or check the log in a node's data directory.
+    """Show or check the write-ahead log in a node's data directory.
 
     This changes nothing, and the node may be running.
     """
@@ -41,38 +44,47 @@ def wal() -> None:
 
 @wal.command()
 @_DIRECTORY
-@click.option("--group", type=click.IntRange(0, WAL_GROUP_MAX), help="Only records of this group.")
+@click.option(
+    "--group",
+    type=click.IntRange(0, WAL_GROUP_MAX),
+    help="Show only the records of this consensus group, such as a shard's number.",
+)
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
 def dump(directory: Path, group: int | None, as_json: bool) -> None:
-    """Show each record of a log, with its position and content."""
+    """Show each record of a node's log, with its position and content.
+
+    DIRECTORY is the node's data directory.
+    """
     from ringleader.storage import examine, layout
 
     numbers = examine.segments_of(examine.ExaminedDisk(directory))
     places = {layout.log_name(number): place for place, number in enumerate(numbers)}
     # A pipe usually ends in a pager or in grep, which use the terminal.
     with working("reading the log", shown=sys.stdout.seekable() and not sys.stdout.isatty()) as bar:
-        for told in examine.dump(directory, group):
-            bar.update(places.get(told.file, len(places)), len(places))
-            click.echo(_line(told, as_json))
+        for record in examine.dump(directory, group):
+            bar.update(places.get(record.file, len(places)), len(places))
+            click.echo(_line(record, as_json))
 
 
-def _line(told: Told, as_json: bool) -> str:
+def _line(record: Told, as_json: bool) -> str:
+    """Format one record of the log as a line of text or JSON."""
     if as_json:
-        row = {"file": told.file, "at": told.at, "kind": told.kind}
-        if told.kind != "end":
-            row |= {"sequence": told.sequence, "durable": told.durable, "group": told.group}
-        return json_text({**row, **told.fields})
-    where = f"{told.file}:{told.at:<9}"
-    if told.kind == "end":
-        behind = told.fields["bytes_behind"]
+        row = {"file": record.file, "at": record.at, "kind": record.kind}
+        if record.kind != "end":
+            row |= {"sequence": record.sequence, "durable": record.durable, "group": record.group}
+        return json_text({**row, **record.fields})
+    where = f"{record.file}:{record.at:<9}"
+    if record.kind == "end":
+        behind = record.fields["bytes_behind"]
         rest = f"; followed by {behind} bytes that are not records" if behind else ""
         return f"{where} end{rest}"
-    of = "" if told.group is None else f" group {told.group}"
-    said = ", ".join(f"{name} {_word(value)}" for name, value in told.fields.items())
-    return f"{where} {told.sequence}/{told.durable}{of} {told.kind}: {said}".rstrip(": ")
+    of = "" if record.group is None else f" group {record.group}"
+    details = ", ".join(f"{name} {_word(value)}" for name, value in record.fields.items())
+    return f"{where} {record.sequence}/{record.durable}{of} {record.kind}: {details}".rstrip(": ")
 
 
 def _word(value: Any) -> str:
+    """Format the value of a field, with "-" for a missing or empty one."""
     return "-" if value is None or value == "" else str(value)
 
 
@@ -83,7 +95,8 @@ def _word(value: Any) -> str:
 def verify(ctx: click.Context, directory: Path, as_json: bool) -> None:
     """Check a log and its snapshots as a node does at its start, and show a summary.
 
-    If the node would refuse to start, the exit code is 1, and the message names the file and byte.
+    DIRECTORY is the node's data directory. If the node would refuse to start, the exit code is 1,
+    and the message names the damaged file and byte.
     """
     from ringleader.storage import examine
 
@@ -101,6 +114,7 @@ def verify(ctx: click.Context, directory: Path, as_json: bool) -> None:
 
 
 def _object(found: Summary) -> dict[str, Any]:
+    """Return the summary of a verified log as the object that --json prints."""
     identity = found.identity
     return {
         "cluster": identity.cluster,
@@ -117,6 +131,7 @@ def _object(found: Summary) -> dict[str, Any]:
 
 
 def _show(found: Summary) -> None:
+    """Print the summary of a verified log, with a row for each consensus group."""
     from rich.table import Table
 
     from ringleader.cli.tables import TABLE_STYLE, console
@@ -134,7 +149,7 @@ def _show(found: Summary) -> None:
     )
     if found.bytes_behind:
         out.print(
-            f"The log ends at byte {found.end_at} of {found.end_file}.  The next "
+            f"The log ends at byte {found.end_at} of {found.end_file}. The next "
             f"{found.bytes_behind} bytes are from an incomplete write, or from an earlier use of "
             "the file."
         )

@@ -1,4 +1,4 @@
-"""Finds out what listens at an address that was given as a peer port, and is none.
+"""Finds out what listens at an address that `ringleader join` was given, if it is no peer port.
 
 Nothing secret is sent, and of an answer only a port number is used.
 """
@@ -23,7 +23,10 @@ ADDRESS_HINT: Final = "`ringleader cluster add` prints the address to use"
 
 
 def diagnose(address: tuple[str, int], tls: ssl.SSLContext | None) -> str | None:
-    """What the port is for and which address to use, or None if it is none of a node's ports.
+    """Probe an address that is not a peer port, and return an error text that says what it is.
+
+    The text names the node's peer port if that can be found. The result is None if the address is
+    not a node's port for Redis clients, HTTP or the lock service.
 
     Args:
         tls: for a second try, if the port does not answer in plain text.
@@ -48,7 +51,9 @@ def diagnose(address: tuple[str, int], tls: ssl.SSLContext | None) -> str | None
 
 
 def _ask(address: tuple[str, int], question: bytes, tls: ssl.SSLContext | None = None) -> bytes:
-    """What arrives until the connection ends or falls silent."""
+    """Send bytes to an address, and return what arrives until the connection ends
+    or falls silent.
+    """
     answer = b""
     with contextlib.suppress(OSError, UnicodeError), contextlib.ExitStack() as stack:
         link = stack.enter_context(socket.create_connection(address, ANSWER_SECONDS))

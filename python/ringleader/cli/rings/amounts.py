@@ -69,7 +69,7 @@ def parse_rate(option: str, text: str) -> float:
     return rate
 
 
-def bytes_in_words(amount: float) -> str:
+def format_bytes(amount: float) -> str:
     """1.23 TB: three digits, powers of 1000."""
     power = 0
     while amount >= 999.5 and power < len(_PREFIXES) - 1:
@@ -80,7 +80,7 @@ def bytes_in_words(amount: float) -> str:
     return f"{amount:,.{digits}f} {_PREFIXES[power]}B"
 
 
-def seconds_in_words(seconds: float) -> str:
+def format_seconds(seconds: float) -> str:
     """The two largest units: 3 d 4 h, 5 h 12 min, 7 min 30 s, 4.2 s, 310 ms."""
     if seconds < 0.9995:
         return f"{seconds * 1000:.0f} ms"

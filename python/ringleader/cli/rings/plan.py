@@ -11,7 +11,7 @@ import click
 
 from ringleader.cli.as_json import json_file_option
 from ringleader.cli.progress import working
-from ringleader.cli.rings.amounts import bytes_in_words, parse_bytes, parse_rate, seconds_in_words
+from ringleader.cli.rings.amounts import format_bytes, format_seconds, parse_bytes, parse_rate
 from ringleader.cli.rings.shared import parsed_policy, percent, policy_options
 from ringleader.cli.words import PATH
 from ringleader.errors import OutputExists, SettingError
@@ -146,7 +146,7 @@ class _Amounts:
             return "-"
         if self.density is None:
             return percent(length / CIRCLE)
-        return bytes_in_words(length * self.density / CIRCLE)
+        return format_bytes(length * self.density / CIRCLE)
 
 
 def _print(plan: Plan, old: str, new: str) -> None:
@@ -175,7 +175,7 @@ def _summary(plan: Plan) -> str:
     if movement.policy is not None:
         lines[0] += f", its {movement.policy.total} replicas together"
     if plan.bytes is not None:
-        lines[0] += f", {bytes_in_words(plan.bytes)}"
+        lines[0] += f", {format_bytes(plan.bytes)}"
     lines.append(f"had to             {percent(movement.needed_share)}, given each node's share")
     lines.append(
         f"ideal              {percent(movement.ideal_share)}, if both rings were perfectly even"
@@ -297,7 +297,7 @@ def _print_steps(out: Console, plan: Plan) -> None:
             table.add_row("", Text(f"... {len(rows) - 2 * half} more ...", style="dim"))
         cells: list[str | Text] = [f"{number}", f"{len(step.transfers):,}", amount(step.length)]
         if timed:
-            cells.append(seconds_in_words(step.seconds or 0.0))
+            cells.append(format_seconds(step.seconds or 0.0))
         cells.append(Text(" ".join(step.busiest) if step.busiest else "-"))
         cells.append(amount(sum(drop.length for drop in step.drops)))
         table.add_row(*cells)
@@ -305,9 +305,7 @@ def _print_steps(out: Console, plan: Plan) -> None:
     line = f"{len(plan.steps)} step{'s' * (len(plan.steps) != 1)}"
     line += f", {plan.transfer_count:,} transfer{'s' * (plan.transfer_count != 1)}"
     if plan.seconds is not None and plan.bound_s is not None:
-        line += (
-            f"; about {seconds_in_words(plan.seconds)} (at best {seconds_in_words(plan.bound_s)})"
-        )
+        line += f"; about {format_seconds(plan.seconds)} (at best {format_seconds(plan.bound_s)})"
     elif plan.bytes is None:
         line += "; for the duration, add --bytes and --rate"
     else:

@@ -1,1 +1,1 @@
-"""Pure functions that decide where replicas go."""
+"""Pure functions that decide where replicas go, and that turn admin requests into new maps."""

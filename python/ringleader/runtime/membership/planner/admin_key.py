@@ -1,11 +1,12 @@
-"""How the admin key in the cluster map changes, and what a removed node may learn of it.
+"""Rotates the admin key in the cluster map, and hides the new key from removed nodes.
 
-`Head.key` is the admin key in force.  It admits operators, and it is one of the secrets with which
-nodes authenticate.  From level 5 on, it changes when an operator asks, and in every change of the
-map that removes a node.  So the last map that a removed node holds has a key that no longer works.
+`Head.key` is the current admin key. It authenticates operators, and it is one of the secrets with
+which nodes authenticate each other. From feature level 5 on, the key changes when an operator asks,
+and in every change of the map that removes a node. So the last map that a removed node holds has a
+key that no longer works.
 
-`Head.admin_key` stays the cluster's first key.  After a rotation, it only tells this cluster from
-others, and encrypts the maps that nodes exchange outside their connections.
+`Head.admin_key` stays the cluster's first key. After a rotation, that key only tells this cluster
+from others, and encrypts the maps that nodes exchange outside their peer connections.
 """
 
 from __future__ import annotations
@@ -20,26 +21,28 @@ from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.planner.goal import Observations
 from ringleader.runtime.membership.planner.validate import AdminRequestRefused
 
-#: From this level on, the key can change.
+#: The lowest feature level at which the admin key can change.
 LEVEL: Final = 5
 KEY_BYTES: Final = 32
 
 
 def _with_key(map: ClusterMap, key: bytes) -> ClusterMap:
+    """Return the map with `key` as its admin key, and count that as a rotation."""
     return replace(map, head=replace(map.head, rotated_key=key, rotations=map.head.rotations + 1))
 
 
 def rotated(map: ClusterMap, key: bytes, observed: Observations) -> tuple[ClusterMap, list[str]]:
-    """Return the map with an operator's new key, and notes for that operator.
+    """Return the cluster map with an operator's new admin key, and notes for that operator.
 
-    Open invitations end, because a holder of the former key may have made or read them.
+    Unused invitations are withdrawn, because a holder of the former key may have made or read them.
 
     Raises:
-        Refused: the level in force is too low, or the key is not usable.
+        AdminRequestRefused: the active feature level is too low, or the key is not usable.
     """
     if map.head.level < LEVEL:
         raise AdminRequestRefused(
-            "the key cannot change yet: first run `ringleader cluster upgrade --finish`"
+            "first run `ringleader cluster upgrade --finish`: the admin key cannot change below "
+            f"feature level {LEVEL}"
         )
     if key == map.head.key:
         return map, []
@@ -48,7 +51,10 @@ def rotated(map: ClusterMap, key: bytes, observed: Observations) -> tuple[Cluste
     used = {name: each for name, each in map.invitations.items() if each.disk}
     notes = []
     if unused := sorted(map.invitations.keys() - used.keys()):
-        notes.append(f"the secrets for joining end with the key: invite {listed(unused)} again")
+        notes.append(
+            f"unused secrets for joining stop working with the old key: invite {listed(unused)} "
+            "again"
+        )
     if down := sorted(observed.down):
         notes.append(
             f"nodes that are down get the key when they return, for which they need the cluster's "
@@ -60,21 +66,29 @@ def rotated(map: ClusterMap, key: bytes, observed: Observations) -> tuple[Cluste
 def after_removals(
     old: ClusterMap, new: ClusterMap, make_admin_key: Callable[[], bytes]
 ) -> ClusterMap:
-    """Return `new`, with another key if a node that is not in it has had the present one.
+    """Return the map `new`, with a fresh admin key if a removed node knows the current key.
 
-    That includes the nodes that were removed below `LEVEL`.
+    That is the case if a node of `old` is missing in `new`, and if nodes were removed before the
+    key could change. Below feature level `LEVEL`, the key always stays.
     """
     is_known = old.nodes.keys() - new.nodes.keys() or (new.removed and not new.head.rotations)
     return _with_key(new, make_admin_key()) if is_known and new.head.level >= LEVEL else new
 
 
 def without_secrets(map: ClusterMap) -> ClusterMap:
-    """Return the map as it is shown to a removed node, so that the node learns of its removal."""
+    """Return the cluster map without its rotated admin key and its invitations.
+
+    A removed node is shown this map, so that it learns of its removal but not of the new key. A map
+    whose key was never rotated is returned unchanged.
+    """
     if not map.head.rotations:
         return map
     return replace(map, head=replace(map.head, rotated_key=b""), invitations={})
 
 
 def has_secrets(map: ClusterMap) -> bool:
-    """Return False for a result of `without_secrets`, which no member may adopt."""
+    """Return whether a cluster map still contains the current admin key.
+
+    `without_secrets` strips that key for removed nodes, and no member may adopt such a map.
+    """
     return bool(map.head.rotated_key) or not map.head.rotations

@@ -1,14 +1,16 @@
-"""Balances replicas and leads over nodes, and changes as little as possible.
+"""Spreads the replicas and the leaders of shards evenly over nodes, with the fewest changes.
 
-1. `quotas` says how many replicas each node should hold.  The rules are those of `Layout`: first
-   spread over datacenters and zones, then by weight.  A share is rounded up for those who hold that
-   much already.
-2. A place (node, zone, datacenter) with quota q holds q / shards replicas of each shard, rounded
-   up or down.  Each shard keeps as many of its replicas as these bounds allow.
-3. Replicas pass along the cheapest chain from a node with too many to one with too few.  That is a
-   flow of least cost by successive shortest paths: no way to these quotas copies fewer replicas.
+1. `quotas` computes how many replicas each node should hold. The rules are those of the initial
+   layout: first spread over datacenters and zones, then share by weight. A fractional share is
+   rounded up for the nodes that hold that many replicas already.
+2. A place (a node, a zone or a datacenter) with quota q holds q / shards replicas of each shard,
+   rounded up or down. Each shard keeps as many of its replicas as these bounds allow.
+3. Replicas pass along the cheapest chain from a node with too many to one with too few. That is a
+   minimum-cost flow by successive shortest paths: no other way to reach these quotas copies fewer
+   replicas.
 
-Sets of nodes are bit masks.  Long computations are generators, so that a node serves in between.
+Sets of nodes are bit masks. Long computations are generators, so that a node can serve clients
+between their steps.
 """
 
 from __future__ import annotations
@@ -23,9 +25,10 @@ from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.membership.map.cluster_map import NodeDescriptor, total_replicas
 
 _T = TypeVar("_T")
-#: Shards between two yields.
+#: The number of shards that a computation handles between two yields.
 SHARDS_PER_STEP: Final = 32
 
+#: The functions that group nodes into places, from the widest place to the narrowest.
 _LEVELS: Final[tuple[Callable[[NodeDescriptor], str], ...]] = (
     lambda node: node.dc,
     lambda node: node.zone,
@@ -34,7 +37,7 @@ _LEVELS: Final[tuple[Callable[[NodeDescriptor], str], ...]] = (
 
 
 def finish(work: Steps[_T]) -> _T:
-    """Run a sliced computation to its end."""
+    """Run all steps of a generator without a pause, and return the generator's result."""
     try:
         while True:
             next(work)
@@ -44,11 +47,14 @@ def finish(work: Steps[_T]) -> _T:
 
 
 def yield_point(at: int, every: int = SHARDS_PER_STEP) -> tuple[None, ...]:
-    """`yield from` this in a loop, to yield once in `every` rounds."""
+    """Return one item in every `every` iterations of a loop, and no item in the others.
+
+    A long loop calls `yield from yield_point(at)` with its counter, and so pauses regularly.
+    """
     return () if (at + 1) % every else (None,)
 
 
-# --- how many -----------------------------------------------------------------------------------
+# --- how many replicas each node gets
 
 
 def quotas(
@@ -57,7 +63,14 @@ def quotas(
     replicas: int | Mapping[str, int],
     held: Counter[str],
 ) -> dict[str, int]:
-    """The number of replicas for each node.  The nodes have a weight, and are enough."""
+    """Return how many replicas of shards each node should hold, by the node's name.
+
+    Args:
+        nodes: the nodes that may hold replicas. Each must have a positive weight, and there must be
+            enough of them for `replicas`.
+        replicas: the number of replicas of each shard, in total or by datacenter.
+        held: how many replicas each node holds now, which decides how shares are rounded.
+    """
     found: dict[str, int] = {}
 
     def deal(place: Sequence[NodeDescriptor], total: int, level: int) -> None:
@@ -77,6 +90,7 @@ def quotas(
 
 
 def _parts(nodes: Iterable[NodeDescriptor], level: int) -> list[list[NodeDescriptor]]:
+    """Group nodes by datacenter (level 0), zone (1) or name (2), in the order of those names."""
     parts: dict[str, list[NodeDescriptor]] = {}
     for node in nodes:
         parts.setdefault(_LEVELS[level](node), []).append(node)
@@ -84,7 +98,11 @@ def _parts(nodes: Iterable[NodeDescriptor], level: int) -> list[list[NodeDescrip
 
 
 def _shares(parts: Sequence[Sequence[NodeDescriptor]], total: int, shards: int) -> list[float]:
-    """By weight, but no part gets a further replica of a shard while one with room has fewer."""
+    """Divide `total` replicas among groups of nodes, in proportion to their weights.
+
+    Spreading comes first: no group gets a further replica of a shard while a group that still has a
+    free node holds fewer.
+    """
     depth = 0
     while shards * sum(min(len(part), depth + 1) for part in parts) < total:
         depth += 1
@@ -98,7 +116,8 @@ def _shares(parts: Sequence[Sequence[NodeDescriptor]], total: int, shards: int) 
             wanted = left * (free[at] / weight)
             shares[at] = min(max(wanted, bounds[at][0]), bounds[at][1])
             off[at] = wanted - shares[at]
-        # Those on the side with the larger error stay at their bound, whatever the others get.
+        # Some parts were cut to their upper bound, and some raised to their lower one. The side
+        # with the larger total error stays at its bound, whatever the other parts get.
         error = math.fsum(off.values())
         for at in [at for at in free if not error or (off[at] and (off[at] > 0) == (error > 0))]:
             left -= shares[at]
@@ -112,6 +131,10 @@ def _rounded(
     total: int,
     held: Counter[str],
 ) -> list[int]:
+    """Round fractional shares to whole numbers that add up to `total`.
+
+    Groups of nodes that already hold more than their rounded-down share are rounded up first.
+    """
     counts = [math.floor(share) for share in shares]
 
     def claim(at: int) -> tuple[bool, bool, float]:
@@ -123,7 +146,7 @@ def _rounded(
     return counts
 
 
-# --- which ones ---------------------------------------------------------------------------------
+# --- which replicas each node gets
 
 
 def placed(
@@ -131,15 +154,19 @@ def placed(
     held: Sequence[Sequence[str]],
     replicas: int | Mapping[str, int],
 ) -> Steps[list[tuple[str, ...]]]:
-    """The nodes of each shard: first those that stay, in their order.
+    """Choose the nodes of each shard, so that every node meets its quota with the fewest copies.
+
+    In each shard's result, the nodes that keep their replica come first, in their former order.
 
     Args:
-        nodes: as in `quotas`.
-        held: the nodes of each shard now.  Those that are not in `nodes` lose their replicas.
+        nodes: the nodes that may hold replicas. Each must have a positive weight, and there must be
+            enough of them for `replicas`.
+        held: the current nodes of each shard. Those that are not in `nodes` lose their replicas.
+        replicas: the number of replicas of each shard, in total or by datacenter.
     """
     counts = Counter([name for names in held for name in names])
     flow = _Flow(nodes, len(held), quotas(nodes, len(held), replicas, counts), counts)
-    yield
+    yield None
     for shard, names in enumerate(held):
         flow.enter(names)
         yield from yield_point(shard, SHARDS_PER_STEP // 2)
@@ -153,6 +180,7 @@ def placed(
 
 
 def _bits(mask: int) -> Iterator[int]:
+    """Yield the positions of the set bits of a mask, lowest first."""
     while mask:
         yield (mask & -mask).bit_length() - 1
         mask &= mask - 1
@@ -160,16 +188,27 @@ def _bits(mask: int) -> Iterator[int]:
 
 @dataclass(slots=True, eq=False)
 class _Place:
-    """A node, a zone, a datacenter or the cluster, with its bounds on one shard's replicas."""
+    """A node, a zone, a datacenter or the cluster, with its bounds on the replicas of one shard.
+
+    Attributes:
+        mask: the nodes in the place.
+        low, high: the fewest and the most replicas of one shard that the place may hold.
+        spare: how many of `low` are not already required by the lower bounds of inner places.
+    """
 
     mask: int
     low: int
     high: int
-    spare: int  #: how many of `low` are not owed to a certain part
+    spare: int
 
 
 class _Flow:
-    """Steps 2 and 3.  Invariant: every set is within the bounds of all places."""
+    """Assigns the replicas of shards to nodes by a minimum-cost flow, where a copy costs 1.
+
+    Attributes:
+        sets: the nodes of each shard, as a bit mask. Invariant: every set is within the bounds of
+            all places.
+    """
 
     def __init__(
         self,
@@ -200,7 +239,11 @@ class _Flow:
         self._replicas = build(nodes, 0)
 
     def enter(self, names: Sequence[str]) -> None:
-        """Add a shard.  The sets within bounds form a matroid, so the greedy choice keeps most."""
+        """Add the next shard, and keep as many of its current nodes as the bounds
+        of all places allow.
+
+        The sets within bounds form a matroid, so the greedy choice keeps the most nodes.
+        """
         had = [self._index[name] for name in names if name in self._index]
         used: dict[_Place, int] = {}
         mask = 0
@@ -219,7 +262,10 @@ class _Flow:
         self.sets.append(mask)
 
     def _admit(self, at: int, used: dict[_Place, int]) -> bool:
-        """Count a node in, if the set can still be completed within all bounds."""
+        """Add node `at` to the counts in `used`, if the shard's set can then still be completed.
+
+        Returns whether the node was added.
+        """
         passed = {}
         for place in self._places[at]:
             passed[place] = count = used.get(place, 0) + 1
@@ -231,7 +277,9 @@ class _Flow:
         return False
 
     def _receivers(self, mask: int, donor: int) -> int:
-        """The nodes that can take the giver's place in a set."""
+        """Return the mask of the nodes that can replace `donor` in a set without
+        breaking a bound.
+        """
         receivers = self._receivers_of[donor].get(mask)
         if receivers is None:
             rest, receivers = mask & ~(1 << donor), self._open & ~mask
@@ -246,12 +294,17 @@ class _Flow:
         return receivers
 
     def _offers(self, shard: int, donor: int) -> tuple[tuple[int, int], ...]:
-        """(further copies, takers at that price)."""
+        """Return the nodes that can take a shard's replica from `donor`, as two pairs (cost, mask).
+
+        The cost is the change in the number of copies. It is one less for nodes that had a replica
+        of the shard before.
+        """
         receivers, before = self._receivers(self.sets[shard], donor), self._before[shard]
         copies = before >> donor & 1
         return (copies - 1, receivers & before), (copies, receivers & ~before)
 
     def _pass(self, shard: int, donor: int, receiver: int) -> None:
+        """Reassign one replica of a shard from `donor` to `receiver`."""
         self.sets[shard] ^= 1 << donor | 1 << receiver
         self._shards[donor].remove(shard)
         self._shards[receiver].add(shard)
@@ -259,10 +312,10 @@ class _Flow:
         self._excess[receiver] += 1
 
     def level(self) -> Steps[None]:
-        """Bring every node to its quota."""
+        """Reassign replicas until every node holds exactly its quota."""
         while any(self._excess):
             price = yield from self._pass_cheapest_chain()
-            # Prices only rise.  So a single pass at this price is a cheapest chain, too.
+            # Prices only rise. So a single pass at this price is a cheapest chain, too.
             short = sum(1 << at for at, excess in enumerate(self._excess) if excess < 0)
             for shard, mask in enumerate(self.sets):
                 for donor in sorted(_bits(mask), key=self._excess.__getitem__, reverse=True):
@@ -275,8 +328,11 @@ class _Flow:
                 yield from yield_point(shard)
 
     def _pass_cheapest_chain(self) -> Steps[int]:
-        """Bellman-Ford.  Among the cheapest chains, one with the fewest links keeps the bounds
-        even if it uses a shard twice."""
+        """Shift one replica along the cheapest chain from a node above its quota to one below it.
+
+        Returns the cost of the chain, which is found by the Bellman-Ford algorithm. Among the
+        cheapest chains, one with the fewest links keeps the bounds even if it uses a shard twice.
+        """
         best = {at: (0, 0) for at, excess in enumerate(self._excess) if excess > 0}
         came: dict[int, tuple[int, int]] = {}
         queue, work = deque(best), 0
@@ -302,16 +358,21 @@ class _Flow:
         return best[last][0]
 
 
-# --- leads --------------------------------------------------------------------------------------
+# --- which replica leads
 
 
 def ordered(
     nodes: Mapping[str, NodeDescriptor], held: Sequence[Sequence[str]], leaders: Sequence[str]
 ) -> Steps[list[tuple[str, ...]]]:
-    """Each shard's nodes, preferred leaders first.
+    """Order the nodes of each shard with the preferred leader first, so that leaders are balanced.
 
-    As in `Layout`, the sum of leads**2 / weight is least.  A shard's first node changes only if
-    that lowers the sum, or if another is in a better datacenter.
+    The order minimizes the sum over all nodes of (shards led)**2 / weight, like the initial layout.
+    A shard's first node changes only if that lowers the sum, or if another of its nodes is in a
+    more preferred datacenter.
+
+    Args:
+        held: the nodes of each shard.
+        leaders: the datacenters that should lead, most preferred first.
     """
     rank = {name: [*leaders, node.dc].index(node.dc) for name, node in nodes.items()}
     led: dict[str, set[int]] = {name: set() for name in sorted(nodes)}
@@ -322,7 +383,7 @@ def ordered(
         led[tiers[-1][0]].add(shard)
         yield from yield_point(shard)
     while (yield from _transfer_leads(nodes, tiers, led)):
-        yield
+        yield None
     first = {shard: name for name, shards in led.items() for shard in shards}
     found = []
     for shard, names in enumerate(held):
@@ -336,14 +397,21 @@ def ordered(
 def _transfer_leads(
     nodes: Mapping[str, NodeDescriptor], tiers: Sequence[Sequence[str]], led: Mapping[str, set[int]]
 ) -> Steps[bool]:
-    """Pass leads along a chain from the busiest node that can be relieved to the idlest one that
-    it reaches.  Returns False if no chain lowers the sum."""
+    """Shift leaderships along one chain, from the busiest node that can be relieved
+    to the idlest node that it reaches.
+
+    Returns False, and changes nothing, if no chain improves the balance.
+
+    Args:
+        tiers: for each shard, the nodes that may lead it.
+        led: for each node, the shards that it leads. This is updated.
+    """
     gain, loss = (
         {name: (2 * len(led[name]) + sign) / (nodes[name].weight or 1e-9) for name in led}
         for sign in (1, -1)
     )
     least, work = min(gain.values()), 0
-    # What a busier node reached in vain is of no use to the next one either.
+    # A node that a busier node has reached without a gain is of no use to the next one either.
     came: dict[str, tuple[int, str]] = {}
     for start in sorted(led, key=loss.__getitem__, reverse=True):
         if start in came or loss[start] <= least:

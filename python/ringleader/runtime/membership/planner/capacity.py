@@ -1,8 +1,8 @@
 """Tells whether a node has the memory and the disk space for the replicas that it is to get.
 
-A node has room if its data stays below `limits.memory_bytes_max`, and its disk keeps the reserve of
-`monitor.space`.  Beyond either bound, it would make shards refuse writes.  The figures come from
-the nodes' reports.  A figure that is unknown, as from an older release, prevents nothing.
+A node has room if its data stays below `limits.memory_bytes_max`, and its disk keeps the reserve
+that `monitor.space` computes. Beyond either bound, the node would make shards refuse writes. The
+figures come from the nodes' reports. An unknown figure, as from an older release, prevents nothing.
 """
 
 from __future__ import annotations
@@ -19,19 +19,20 @@ from ringleader.runtime.membership.planner.balance import yield_point
 from ringleader.runtime.monitor import space
 from ringleader.runtime.monitor.state import NodeState
 
-#: A plan warns if it fills this part of a node's memory limit.
+#: A plan warns if it fills this fraction of a node's memory limit.
 MEMORY_HIGH_PART: Final = 0.9
 
 
 @dataclass(frozen=True, slots=True)
 class Capacity:
-    """The reported figures.
+    """The memory limits, free disk space and data sizes that the nodes have last reported.
 
     Attributes:
         states: the state of each node that is up and reports one.
         stored: for each node, the bytes that the snapshots of its replicas take.
         sizes: for each group, the bytes that its snapshot takes.
-        memory: for each group, the bytes that it takes in memory.  Without it, `sizes` counts.
+        memory: for each group, the bytes that it takes in memory. If that is unknown, its
+            entry in `sizes` is used.
     """
 
     states: Mapping[str, NodeState] = field(default_factory=dict)
@@ -41,12 +42,12 @@ class Capacity:
 
 
 def megabytes(count: float) -> str:
-    """Return a number of bytes as text."""
+    """Format a number of bytes in megabytes, such as "1.5 MB"."""
     return f"{count / 1e6:,.1f} MB"
 
 
 class ProjectedUsage:
-    """What each node would hold, with the replicas that were added.
+    """Adds up the memory and disk space that each node would need for a set of replicas.
 
     Attributes:
         memory: the bytes that count towards each node's memory limit.
@@ -60,10 +61,11 @@ class ProjectedUsage:
         self._largest: defaultdict[str, list[int]] = defaultdict(list)
 
     def _memory_of(self, number: int) -> int:
+        """Return the bytes that a replica of group `number` takes in memory, or 0 if unknown."""
         return self.capacity.memory.get(number) or self.capacity.sizes.get(number, 0)
 
     def add(self, number: int, name: str) -> None:
-        """Count a replica of a group on a node."""
+        """Add a replica of group `number` to the usage of node `name`."""
         memory = self._memory_of(number)
         self.memory[name] += memory if number < MAP_GROUP else 0
         self.disk[name] += self.capacity.sizes.get(number, 0)
@@ -74,11 +76,11 @@ class ProjectedUsage:
         size, memory = self.capacity.sizes.get(number, 0), self._memory_of(number)
         if not size:
             return ""
-        lack = self.memory_shortage(name, memory) if number < MAP_GROUP else ""
-        return lack or self.disk_shortage(name, size, memory)
+        shortage = self.memory_shortage(name, memory) if number < MAP_GROUP else ""
+        return shortage or self.disk_shortage(name, size, memory)
 
     def memory_shortage(self, name: str, more: int = 0) -> str:
-        """Return why a node cannot hold its load and `more` bytes in memory, or "" if it can."""
+        """Return why a node's memory limit is too low for its replicas and `more` bytes, or ""."""
         state, needed = self.capacity.states.get(name), self.memory[name] + more
         if state is None or not 0 < state.memory_bytes_max <= needed:
             return ""
@@ -88,26 +90,32 @@ class ProjectedUsage:
         )
 
     def disk_shortage(self, name: str, more: int = 0, group_memory: int = 0) -> str:
-        """Return why a node's disk cannot take its load and `more` bytes, or "" if it can."""
+        """Return why a node's disk is too small for its replicas and `more` bytes, or "".
+
+        `group_memory` is the size in memory of a further replica, which may raise the reserve that
+        the disk must keep for saving snapshots.
+        """
         state = self.capacity.states.get(name)
         if state is None or state.disk_free_bytes is None:
             return ""
-        coming = self._incoming_bytes(name) + more
+        incoming = self._incoming_bytes(name) + more
         reserve = space.reserve_bytes(state.disk_size_bytes, [*self._largest[name], group_memory])
-        if state.disk_free_bytes - coming >= reserve:
+        if state.disk_free_bytes - incoming >= reserve:
             return ""
         return (
             f"the disk of {name} has {megabytes(state.disk_free_bytes)} free, but needs "
-            f"{megabytes(max(coming, 0))} for data and {megabytes(reserve)} in reserve"
+            f"{megabytes(max(incoming, 0))} for data and {megabytes(reserve)} in reserve"
         )
 
     def split_shortage(self, name: str) -> str:
-        """Return why a node cannot split its largest shard, or "" if it can.  The halves are saved
-        before the old snapshot is deleted."""
+        """Return why a node's disk is too small to split its largest shard, or "" if it is not.
+
+        A split needs space because the halves are saved before the old snapshot is deleted.
+        """
         return self.disk_shortage(name, max(self._largest[name], default=0))
 
     def warning(self, name: str) -> str:
-        """Return how little room a node would have left, or "" if it has plenty."""
+        """Return a warning if a node would have little memory or disk space left, or else ""."""
         state, memory = self.capacity.states[name], self.memory[name]
         if 0 < MEMORY_HIGH_PART * state.memory_bytes_max <= memory:
             return (
@@ -121,24 +129,31 @@ class ProjectedUsage:
         return ""
 
     def _incoming_bytes(self, name: str) -> int:
+        """Return by how many bytes a node's snapshots would grow. A negative number frees space."""
         return self.disk[name] - self.capacity.stored.get(name, 0)
 
 
 def projected_usage(
     capacity: Capacity, groups: Iterable[tuple[int, Iterable[str]]]
 ) -> Steps[ProjectedUsage]:
-    """Return the load of these groups, each with the names of its nodes."""
-    load = ProjectedUsage(capacity)
+    """Add up the memory and disk space that each node needs for the given replicas.
+
+    Args:
+        groups: the number of each consensus group, with the nodes that hold its replicas.
+    """
+    usage = ProjectedUsage(capacity)
     for at, (number, names) in enumerate(groups):
         for name in names:
-            load.add(number, name)
+            usage.add(number, name)
         yield from yield_point(at)
-    return load
+    return usage
 
 
 def current_usage(capacity: Capacity, map: ClusterMap) -> Steps[ProjectedUsage]:
-    """Return the load of the replicas that exist or are being copied.  It is needed only to begin
-    moves, so it is left empty while no group has a goal."""
+    """Add up each node's memory and disk space for the replicas that exist or are being copied.
+
+    The result is needed only to begin moves, so it is left empty while no group has a goal.
+    """
     if not any(group.goal for group in map.groups.values()):
         return ProjectedUsage(capacity)
     targets = {group.number: [move.target.node] for group, move in map.moves() if move.target}

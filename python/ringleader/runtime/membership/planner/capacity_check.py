@@ -17,9 +17,9 @@ from ringleader.runtime.membership.planner.capacity import (
 )
 from ringleader.runtime.membership.planner.validate import AdminRequestRefused
 
-#: A node that gets less data than this is not mentioned, unless it has no room for it.
+#: A plan does not mention a node that gets less data than this, unless the node has no room.
 NOTED_BYTES_MIN: Final = 10**6
-#: A refusal gives the figures of this many nodes.
+#: A refusal gives the figures of at most this many nodes.
 NODES_SHOWN: Final = 3
 _MEMORY_ADVICE: Final = "raise that limit and restart the node, delete keys"
 _DISK_ADVICE: Final = "free or add disk space"
@@ -28,63 +28,69 @@ _DISK_ADVICE: Final = "free or add disk space"
 def check_plan(
     old: ClusterMap, new: ClusterMap, capacity: Capacity, *, may_refuse: bool
 ) -> Steps[list[str]]:
-    """Return the notes for a plan that leads from the goals of `old` to those of `new`.
+    """Check that the nodes have room for a change of the cluster map, and return warnings about it.
 
     Only nodes that get more than before are checked, so a full node never prevents a plan that
     relieves it.
 
     Raises:
-        Refused: a node has no room, and `may_refuse` is set.  Otherwise, its moves will wait.
+        AdminRequestRefused: a disk has no room for a split, or a node has no room for its new
+            replicas and `may_refuse` is set. Without `may_refuse`, those moves will wait.
     """
     if not capacity.sizes or (new.groups is old.groups and new.policy is old.policy):
         return []
-    before = yield from _planned_load(old, capacity)
+    before = yield from _planned_usage(old, capacity)
     if new.policy.shards > old.policy.shards:
-        if lacks := [
-            lack for name in sorted(+before.disk) if (lack := before.split_shortage(name))
+        if shortages := [
+            shortage for name in sorted(+before.disk) if (shortage := before.split_shortage(name))
         ]:
-            raise AdminRequestRefused(f"no room to split: {_joined(lacks)}.  First {_DISK_ADVICE}")
+            raise AdminRequestRefused(
+                f"no room to split: {_joined(shortages)}. First {_DISK_ADVICE}"
+            )
         return []
-    load = yield from _planned_load(new, capacity)
-    growing = sorted({*(load.disk - before.disk), *(load.memory - before.memory)})
+    usage = yield from _planned_usage(new, capacity)
+    growing = sorted({*(usage.disk - before.disk), *(usage.memory - before.memory)})
     notes = []
-    for lack_of, advice in (
-        (load.memory_shortage, _MEMORY_ADVICE),
-        (load.disk_shortage, _DISK_ADVICE),
+    for shortage_of, advice in (
+        (usage.memory_shortage, _MEMORY_ADVICE),
+        (usage.disk_shortage, _DISK_ADVICE),
     ):
-        if lacks := [lack for name in growing if (lack := lack_of(name))]:
-            words = f"{_joined(lacks)}.  First {advice}, or add a node to share the data"
+        if shortages := [shortage for name in growing if (shortage := shortage_of(name))]:
+            message = f"{_joined(shortages)}. First {advice}, or add a node to share the data"
             if may_refuse:
-                raise AdminRequestRefused(f"no room for this plan: {words}")
-            notes.append(f"some moves will wait for room: {words}")
-    noted = [name for name in growing if load.disk[name] - before.disk[name] >= NOTED_BYTES_MIN]
-    return notes or list(_warnings(old, load, noted))
+                raise AdminRequestRefused(f"no room for this plan: {message}")
+            notes.append(f"some moves will wait for room: {message}")
+    noted = [name for name in growing if usage.disk[name] - before.disk[name] >= NOTED_BYTES_MIN]
+    return notes or list(_warnings(old, usage, noted))
 
 
-def _planned_load(map: ClusterMap, capacity: Capacity) -> Steps[ProjectedUsage]:
+def _planned_usage(map: ClusterMap, capacity: Capacity) -> Steps[ProjectedUsage]:
+    """Add up the memory and disk space that each node needs once all planned moves are done."""
     return projected_usage(
         capacity, ((n, goal.planned_nodes(group)) for n, group in map.groups.items())
     )
 
 
-def _joined(lacks: list[str]) -> str:
-    others = len(lacks) - NODES_SHOWN
-    return "; ".join([*lacks[:NODES_SHOWN], *[f"and so on for {others} more"] * (others > 0)])
+def _joined(shortages: list[str]) -> str:
+    """Join the first `NODES_SHOWN` shortages into one text, and count the others."""
+    others = len(shortages) - NODES_SHOWN
+    return "; ".join([*shortages[:NODES_SHOWN], *[f"and so on for {others} more"] * (others > 0)])
 
 
-def _warnings(old: ClusterMap, load: ProjectedUsage, names: list[str]) -> Iterator[str]:
-    states = load.capacity.states
+def _warnings(old: ClusterMap, usage: ProjectedUsage, names: list[str]) -> Iterator[str]:
+    """Yield a note for each of these nodes whose room will be scarce, or is not known."""
+    states = usage.capacity.states
     limit = min(filter(None, (state.memory_bytes_max for state in states.values())), default=0)
     for name in names:
         if name in states:
-            if words := load.warning(name):
-                yield words
+            if message := usage.warning(name):
+                yield message
         elif name not in old.nodes:
             yield (
-                f"{name} will hold {megabytes(load.memory[name])} in memory and "
-                f"{megabytes(load.disk[name])} on disk: moves wait while it has no room for them"
+                f"{name} will hold {megabytes(usage.memory[name])} in memory and "
+                f"{megabytes(usage.disk[name])} on disk: moves wait while it has no room for them"
             )
-            if 0 < limit <= load.memory[name]:
+            if 0 < limit <= usage.memory[name]:
                 yield (
                     f"{name} inherits a limits.memory_bytes_max of {megabytes(limit)}: join with "
                     "--no-serve, and raise it in its node.toml"

@@ -1,7 +1,10 @@
-"""Decides what a wish makes of the map.
+"""Applies an admin request to the cluster map, and computes the plan that the operator sees.
 
-A wish is refused with nothing changed, or it is written into the map whole.  The same wish again
-changes nothing, and names the same job: so it may be repeated when its answer was lost.
+A request is either refused with nothing changed, or written into the map completely. Repeating a
+request changes nothing and names the same job, so it is safe to retry when the reply was lost.
+
+The titles and notes of jobs are stored in the map. A title also identifies its job when a request
+is repeated, perhaps to another release, so titles must not be reworded.
 """
 
 from __future__ import annotations
@@ -46,24 +49,30 @@ from ringleader.runtime.membership.planner.validate import (
     AdminRequestRefused as AdminRequestRefused,
 )
 
+#: How long the secret of an invitation lets a new node join.
 INVITATION_MS: Final = 3_600_000
-#: With fewer shards for each node, `add` proposes a split.
+#: If the cluster has fewer than this many shards per node, adding a node suggests a split.
 LEADS_MIN: Final = 2
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Decision:
-    """The map to propose, unless it is a dry run, and what to tell the operator."""
+    """The result of an admin request: the new cluster map, and the plan to show to the operator.
+
+    The coordinator proposes the map unless the request is a dry run.
+    """
 
     map: ClusterMap
     plan: ChangePlan
 
 
 def decide(map: ClusterMap, request: AdminRequest, observed: Observations) -> Steps[Decision]:
-    """What follows from a wish.
+    """Validate an admin request, and return the new cluster map with a plan of the resulting moves.
+
+    The plan for an invitation shows the moves that will follow once the invited node has joined.
 
     Raises:
-        Refused: it is invalid, or could never end.
+        AdminRequestRefused: the request is invalid, or its moves could never finish.
     """
     draft = _Draft(map, observed)
     yield from draft.apply(request)
@@ -71,19 +80,19 @@ def decide(map: ClusterMap, request: AdminRequest, observed: Observations) -> St
     if draft.invited:
         invitation = draft.map.invitations[draft.invited]
         yield from future.admit(invitation.node, invitation.replaces)
-    # A new machine gets in, also while others are still starting.  Its replicas can wait.
+    # A node may join even while others are still starting, because its replicas can wait.
     if not isinstance(request, requests.Add | requests.Join | requests.Describe):
         yield from validate.check_majorities(map, future.map, observed)
-    # These must work in any state of the cluster.  Their moves wait where there is no room.
+    # These requests must work in any state of the cluster. Their moves wait where there is no room.
     is_urgent = isinstance(request, requests.Join | requests.Describe | requests.Cancel) or (
         isinstance(request, requests.Remove) and request.is_gone
     )
-    room = yield from capacity_check.check_plan(
+    capacity_notes = yield from capacity_check.check_plan(
         map, future.map, observed.capacity, may_refuse=not is_urgent and not draft.invited
     )
     plan = yield from forecast(map, future.map, observed)
-    notes = (*draft.notes, *future.notes, *room)
-    if not isinstance(request, requests.Drain):  # its notes say that a stop is not safe
+    notes = (*draft.notes, *future.notes, *capacity_notes)
+    if not isinstance(request, requests.Drain):  # any note on a drain means that a stop is unsafe
         notes += (
             *_lock_service_notes(map, future.map),
             *_delay_notes(future.map, plan, observed, map.policy.paused),
@@ -94,41 +103,55 @@ def decide(map: ClusterMap, request: AdminRequest, observed: Observations) -> St
 
 
 def _lock_service_notes(old: ClusterMap, new: ClusterMap) -> Iterator[str]:
+    """Yield a note if the lock service moves to other nodes, whose addresses its clients need."""
     if limits.CELL_GROUP in old.groups:
         before, after = (
             sorted(goal.planned_nodes(it.groups[limits.CELL_GROUP])) for it in (old, new)
         )
         if before != after:
-            yield f"the lock service will be on {listed(after)}: update ZooKeeper clients' hosts"
+            yield (
+                f"the lock service will be on {listed(after)}: update the list of hosts in your "
+                "ZooKeeper clients"
+            )
 
 
 def _delay_notes(
     map: ClusterMap, plan: ChangePlan, observed: Observations, was_paused: bool
 ) -> Iterator[str]:
+    """Yield a note for each reason why the moves of a plan cannot begin now."""
     if down := sorted({move.target for move in plan.moves} & observed.down.keys()):
         yield f"some moves wait for nodes that are down: {listed(down)}"
     if plan.moves and was_paused and map.policy.paused:
-        yield "nothing moves until `ringleader cluster resume`"
+        yield "moves are paused: nothing moves until you run `ringleader cluster resume`"
 
 
 def _given(request: AdminRequest, *but: str) -> dict[str, Any]:
+    """Return the fields of a request that are not None, except for those named in `but`."""
     return {k: value for k, value in asdict(request).items() if value is not None and k not in but}
 
 
 def _doubled(count: int, least: int) -> int:
+    """Double `count` until it is at least `least`, and return it."""
     while count < least:
         count *= 2
     return count
 
 
 def _shown(value: object) -> str:
+    """Format the value of a setting as an operator writes it, such as "eu=3,us=2"."""
     if isinstance(value, dict):
         return ",".join(f"{dc}={count}" for dc, count in sorted(value.items()))
     return f"{value:g}" if isinstance(value, float) else str(value)
 
 
 class _Draft:
-    """A map while a wish is worked into it."""
+    """A working copy of the cluster map, to which one admin request is applied.
+
+    Attributes:
+        job: the id of the job that carries out the request, or 0.
+        invited: the name of the node that the request invites, or "".
+        notes: advice for the operator.
+    """
 
     def __init__(self, map: ClusterMap, observed: Observations) -> None:
         self.map = map
@@ -138,6 +161,7 @@ class _Draft:
         self.notes: list[str] = []
 
     def apply(self, request: AdminRequest) -> Steps[None]:
+        """Validate an admin request, and write its effect into this working copy of the map."""
         match request:
             case requests.Add():
                 self._add(request)
@@ -169,48 +193,65 @@ class _Draft:
                 assert_never(request)
 
     def _set(self, **policy: Any) -> None:
+        """Change fields of the cluster's policy."""
         self.map = replace(self.map, policy=replace(self.map.policy, **policy))
 
     def _job(self, kind: str, title: str, node: str = "") -> AdminJob:
+        """Return the running job with this title, or a new one, and record it as
+        the request's job.
+        """
         job = jobs.find_or_draft(self.map, self.observed, kind, title, node)
         self.job = job.id
         return job
 
     def _balance(self, job: AdminJob) -> Steps[None]:
+        """Plan the moves that give every node its share of replicas, and assign them to a job."""
         validate.check_enough_nodes(self.map)
         goals = yield from goal.balanced_goals(self.map, self.observed)
         self.map = yield from jobs.assign_goals(self.map, goals, job, self.observed)
 
-    # --- nodes come -----------------------------------------------------------------------------
+    # --- adding nodes
 
     def _add(self, request: requests.Add) -> None:
+        """Invite a new node, and note the consequences that the operator may not expect."""
         dcs = sorted({node.dc for node in self.map.nodes.values()})
         dc = dcs[0] if request.dc is None else request.dc
         self._invite(
             NodeDescriptor(request.name, dc, request.zone, weight=request.weight), request.secret
         )
         if request.dc is None and len(dcs) > 1:
-            raise AdminRequestRefused(f"name its datacenter with --dc: there are {listed(dcs)}")
+            raise AdminRequestRefused(
+                f"give the datacenter of {request.name} with --dc: the cluster has {listed(dcs)}"
+            )
         if dc not in dcs and isinstance(self.map.policy.replicas, int):
             self.notes.append(
-                f"{dc!r} is a new datacenter, and shards will spread to it: to prevent that, first "
-                "`set replicas` by datacenter"
+                f"{dc!r} is a new datacenter, and shards will spread to it: to prevent that, "
+                "first set the replicas by datacenter, as in `ringleader cluster set replicas "
+                f"{dcs[0]}=N`"
             )
         first, *others = self.map.nodes.values()
         if not others and not first.has_joined:
             self.notes.append(
-                f"from now on, start {first.name} with `serve --dir` alone: by its cluster file, "
-                "a missing disk is a new cluster"
+                f"from now on, start {first.name} with `serve --dir` and without --config: with "
+                "its cluster file, it would bootstrap a new cluster if its data directory were "
+                "lost"
             )
         zones = sorted({node.zone for node in self.map.nodes.values() if node.dc == dc})
         if not request.zone and zones and all(zones):
-            self.notes.append(f"without --zone, it counts as a zone beside {listed(zones)}")
+            self.notes.append(
+                f"without --zone, {request.name} counts as a further zone beside {listed(zones)}"
+            )
         if unknown := [it.name for it in self.map.nodes.values() if it.port and not it.second_port]:
             self.notes.append(
-                f"running cluster clients may not find it: no second_port on {listed(unknown)}"
+                f"Redis Cluster clients that are already running may not find {request.name}, "
+                f"because there is no second_port on {listed(unknown)}"
             )
 
     def _invite(self, node: NodeDescriptor, secret: bytes, replaces: str = "") -> None:
+        """Record an invitation for a node.
+
+        It replaces an earlier invitation under the same name.
+        """
         validate.check_name_and_place(node)
         validate.check_new_name(self.map, node.name)
         validate.check_range("the secret's length", len(secret), 1, 64)
@@ -219,10 +260,14 @@ class _Draft:
         if old := self.map.invitations.get(node.name):
             if replace(old, expires_ms=new.expires_ms) == new:
                 return
-            self.notes.append(f"the new secret voids the earlier one for {node.name}")
+            self.notes.append(f"the earlier secret for {node.name} no longer works")
         self.map = replace(self.map, invitations=self.map.invitations | {node.name: new})
 
     def _join(self, request: requests.Join) -> Steps[None]:
+        """Check the secret of a joining node, and make the node a member.
+
+        The same data directory may join again, as after a crash. That only updates its addresses.
+        """
         map, name = self.map, request.name
         invitation = map.invitations.get(name)
         again = "get a new one with `ringleader cluster add`"
@@ -235,7 +280,8 @@ class _Draft:
             raise AdminRequestRefused(f"the secret has expired: {again}")
         if request.knows < map.head.level:
             raise AdminRequestRefused(
-                f"the cluster is at level {map.head.level}: upgrade {name} first"
+                f"upgrade {name} first: its release does not support the cluster's feature level "
+                f"{map.head.level}"
             )
         node = replace(map.nodes.get(name, invitation.node), **_given(request, "secret"))
         old = invitation.replaces
@@ -251,10 +297,14 @@ class _Draft:
         yield from self.admit(node, old)
 
     def admit(self, node: NodeDescriptor, replaces: str) -> Steps[None]:
-        """Add a node, and plan what it gets."""
+        """Add a node to the cluster map, and plan the moves that bring replicas to it.
+
+        The node takes over the replicas of the node `replaces`, if that is a member and is not
+        leaving already. Otherwise it gets its share from all nodes.
+        """
         removed = {name: disk for name, disk in self.map.removed.items() if name != node.name}
         self.map = replace(self.map.with_nodes(node), removed=removed)
-        # A name that is used again has not been down for as long as its former bearer.
+        # The downtime of a former node with the same name does not count for the new one.
         down = {name: ms for name, ms in self.observed.down.items() if name != node.name}
         self.observed = dataclasses.replace(self.observed, down=down)
         if replaces in self.map.nodes and not self.map.nodes[replaces].leaving:
@@ -264,30 +314,40 @@ class _Draft:
         replicas, shards = self.map.policy.replicas, len(self.map.shards)
         nodes = len(goal.eligible_nodes(self.map))
         if isinstance(replicas, dict) and node.dc not in replicas:
-            self.notes.append(f"{node.name} gets no shards until `set replicas` names {node.dc!r}")
+            self.notes.append(
+                f"{node.name} gets no shards until `ringleader cluster set replicas` names its "
+                f"datacenter {node.dc!r}"
+            )
         elif shards < LEADS_MIN * nodes:
             more = _doubled(shards, LEADS_MIN * nodes)
             self.notes.append(
-                f"few shards for {nodes} nodes: consider `ringleader cluster split --shards {more}`"
+                f"there are few shards for {nodes} nodes: consider `ringleader cluster split "
+                f"--shards {more}`"
             )
 
-    # --- nodes go -------------------------------------------------------------------------------
+    # --- removing and draining nodes
 
     def _mark_leaving(self, node: NodeDescriptor, kind: str, title: str) -> AdminJob:
+        """Mark a node as leaving the cluster, and return the job that moves its replicas away."""
         job = self._job(kind, title, node.name)
         self.map = self.map.with_nodes(replace(node, leaving=True)).with_jobs(job)
         return job
 
     def _leaving_job(self, name: str) -> AdminJob:
+        """Return the running job that removes or replaces a node that is leaving."""
         leaving = (job for job in jobs.running(self.map) if job.kind in ("remove", "replace"))
         return next(job for job in leaving if job.node == name)
 
     def _remove(self, name: str, is_gone: bool) -> Steps[None]:
+        """Plan the removal of a node, or withdraw its invitation if it has not joined."""
         map = self.map
         if is_gone and name in map.nodes and not map.nodes[name].is_gone:
             validate.check_gone(map, name, self.observed)
             self.map = map = map.with_nodes(replace(map.nodes[name], is_gone=True))
-            self.notes.append(f"groups of two go on without {name}: this cannot be cancelled")
+            self.notes.append(
+                f"groups with two replicas continue without the one on {name}: this cannot be "
+                "cancelled"
+            )
         if name not in map.nodes and (name in map.invitations or name in map.removed):
             others = {other: each for other, each in map.invitations.items() if other != name}
             self.map = replace(map, invitations=others)
@@ -297,13 +357,18 @@ class _Draft:
             yield from self._balance(self._mark_leaving(node, "remove", f"remove {name}"))
 
     def _replace(self, request: requests.Replace) -> Steps[None]:
+        """Plan that one node takes over all replicas of another.
+
+        An unknown node is invited first.
+        """
         if request.old in self.map.removed and request.new in self.map.nodes:
             return
         old = validate.existing_node(self.map, request.old)
         if request.old == request.new:
             unless = ", unless its directory is lost" if old.has_joined else ""
             raise AdminRequestRefused(
-                f"choose another name, or start {old.name} with `serve --refetch`{unless}"
+                f"choose another name for the new node, or start {old.name} with `serve "
+                f"--refetch`{unless}"
             )
         if old.leaving:
             job = self._leaving_job(old.name)
@@ -322,7 +387,14 @@ class _Draft:
             )
 
     def _transfer_replicas(self, old: NodeDescriptor, new: NodeDescriptor) -> Steps[None]:
-        instead = f"use `ringleader cluster remove {old.name}`, or a new name"
+        """Mark `old` as leaving, and plan to move each of its replicas to `new`.
+
+        The request is refused if a shard would get two replicas on one node, or more replicas in
+        one zone than before.
+        """
+        instead = (
+            f"use `ringleader cluster remove {old.name}` instead, or replace it with a new node"
+        )
         if new.leaving or new.dc != old.dc:
             why = "is leaving" if new.leaving else "is in another datacenter"
             raise AdminRequestRefused(f"{new.name} {why}: {instead}")
@@ -345,19 +417,27 @@ class _Draft:
         self.map = yield from jobs.assign_goals(map, goals, job, self.observed)
 
     def _drain(self, request: requests.Drain) -> None:
+        """Start or end the time in which a node leads no group and is not repaired."""
         node = validate.existing_node(self.map, request.name)
         validate.check_time("--for", request.seconds)
         until = self.observed.now_ms + 1000 * request.seconds if request.seconds else 0
         self.map = map = self.map.with_nodes(replace(node, drained_until_ms=until))
-        away = {name for name, each in map.nodes.items() if each.drained_until_ms}
-        away.update(self.observed.down)
+        unable_to_lead = {name for name, each in map.nodes.items() if each.drained_until_ms}
+        unable_to_lead.update(self.observed.down)
         for number, group in map.groups.items() if until else ():
-            if node.name in group.nodes and away.issuperset(group.nodes):
-                raise AdminRequestRefused(f"no other node can lead {title(number)}")
+            if node.name in group.nodes and unable_to_lead.issuperset(group.nodes):
+                raise AdminRequestRefused(
+                    f"no other node can lead {title(number)}: it has no replica on another node "
+                    "that is up and not drained"
+                )
 
     # --- settings -------------------------------------------------------------------------------
 
     def _describe(self, request: requests.Describe) -> None:
+        """Record a node's own report of its disk id, feature level and addresses.
+
+        If the map has no lock service yet and the node proposes one, its group is created.
+        """
         node = validate.existing_node(self.map, request.name)
         validate.check_description(request)
         if not self.map.has(request.name, request.disk):
@@ -377,6 +457,7 @@ class _Draft:
             self.map = replace(self.map, head=head).with_groups(replace(cell, replicas=replicas))
 
     def _set_node(self, request: requests.SetNode) -> Steps[None]:
+        """Change a node's weight, place or addresses, and plan the moves that this calls for."""
         old, given = validate.existing_node(self.map, request.name), _given(request, "name")
         new = replace(
             old, file_fields=tuple(key for key in old.file_fields if key not in given), **given
@@ -399,14 +480,17 @@ class _Draft:
         differing = {key for key in given if getattr(old, key) != given[key]}
         if differing.difference(place):
             validate.check_address_is_correctable(self.map, old, self.observed)
-            unless = ", unless it still does" * (new.name in self.observed.misplaced)
-            self.notes.append(f"restart {new.name}, so that it listens there{unless}")
-        said = " ".join(f"{key}={_shown(given[key])}" for key in place)
-        job = self._job("set", f"set {new.name} {said}", new.name)
+            unless = ", unless it still uses that address" * (new.name in self.observed.misplaced)
+            self.notes.append(
+                f"restart {new.name}, so that it listens at the address that you have set{unless}"
+            )
+        summary = " ".join(f"{key}={_shown(given[key])}" for key in place)
+        job = self._job("set", f"set {new.name} {summary}", new.name)
         if differing.intersection(place):
             yield from self._balance(job)
 
     def _set_policy(self, request: requests.SetPolicy) -> Steps[None]:
+        """Change the cluster's policy, and plan the moves that this calls for."""
         validate.check_policy(self.map, request)
         old = self.map.policy
         self._set(**_given(request))
@@ -414,35 +498,44 @@ class _Draft:
         by_dc = new.replicas if isinstance(new.replicas, dict) else new.leaders
         idle = [dc for dc in new.leaders if dc not in by_dc]
         if idle and (request.leaders or request.replicas):
-            self.notes.append(f"leaders: nothing is led in {listed(idle)}, which has no replicas")
+            self.notes.append(
+                f"leaders: no shard can have its leader in {listed(idle)}, where there are no "
+                "replicas"
+            )
         counts = {"replicas": request.replicas, "lock-replicas": request.cell_replicas}
-        said = " ".join(f"{key} {_shown(n)}" for key, n in counts.items() if n is not None)
-        job = self._job("set", f"set {said}")
+        summary = " ".join(f"{key} {_shown(n)}" for key, n in counts.items() if n is not None)
+        job = self._job("set", f"set {summary}")
         if new.replicas != old.replicas:
             yield from self._balance(replace(job, before=old.replicas))
             if (count := total_replicas(new.replicas)) % 2 == 0:
-                self.notes.append(f"{count} replicas survive no more lost nodes than {count - 1}")
+                self.notes.append(
+                    f"{count} replicas survive no more lost nodes than {count - 1} do: consider "
+                    "an odd number"
+                )
         elif request.leaders is not None or new.cell_replicas != old.cell_replicas:
             validate.check_enough_nodes(self.map)
             goals = yield from goal.leader_balanced_goals(self.map)
             for group in goal.service_groups(self.map):
                 goals[group.number] = goal.service_goal(self.map, group, self.observed)
             self.map = yield from jobs.assign_goals(
-                self.map, goals, job if said else None, self.observed
+                self.map, goals, job if summary else None, self.observed
             )
 
     def _split(self, shards: int) -> None:
-        there = len(self.map.shards)
-        if shards < there:
+        """Start a job that splits shards until there are `shards` of them."""
+        current = len(self.map.shards)
+        if shards < current:
             raise AdminRequestRefused(
-                f"there are {there} shards already, and shards cannot be merged"
+                f"there are {current} shards already, and shards cannot be merged"
             )
-        validate.check_range("shards", shards, there, limits.SHARDS_MAX)
+        validate.check_range("shards", shards, current, limits.SHARDS_MAX)
         job = self._job("split", f"split into {shards} shards")
         for other in jobs.running(self.map):
             if other.kind == "split" and other != job:
-                raise AdminRequestRefused(f"job {other.id} is splitting: wait for it, or cancel it")
-        if shards > there:
+                raise AdminRequestRefused(
+                    f"job {other.id} is splitting shards already: wait for it, or cancel it"
+                )
+        if shards > current:
             self.map = self.map.with_jobs(job)
             self._set(shards=shards)
             self.notes.append(
@@ -455,18 +548,27 @@ class _Draft:
                     f"commands that wait over {self.observed.patience_ms} ms get -CLUSTERDOWN: to "
                     f"prevent that, first raise limits.patience_ms to {advised_ms} on all nodes"
                 )
-            self.notes.append("a MULTI or MSETNX over keys without a common {tag} may now fail")
+            self.notes.append(
+                "after the split, a MULTI or MSETNX may fail if its keys have no common {tag}"
+            )
             widths = [len(shard.slots) for shard in self.map.shards]
-            # The count at which all are as narrow as the narrowest, or half of that, and so on.
+            # All shards are equal when each is as narrow as the narrowest is now, and after each
+            # doubling of that count.
             even = sum(1 << round(math.log2(width / min(widths))) for width in widths)
             if shards < (even := _doubled(even, shards)) <= limits.SHARDS_MAX:
-                self.notes.append(f"shards are split in halves: {even} would be of equal size")
+                self.notes.append(
+                    f"shards are split in halves, so their sizes will differ: {even} shards would "
+                    "be of equal size"
+                )
             if down := sorted(self.observed.down):
-                self.notes.append(f"shards wait for their nodes that are down: {listed(down)}")
+                self.notes.append(
+                    f"the split waits for shards on nodes that are down: {listed(down)}"
+                )
 
-    # --- going back -----------------------------------------------------------------------------
+    # --- cancelling jobs
 
     def _cancel(self, id: int) -> Steps[None]:
+        """Cancel a job: drop its unfinished moves, and undo a removal or a change of `replicas`."""
         job = self.map.jobs.get(id)
         if job is None:
             raise AdminRequestRefused(f"no job {id}: `ringleader cluster status` lists the jobs")
@@ -476,12 +578,20 @@ class _Draft:
         if job.state == "done":
             raise AdminRequestRefused(f"job {id} ({job.title}) is done already")
         if job.kind == "repair" and job.node in goal.due_for_repair(self.map, self.observed):
-            raise AdminRequestRefused(f"the repair would begin again: first drain {job.node}")
+            raise AdminRequestRefused(
+                f"first drain {job.node}: otherwise the repair of its replicas would begin again"
+            )
         leaves = job.kind in ("remove", "replace") and job.node in self.map.nodes
         if leaves and self.map.nodes[job.node].is_gone:
-            raise AdminRequestRefused(f"{job.node} was given up with --gone: it can only join anew")
+            raise AdminRequestRefused(
+                f"the removal of {job.node} cannot be cancelled, because it used --gone: the "
+                "machine can only join again as a new node"
+            )
         if job.title.startswith("set lock-replicas"):
-            raise AdminRequestRefused("the job would begin again: set lock-replicas back instead")
+            raise AdminRequestRefused(
+                "set lock-replicas back to its former value instead: a cancelled job would begin "
+                "again"
+            )
         self.map = jobs.end(self.map, job, self.observed, cancelled=True)
         if job.kind == "split":
             self._set(shards=0)
@@ -495,8 +605,11 @@ class _Draft:
         yield from self._drop_goals(job)
 
     def _drop_goals(self, job: AdminJob) -> Steps[None]:
-        """Drop a job's goals.  One goal can serve several jobs: `upkeep` makes new ones for
-        leaving and lost nodes, and other jobs learn that they were cut short."""
+        """Drop the goals of all groups for which a cancelled job was waiting.
+
+        One goal can serve several jobs. `reconcile` makes new goals for nodes that are leaving or
+        due for repair, and other jobs get a note that they were cut short.
+        """
         map, stopped, cut = self.map, [], {}
         others = [each for each in jobs.running(map) if each.kind != "split"]
         note = f"cut short when job {job.id} was cancelled: rebalance to finish it"

@@ -1,4 +1,4 @@
-"""What a map's goals will cost, and what the cluster survives afterwards."""
+"""Estimates the cost of planned moves, and how many failures the cluster survives after them."""
 
 from __future__ import annotations
 
@@ -14,23 +14,29 @@ from ringleader.runtime.membership.planner.balance import yield_point
 from ringleader.runtime.membership.planner.goal import Observations
 from ringleader.runtime.membership.planner.requests import ChangePlan, FaultTolerance, PlannedMove
 
-#: What a move of an empty shard takes.
+#: How long the move of an empty shard takes.
 MOVE_SECONDS: Final = 1.5
-#: Before a snapshot is sent, the leader saves it.  Afterwards the target restores it.
+#: The speeds at which the leader saves a snapshot before sending it, and the target restores it.
 SAVE_BYTES_PER_SECOND: Final = 200_000_000
 RESTORE_BYTES_PER_SECOND: Final = 150_000_000
-#: A split is prepared, so its pause is some round trips and syncs, whatever the shard's size.
-#: `bench.split` measures it.
+#: How long a shard pauses when it is split. The halves are prepared beforehand, so the pause is a
+#: few round trips and syncs, whatever the shard's size. The split benchmark measures it.
 SPLIT_SECONDS: Final = 0.3
 
 
 def seconds_after_copy(size: float) -> float:
-    """What a move of so many bytes takes after the last has arrived."""
+    """Estimate how long the move of a replica still takes after all its `size`
+    bytes have arrived.
+    """
     return MOVE_SECONDS + size / RESTORE_BYTES_PER_SECOND
 
 
 def forecast(old: ClusterMap, new: ClusterMap, observed: Observations) -> Steps[ChangePlan]:
-    """The way from the replicas of `old` to the goals of `new`."""
+    """Return the plan of all moves that the map `new` calls for, with their bytes and duration.
+
+    The plan also compares the failures that the cluster survives with the replicas of `old`, and
+    after the moves.
+    """
     moves, leads, longest = [], 0, 0
     sent: Counter[str] = Counter()
     turns: Counter[tuple[str, str]] = Counter()
@@ -65,11 +71,16 @@ def forecast(old: ClusterMap, new: ClusterMap, observed: Observations) -> Steps[
 
 
 def _client_groups(map: ClusterMap) -> list[GroupDescriptor]:
+    """Return the groups that serve clients: the shards and the lock service."""
     return [group for number, group in map.groups.items() if number != MAP_GROUP]
 
 
 def fault_tolerance(map: ClusterMap, sets: Sequence[tuple[str, ...]]) -> Steps[FaultTolerance]:
-    """What may be lost while each of these sets of nodes keeps its majority."""
+    """Return how many nodes, zones or datacenters may fail while every group keeps its majority.
+
+    Args:
+        sets: the nodes of each consensus group.
+    """
     found = set()
     for at, names in enumerate(dict.fromkeys(sets)):
         zones = [(map.nodes[name].dc, map.nodes[name].zone) for name in names]
@@ -85,5 +96,6 @@ def fault_tolerance(map: ClusterMap, sets: Sequence[tuple[str, ...]]) -> Steps[F
 
 
 def _tolerated_losses(places: Sequence[Hashable]) -> int:
+    """Return how many places may fail in the worst case, given the place of each replica."""
     counts = sorted(Counter(places).values(), reverse=True)
     return sum(2 * sum(counts[: at + 1]) < len(places) for at in range(len(counts)))

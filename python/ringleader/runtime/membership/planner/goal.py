@@ -1,7 +1,8 @@
-"""Where each group should be, and the moves that lead there.
+"""Computes the goal of each consensus group: the nodes that should hold its replicas.
 
-Goals are computed when a wish is made, and stored in the map.  So the moves are those that a dry
-run has shown, and a new coordinator goes on with the same ones.
+Goals are computed when an admin request is made, and are stored in the cluster map. So the moves
+are those that a dry run has shown, and a new coordinator continues with the same ones. `move_order`
+turns goals into moves.
 """
 
 from __future__ import annotations
@@ -29,26 +30,30 @@ from ringleader.runtime.membership.planner.capacity import (
     projected_usage,
 )
 
-#: A node that is gone for this long gets no more replicas, if another can take them.
+#: A node that has been down for this long gets no more replicas, if another node can take them.
 TARGET_TIMEOUT_MS: Final = 60_000
-#: Voters of the map group, and of the cell unless the policy says otherwise.
+#: The most voters of the map group, and of the lock service unless the policy sets their number.
 SERVICE_REPLICAS: Final = 5
 
-#: The nodes that should hold each group, preferred leaders first.
+#: By group number, the nodes that should hold the group's replicas, preferred leaders first.
 Goals = dict[int, tuple[str, ...]]
 
 
 @dataclass(frozen=True, slots=True)
 class Observations:
-    """What the coordinator knows beside the map.
+    """The state of the nodes as the coordinator sees it, which planning needs
+    beside the cluster map.
 
     Attributes:
-        down: for each node that does not answer, the ms since it last did.
+        now_ms: the wall-clock time.
+        down: for each node that does not answer, the milliseconds since it last did.
         sizes: the bytes that a copy of each group takes.
-        misplaced, patience_ms: see `Census`.
-        hurt: the groups of which a node has lost its replica.
+        misplaced: the nodes that are up, but have not restarted since they got another address.
+        patience_ms: the lowest `limits.patience_ms` of any node, or 0 if it is unknown.
+        damaged_groups: the groups of which some node has lost its replica.
         capacity: the memory and disk space of the nodes.
-        owing: for each leaving node, the ms since it last got or deleted a former replica.
+        deleting_ms: for each leaving node, the milliseconds since it last deleted a former replica,
+            or got another one to delete.
     """
 
     now_ms: int = 0
@@ -61,16 +66,19 @@ class Observations:
     deleting_ms: Mapping[str, float] = field(default_factory=dict)
 
     def has_majority(self, nodes: Collection[str]) -> bool:
-        """Whether most of these nodes are up."""
+        """Return whether more than half of these nodes are up."""
         return 2 * sum(name not in self.down for name in nodes) > len(nodes)
 
     def unavailable_targets(self) -> set[str]:
-        """The nodes that are not worth waiting for as targets."""
+        """Return the nodes that have been down for so long that moves should not wait for them."""
         return {name for name, ms in self.down.items() if ms >= TARGET_TIMEOUT_MS}
 
 
 def due_for_repair(map: ClusterMap, observed: Observations) -> set[str]:
-    """The nodes whose replicas are due for repair."""
+    """Return the nodes that have been down for so long that their replicas are rebuilt elsewhere.
+
+    The policy's `repair_after_s` sets that time. A drained node is never due.
+    """
     return {
         name
         for name, node in map.nodes.items()
@@ -80,13 +88,19 @@ def due_for_repair(map: ClusterMap, observed: Observations) -> set[str]:
 
 
 def has_quorum(map: ClusterMap, nodes: Collection[str], observed: Observations) -> bool:
-    """Whether a group on these nodes has a quorum.  Of two, one may be gone for good."""
+    """Return whether a consensus group with replicas on these nodes can commit entries now.
+
+    In a group of two, a node that was removed with `--gone` does not count.
+    """
     left = [name for name in nodes if not map.nodes[name].is_gone]
     return observed.has_majority(left if len(nodes) == 2 else nodes)
 
 
 def eligible_nodes(map: ClusterMap, but: Collection[str] = ()) -> list[NodeDescriptor]:
-    """The nodes that may hold replicas, by name."""
+    """Return the nodes that may hold replicas, sorted by name, except for those named in `but`.
+
+    A node is eligible if it has a positive weight and is not leaving the cluster.
+    """
     nodes = (map.nodes[name] for name in sorted(map.nodes) if name not in but)
     return [node for node in nodes if node.weight and not node.leaving]
 
@@ -94,14 +108,20 @@ def eligible_nodes(map: ClusterMap, but: Collection[str] = ()) -> list[NodeDescr
 def shortage(
     replicas: int | Mapping[str, int], nodes: Sequence[NodeDescriptor]
 ) -> dict[str | None, int]:
-    """How many nodes are missing for these replicas, by datacenter; None: in any."""
+    """Return how many more nodes are needed to hold `replicas` replicas of a shard.
+
+    The result is by datacenter, and is empty if there are enough nodes. Its key is None if
+    `replicas` is a plain number, for which any datacenter will do.
+    """
     if isinstance(replicas, int):
         return {None: replicas - len(nodes)} if replicas > len(nodes) else {}
     return dict((Counter(replicas) - Counter(node.dc for node in nodes)).items())
 
 
 def nodes_after_move(group: GroupDescriptor) -> tuple[str, ...]:
-    """A group's nodes after the move under way."""
+    """Return the nodes that will hold a group's replicas once its current move, if
+    any, has ended.
+    """
     move = group.move
     if move is None or move.undo:
         return group.nodes
@@ -111,27 +131,34 @@ def nodes_after_move(group: GroupDescriptor) -> tuple[str, ...]:
 
 
 def planned_nodes(group: GroupDescriptor) -> tuple[str, ...]:
-    """A group's nodes after all that is planned."""
+    """Return the nodes that will hold a group's replicas once all its planned moves are done."""
     return group.goal or nodes_after_move(group)
 
 
 def with_swap(nodes: Sequence[str], source: str, target: str) -> tuple[str, ...]:
+    """Return `nodes` with `target` in place of `source`.
+
+    Either may be "", to add or drop a node.
+    """
     swapped = [target if name == source else name for name in (*nodes, "")]
     return tuple([name for name in swapped if name])
 
 
 def balanced_goals(map: ClusterMap, observed: Observations) -> Steps[Goals]:
-    """The goals that give every node its share.  There must be no `shortage` of `holders`."""
+    """Choose the nodes of every group so that each node gets its share of replicas and leaders.
+
+    The cluster must have enough eligible nodes for its policy, which `shortage` tells.
+    """
     shards, policy = map.shards, map.policy
     held = [nodes_after_move(shard) for shard in shards]
-    yield
+    yield None
     nodes = eligible_nodes(map)
     for name in sorted(
         due_for_repair(map, observed) | observed.unavailable_targets().difference(*held)
     ):
         others = [node for node in nodes if node.name != name]
         nodes = nodes if shortage(policy.replicas, others) else others
-    # Goals that are still good stay, or a repeated wish would begin the work anew.
+    # Goals that are still balanced stay. Otherwise a repeated request would restart the work.
     planned = [shard.goal or names for shard, names in zip(shards, held, strict=True)]
     sets = yield from placed(nodes, planned, policy.replicas)
     if sets != planned != held:
@@ -143,20 +170,24 @@ def balanced_goals(map: ClusterMap, observed: Observations) -> Steps[Goals]:
 
 
 def leader_balanced_goals(map: ClusterMap) -> Steps[Goals]:
-    """The goals of the shards that balance their leads, and copy nothing."""
+    """Reorder the planned nodes of each shard so that leaders are balanced. No replica moves."""
     sets = [planned_nodes(shard) for shard in map.shards]
     return dict(enumerate((yield from ordered(map.nodes, sets, map.policy.leaders))))
 
 
 def service_groups(map: ClusterMap) -> list[GroupDescriptor]:
-    """The groups that are no shards."""
+    """Return the groups that are not shards: the map group, and the lock service if
+    there is one.
+    """
     return [map.groups[number] for number in (MAP_GROUP, CELL_GROUP) if number in map.groups]
 
 
 def service_candidates(
     map: ClusterMap, group: GroupDescriptor, observed: Observations
 ) -> tuple[list[NodeDescriptor], int]:
-    """The nodes that can hold the map group or the cell, and how many of them should."""
+    """Return the nodes that can hold the map group or the lock service, and how
+    many of them should.
+    """
     nodes = eligible_nodes(
         map, (observed.unavailable_targets() | due_for_repair(map, observed)) - set(group.nodes)
     ) or eligible_nodes(map)
@@ -169,25 +200,30 @@ def service_candidates(
 def service_goal(
     map: ClusterMap, group: GroupDescriptor, observed: Observations
 ) -> tuple[str, ...]:
-    """The goal of the map group or the cell.  They move to be spread better, never for balance:
-    ZooKeeper clients have a fixed list of hosts."""
-    room, count = service_candidates(map, group, observed)
-    up = [node for node in room if node.name not in observed.down]
+    """Choose the nodes for the map group or the lock service, preferred leaders first.
+
+    These groups move only to spread better over datacenters and zones, never to balance the load,
+    because ZooKeeper clients have a fixed list of hosts.
+    """
+    candidates, count = service_candidates(map, group, observed)
+    up = [node for node in candidates if node.name not in observed.down]
     if count < len(group.replicas) and count <= len(up):
-        room = up
+        candidates = up
     planned = planned_nodes(group)
-    order = {node.name: [*planned, *group.nodes, node.name].index(node.name) for node in room}
-    room.sort(
+    order = {node.name: [*planned, *group.nodes, node.name].index(node.name) for node in candidates}
+    candidates.sort(
         key=lambda n: (n.name not in planned, n.name in observed.down, order[n.name], -n.weight)
     )
     dcs: Counter[str] = Counter()
     zones: Counter[tuple[str, str]] = Counter()
     rank = {}
     for _ in range(count):
-        least = dict(sorted(((node.dc, zones[node.dc, node.zone]) for node in room), reverse=True))
-        spread = (node for node in room if zones[node.dc, node.zone] == least[node.dc])
+        least = dict(
+            sorted(((node.dc, zones[node.dc, node.zone]) for node in candidates), reverse=True)
+        )
+        spread = (node for node in candidates if zones[node.dc, node.zone] == least[node.dc])
         best = min(spread, key=lambda node: dcs[node.dc])
-        room.remove(best)
+        candidates.remove(best)
         dcs[best.dc] += 1
         zones[best.dc, best.zone] += 1
         rank[best.name] = [*map.policy.leaders, best.dc].index(best.dc), order[best.name]
@@ -195,9 +231,13 @@ def service_goal(
 
 
 def with_replacements(map: ClusterMap, goals: Goals, observed: Observations) -> Steps[Goals]:
-    """The goals of all groups, with stand-ins for leaving nodes, lost nodes and absent targets,
-    where the policy allows.  Nodes with enough memory and disk come first.  A group that has lost a
-    voter also gets a stand-in for a target without room, if one has room.  Nothing else moves."""
+    """Return the goals with other nodes in place of those that are leaving or have
+    been down too long.
+
+    A node is replaced only where the policy allows, and nodes with enough memory and disk space are
+    preferred. If a group has a voter on such a node that is down, a target without room is also
+    replaced, provided that another node has room. Nothing else moves.
+    """
     leaving = map.leaving
     out, absent = leaving | due_for_repair(map, observed), observed.unavailable_targets()
     if not out and not absent:
@@ -216,41 +256,51 @@ def with_replacements(map: ClusterMap, goals: Goals, observed: Observations) -> 
             if not must_go and not (is_target and is_short and held.obstacle(number, name)):
                 continue
             if name not in leaving and not observed.has_majority(group.nodes):
-                continue  # it cannot move, and can only hope for this node
-            room = [
+                continue  # without a majority, the group must wait for this node to return
+            candidates = [
                 node
                 for node in nodes
                 if node.name not in found[number]
                 and (name in leaving or node.name not in observed.down)
                 and (not by_dc or node.dc == map.nodes[name].dc)
             ]
-            able = [
+            fitting = [
                 node
-                for node in room
+                for node in candidates
                 if node.name not in observed.down
                 and not planned.obstacle(number, node.name)
                 and (must_go or not held.obstacle(number, node.name))
             ]
-            if able or (room and must_go):
+            if fitting or (candidates and must_go):
                 rest = [map.nodes[other] for other in found[number] if other != name]
-                receiver = _best_replacement(able or room, rest, group.nodes, load, observed)
-                planned.add(number, receiver)
-                found[number] = with_swap(found[number], name, receiver)
-                load[receiver] += number < MAP_GROUP
+                replacement = _best_replacement(
+                    fitting or candidates, rest, group.nodes, load, observed
+                )
+                planned.add(number, replacement)
+                found[number] = with_swap(found[number], name, replacement)
+                load[replacement] += number < MAP_GROUP
         yield from yield_point(at)
     return found
 
 
 def _best_replacement(
-    room: Iterable[NodeDescriptor],
+    candidates: Iterable[NodeDescriptor],
     rest: Sequence[NodeDescriptor],
     has: Sequence[str],
     load: Counter[str],
     observed: Observations,
 ) -> str:
+    """Choose the candidate that is up, spreads a group best, and has the least load for its weight.
+
+    Args:
+        candidates: the nodes to choose from.
+        rest: the group's other planned nodes.
+        has: the group's current nodes, which are preferred because they need no copy.
+        load: the number of replicas of shards that each node is planned to hold.
+    """
     dcs, zones = [node.dc for node in rest], [(node.dc, node.zone) for node in rest]
     return min(
-        room,
+        candidates,
         key=lambda node: (
             node.name in observed.down,
             dcs.count(node.dc),
@@ -262,8 +312,11 @@ def _best_replacement(
 
 
 def with_goal(group: GroupDescriptor, goal: tuple[str, ...], job: int) -> GroupDescriptor:
-    """A group with this goal; (): with none.  A move that does not lead there is taken back.  If
-    only the order of the nodes differs, the goal is reached at once."""
+    """Return a group with new planned nodes, and with the job that moves its replicas there.
+
+    An empty goal drops the plan. A move in progress that does not lead to the goal is marked to be
+    undone. If only the order of the nodes differs, the goal is reached at once.
+    """
     move = group.move
     if move and move.target and move.target.node not in (goal or group.nodes):
         move = replace(move, undo=True)

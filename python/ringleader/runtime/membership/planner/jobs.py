@@ -1,4 +1,4 @@
-"""Keeps the map's jobs in step with its goals."""
+"""Creates, updates and ends jobs: the records in the cluster map that track long admin requests."""
 
 from __future__ import annotations
 
@@ -13,25 +13,27 @@ from ringleader.runtime.membership.planner import goal, move_order
 from ringleader.runtime.membership.planner.balance import yield_point
 from ringleader.runtime.membership.planner.goal import Goals, Observations
 
-#: Jobs that stay in the map after their end.
+#: The number of ended jobs that stay in the map.
 ENDED_JOBS_MAX: Final = 16
 
 
 def running(map: ClusterMap) -> list[AdminJob]:
-    """Oldest first."""
+    """Return the jobs in the cluster map that have not ended, oldest first."""
     return [job for _, job in sorted(map.jobs.items()) if job.state == "running"]
 
 
 def find_or_draft(
     map: ClusterMap, observed: Observations, kind: str, title: str, node: str = ""
 ) -> AdminJob:
-    """The running job of this title, or a new one that is not in the map yet."""
+    """Return the running job with this title, or else a new job that is not in the map yet."""
     new = AdminJob(max(map.jobs, default=0) + 1, kind, title, node, started_ms=observed.now_ms)
     return next((job for job in running(map) if job.title == title), new)
 
 
 def waits_for(job: AdminJob, group: GroupDescriptor) -> bool:
-    """Whether a group has work left for a job.  A later job may have taken that work over."""
+    """Return whether a job still waits for moves of a group, even if a later job
+    has taken them over.
+    """
     if not group.goal and not group.move:
         return False
     if group.job <= job.id:
@@ -42,8 +44,11 @@ def waits_for(job: AdminJob, group: GroupDescriptor) -> bool:
 def assign_goals(
     map: ClusterMap, goals: Goals, job: AdminJob | None, observed: Observations
 ) -> Steps[ClusterMap]:
-    """The map with these goals.  Groups that get other nodes pass to the job, if one is given.
-    It enters the map only if it has work."""
+    """Return the cluster map with new planned nodes for its groups, and updated totals in its jobs.
+
+    A group whose set of planned nodes changes is assigned to `job`, if one is given. That job
+    enters the map only if it gets a move to make.
+    """
     groups = []
     for at, (number, names) in enumerate(goals.items()):
         group = map.groups[number]
@@ -78,7 +83,10 @@ def assign_goals(
 def end(
     map: ClusterMap, job: AdminJob, observed: Observations, *, cancelled: bool = False
 ) -> ClusterMap:
-    """The map with this job over, and without those that ended long before."""
+    """Return the cluster map with a job marked as done or cancelled.
+
+    Ended jobs beyond the latest `ENDED_JOBS_MAX` are dropped from the map.
+    """
     state = "cancelled" if cancelled else "done"
     jobs = map.jobs | {job.id: replace(job, state=state, ended_ms=observed.now_ms)}
     over = sorted((each.ended_ms, each.id) for each in jobs.values() if each.state != "running")

@@ -20,12 +20,12 @@ from ringleader.runtime.membership.planner.goal import (
     with_swap,
 )
 
-#: Bounds the work of one turn.  Further moves begin in the next.
+#: The most moves that begin at once. This bounds the work of one turn of the event loop.
 MOVES_BEGUN_MAX: Final = 32
 
 
 def shared_zone_pairs(map: ClusterMap, names: Iterable[str]) -> int:
-    """The pairs of these nodes that share a zone."""
+    """Count the pairs among these nodes that are in the same zone."""
     zones = [(map.nodes[name].dc, map.nodes[name].zone) for name in names]
     return sum(zones.count(zone) - 1 for zone in zones) // 2
 
@@ -33,14 +33,15 @@ def shared_zone_pairs(map: ClusterMap, names: Iterable[str]) -> int:
 def _candidate_moves(
     map: ClusterMap, nodes: Sequence[str], goal: Sequence[str], observed: Observations | None = None
 ) -> list[tuple[str, str]]:
-    """The (source, target) that may come next: those that keep the group spread best.
+    """Return the (source, target) moves towards a goal that keep a group best spread over zones.
 
-    With `observed`, a group that only shrinks chooses among the moves that leave it a majority.
+    An empty source adds a replica, and an empty target drops one. If `observed` is given, a group
+    that only shrinks chooses among the moves that leave a majority of its nodes up.
     """
     sources = [name for name in nodes if name not in goal] or [""]
     targets = [name for name in goal if name not in nodes] or [""]
     if len(nodes) == 2 and (gone := [name for name in sources if name and map.nodes[name].is_gone]):
-        sources = gone  # with it, no other pair would have a majority
+        sources = gone  # while that node is a member, no other move has a majority
         targets += [""] * (len(goal) < 2 and all(targets))
     pairs = [(source, target) for source in sources for target in targets if source or target]
     if observed and not any(targets):
@@ -66,7 +67,10 @@ def _candidate_moves(
 
 
 def remaining_moves(map: ClusterMap, group: GroupDescriptor) -> list[tuple[str, str]]:
-    """The (source, target) of a group's moves that are not routed yet, the one under way first."""
+    """Return the (source, target) nodes of the moves that a group still needs to reach its goal.
+
+    The move in progress comes first. An empty source adds a replica, and an empty target drops one.
+    """
     found = []
     if (move := group.move) and not move.undo:
         source, target = (each.node if each else "" for each in (move.source, move.target))
@@ -79,12 +83,13 @@ def remaining_moves(map: ClusterMap, group: GroupDescriptor) -> list[tuple[str, 
 
 
 def next_moves(
-    map: ClusterMap, observed: Observations, load: ProjectedUsage | None = None
+    map: ClusterMap, observed: Observations, usage: ProjectedUsage | None = None
 ) -> list[tuple[int, str, str]]:
-    """The (group, source, target) of the moves to begin now, within the policy's limit.
+    """Choose the replica moves to begin now, within the policy's limit for each node.
 
-    Groups that are a voter short come first, then those on leaving nodes.  With a `load`, a move
-    waits while its target has no room, and the moves that begin are added to it.
+    Each move is (group number, source node, target node). Groups with a replica on a node that is
+    down come first, then those on leaving nodes. If `usage` is given, a move waits while its target
+    has no room, and the chosen moves are added to `usage`.
     """
     if map.policy.paused:
         return []
@@ -113,13 +118,13 @@ def next_moves(
             and target not in no_target
             and all(former.node != target for former in group.pending_deletes)
             and observed.has_majority(with_swap(nodes, source, target))
-            and not (load and load.obstacle(number, target))
+            and not (usage and usage.obstacle(number, target))
         ]
         if pairs and has_quorum(map, nodes, observed):
             source, target = min(pairs, key=lambda pair: pair[0] not in down)
             found.append((number, source, target))
-            if load:
-                load.add(number, target)
+            if usage:
+                usage.add(number, target)
             for name, busy, full in ((source, giving, no_source), (target, taking, no_target)):
                 busy[name] += 1
                 if name and busy[name] >= most:

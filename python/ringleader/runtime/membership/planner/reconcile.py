@@ -1,4 +1,7 @@
-"""The changes of the map that need no operator.  The coordinator calls `reconcile` now and then."""
+"""Makes the changes to the cluster map that need no operator, such as repairs and ending jobs.
+
+The coordinator calls `reconcile` periodically.
+"""
 
 from __future__ import annotations
 
@@ -12,16 +15,20 @@ from ringleader.runtime.membership.planner import goal, jobs
 from ringleader.runtime.membership.planner.balance import SHARDS_PER_STEP, yield_point
 from ringleader.runtime.membership.planner.goal import Goals, Observations
 
-#: How long an emptied node may be down before it is forgotten with its files undeleted.
+#: How long an emptied, leaving node may be down before it is removed with its files undeleted.
 DOWN_TIMEOUT_MS: Final = 5_000
-#: The same for a node that answers, but deletes nothing, as when its disk hangs.
+#: How long such a node may answer but delete nothing, as when its disk hangs, before it is removed.
 DELETE_TIMEOUT_MS: Final = 10_000
-#: Removed nodes that the map remembers.  Earlier ones are refused as strangers.
+#: The number of removed nodes that the map remembers. Earlier ones are refused as unknown nodes.
 REMOVED_NODES_MAX: Final = 256
 
 
 def reconcile(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:
-    """End what is over, and find other nodes for those that are gone.  Mostly nothing changes."""
+    """Return the cluster map after all automatic changes that are due. Usually there are none.
+
+    Drains and invitations expire, replicas on long-dead nodes get new places, the map group and the
+    lock service get the right size, emptied leaving nodes are removed, and finished jobs end.
+    """
     map = _expire(map, observed.now_ms)
     if not map.policy.paused:
         map = yield from _repair(map, observed)
@@ -32,11 +39,12 @@ def reconcile(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:
     map = yield from _clear_reached_goals(map)
     for name in sorted(map.leaving):
         map = _remove_if_empty(map, name, observed)
-        yield
+        yield None
     return (yield from _end_finished_jobs(map, observed))
 
 
 def _expire(map: ClusterMap, now_ms: int) -> ClusterMap:
+    """Return the map without the drains and invitations whose time is over."""
     over = [node for node in map.nodes.values() if 0 < node.drained_until_ms <= now_ms]
     valid = {name: each for name, each in map.invitations.items() if each.expires_ms > now_ms}
     map = map.with_nodes(*(replace(node, drained_until_ms=0) for node in over))
@@ -44,15 +52,16 @@ def _expire(map: ClusterMap, now_ms: int) -> ClusterMap:
 
 
 def _repair(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:
+    """Return the map with new goals for groups that rely on leaving or long-dead nodes."""
     lost = goal.due_for_repair(map, observed)
     leaving = map.leaving
     if not lost and not leaving and not observed.unavailable_targets():
         return map
     before = {number: goal.planned_nodes(group) for number, group in map.groups.items()}
-    yield
+    yield None
     after = yield from goal.with_replacements(map, before, observed)
     if not all(leaving.isdisjoint(names) for names in after.values()):
-        # After a cancel, a group can have more replicas than there are nodes to stand in.
+        # After a cancel, a group can have more replicas than there are replacements.
         whole = yield from goal.balanced_goals(map, observed)
         after |= {n: whole[n] for n, names in after.items() if not leaving.isdisjoint(names)}
     by_cause: dict[str, Goals] = {}
@@ -78,7 +87,7 @@ def _repair(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:
 
 
 def _clear_reached_goals(map: ClusterMap) -> Steps[ClusterMap]:
-    """Without the goals that are reached."""
+    """Return the map without the goals of the groups that have reached them."""
     groups = []
     for at, group in enumerate(map.groups.values()):
         if (group.goal or group.job) and set(goal.planned_nodes(group)) == set(group.nodes):
@@ -88,8 +97,12 @@ def _clear_reached_goals(map: ClusterMap) -> Steps[ClusterMap]:
 
 
 def _remove_if_empty(map: ClusterMap, name: str, observed: Observations) -> ClusterMap:
-    """Without a leaving node, if it is empty.  Its former replicas are members of no group, so it
-    is safe to leave their files behind."""
+    """Return the map without a leaving node, once that node has no replicas and has
+    deleted its files.
+
+    After a timeout, the node is removed with its files undeleted. That is safe, because its former
+    replicas are members of no group.
+    """
     if any(name in group.goal or group.on(name) for group in map.groups.values()):
         return map
     cleared = [
@@ -111,13 +124,14 @@ def _remove_if_empty(map: ClusterMap, name: str, observed: Observations) -> Clus
 
 
 def _end_finished_jobs(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:
-    """Without the running jobs that have nothing left to do."""
+    """Return the map in which each running job that has nothing left to do is marked as done."""
     leaving = map.leaving
     for job in jobs.running(map):
         if job.kind == "split":
             if len(map.shards) < map.policy.shards or map.splitting:
                 continue
-            # A child is led where its parent is.  More shards can be shared out more evenly.
+            # A new shard starts with the leader of the shard that it was split off. With more
+            # shards, the leaders can be spread more evenly.
             goals = yield from goal.leader_balanced_goals(map)
             map = yield from jobs.assign_goals(map, goals, None, observed)
             map = jobs.end(replace(map, policy=replace(map.policy, shards=0)), job, observed)
@@ -125,5 +139,5 @@ def _end_finished_jobs(map: ClusterMap, observed: Observations) -> Steps[Cluster
             continue
         elif not any(jobs.waits_for(job, group) for group in map.groups.values()):
             map = jobs.end(map, job, observed)
-        yield
+        yield None
     return map

@@ -1,4 +1,7 @@
-"""What an operator can ask of a cluster, and what it answers.  `wishes` decides."""
+"""The admin requests that change a cluster, and the replies to them. `decide` applies them.
+
+These structs travel in MessagePack, so their tags and the names of their fields are a wire format.
+"""
 
 from __future__ import annotations
 
@@ -10,11 +13,17 @@ from ringleader.runtime.membership.map.cluster_map import Count
 
 
 class _AdminRequest(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """A release refuses a wish that it understands only in part."""
+    """The base class of admin requests.
+
+    A node refuses a request with a field that it does not know.
+    """
 
 
 class Add(_AdminRequest, frozen=True, tag="Add"):
-    """Invite a machine.  `secret` is the key that it has to prove.  No `dc`: the only one."""
+    """An admin request to invite a new node, which may then join by proving that it knows `secret`.
+
+    If `dc` is None, the node goes to the cluster's only datacenter.
+    """
 
     name: str
     secret: bytes
@@ -24,7 +33,12 @@ class Add(_AdminRequest, frozen=True, tag="Add"):
 
 
 class Join(_AdminRequest, frozen=True, tag="Join"):
-    """An invited machine has proved its secret."""
+    """A request to make an invited node a member, sent after that node has proved its secret.
+
+    Attributes:
+        disk: the id of the node's data directory.
+        knows: the highest feature level that the node's release supports.
+    """
 
     name: str
     secret: bytes
@@ -39,12 +53,15 @@ class Join(_AdminRequest, frozen=True, tag="Join"):
 
 
 class Describe(_AdminRequest, frozen=True, tag="Describe"):
-    """What a node says of itself.
+    """A request in which a member records its disk id, release and addresses in the cluster map.
 
     Attributes:
-        address: the parts that its cluster file has changed.
-        cell: for a map without a lock service: the nodes on which it has begun, or () to begin it
-            anywhere.  `cell_replicas` is then the policy.
+        disk: the id of the node's data directory.
+        knows: the highest feature level that the node's release supports.
+        address: the host and the ports that have changed in the node's cluster file.
+        cell: if the map has no lock service, the nodes on which that service has started, or () to
+            let the planner choose them. None proposes no lock service.
+        cell_replicas: the policy's number of replicas for a lock service that `cell` proposes.
     """
 
     name: str
@@ -56,7 +73,10 @@ class Describe(_AdminRequest, frozen=True, tag="Describe"):
 
 
 class SetNode(_AdminRequest, frozen=True, tag="SetNode"):
-    """Change a node.  None: as it is."""
+    """An admin request to change a node's weight, place or addresses.
+
+    None leaves a field as it is.
+    """
 
     name: str
     weight: float | None = None
@@ -71,7 +91,11 @@ class SetNode(_AdminRequest, frozen=True, tag="SetNode"):
 
 
 class SetPolicy(_AdminRequest, frozen=True, tag="SetPolicy"):
-    """Change the `Policy`.  None: as it is."""
+    """An admin request to change cluster-wide settings, such as the number of
+    replicas of each shard.
+
+    Each field sets the `Policy` field of the same name. None leaves that field as it is.
+    """
 
     replicas: int | dict[str, int] | None = None
     leaders: tuple[str, ...] | None = None
@@ -83,21 +107,32 @@ class SetPolicy(_AdminRequest, frozen=True, tag="SetPolicy"):
 
 
 class Drain(_AdminRequest, frozen=True, tag="Drain"):
-    """Keep leads and repair away from a node for a time.  0 seconds end that."""
+    """An admin request to move all leaderships off a node for some time, so that it can be stopped.
+
+    The node keeps its replicas, and they are not rebuilt elsewhere while it is down. A request with
+    0 seconds ends the drain.
+    """
 
     name: str
     seconds: Count = 3600
 
 
 class Remove(_AdminRequest, frozen=True, tag="Remove"):
-    """Empty a node and forget it, or withdraw its invitation.  `is_gone`: as in `Node`."""
+    """An admin request to move all replicas off a node and remove it, or to
+    withdraw its invitation.
+
+    `is_gone` declares the node lost for good, so that groups with two replicas continue without it.
+    """
 
     name: str
     is_gone: bool = False
 
 
 class Replace(_AdminRequest, frozen=True, tag="Replace"):
-    """Give one node's replicas to another, which is invited with `secret` if it is new."""
+    """An admin request to move all replicas of node `old` to node `new`, and then remove `old`.
+
+    If `new` is not a member yet, it is invited with `secret`.
+    """
 
     old: str
     new: str
@@ -105,31 +140,34 @@ class Replace(_AdminRequest, frozen=True, tag="Replace"):
 
 
 class Rebalance(_AdminRequest, frozen=True, tag="Rebalance"):
-    """Give every node its share."""
+    """An admin request to move replicas and leaders until each node has its share by weight."""
 
 
 class Pause(_AdminRequest, frozen=True, tag="Pause"):
-    """Halt all moves."""
+    """An admin request to halt all moves of replicas, splits and repairs until `Resume`."""
 
 
 class Resume(_AdminRequest, frozen=True, tag="Resume"):
-    """End a pause."""
+    """An admin request to continue the moves of replicas, splits and repairs after `Pause`."""
 
 
 class Cancel(_AdminRequest, frozen=True, tag="Cancel"):
-    """End a job.  What has moved stays."""
+    """An admin request to cancel a running job.
+
+    Replicas that have already moved stay where they are.
+    """
 
     job: int
 
 
 class Split(_AdminRequest, frozen=True, tag="Split"):
-    """Split shards until there are this many."""
+    """An admin request to split shards in halves until the cluster has `shards` of them."""
 
     shards: int
 
 
 class RotateKey(_AdminRequest, frozen=True, tag="RotateKey"):
-    """Replace the admin key with this one."""
+    """An admin request to replace the cluster's admin key with `key`."""
 
     key: bytes
 
@@ -144,10 +182,14 @@ AdminRequest = (
 
 
 class AdminEnvelope(Struct, frozen=True):
-    """One call of an operator, in MessagePack.  Without a wish, the answer is the status.
+    """The message that carries an admin request to the coordinator, or asks it for the status.
 
-    The node that takes the call sets `rotations` to that of the key which the operator has proved.
-    So the coordinator can tell a former key, even if that node's map is out of date.
+    Attributes:
+        request: the change to make, or None to ask for the cluster's status.
+        dry_run: whether to compute the plan without changing anything.
+        rotations: the number of rotations that led to the admin key which the operator has proved.
+            The node that receives the message sets it. So the coordinator can recognize a former
+            key, even if that node's map is out of date.
     """
 
     request: AdminRequest | None = field(name="wish", default=None)
@@ -156,7 +198,10 @@ class AdminEnvelope(Struct, frozen=True):
 
 
 class PlannedMove(Struct, frozen=True, gc=False):
-    """One move.  Without a source the group grows; without a target it shrinks."""
+    """One planned move of a group's replica from the node `source` to the node `target`.
+
+    An empty source adds a replica, and an empty target drops one. `bytes` is the size of the copy.
+    """
 
     group: int
     source: str
@@ -165,7 +210,10 @@ class PlannedMove(Struct, frozen=True, gc=False):
 
 
 class FaultTolerance(Struct, frozen=True):
-    """How many places of one kind may be lost, whichever they are, while shards and locks serve."""
+    """The number of nodes, of zones or of datacenters that may fail while the cluster still serves.
+
+    Each number holds for the worst choice of failures, and for all shards and the lock service.
+    """
 
     nodes: int = 0
     zones: int = 0
@@ -173,16 +221,19 @@ class FaultTolerance(Struct, frozen=True):
 
 
 class ChangePlan(Struct, frozen=True):
-    """What follows from a wish.
+    """The consequences of an admin request for the operator: moves, cost, fault
+    tolerance and advice.
 
     Attributes:
-        changes: False if the cluster was that way already.
-        job: the one to wait for; 0: none.
-        invited: the name under which a machine may join now.  The moves begin when it does.
-        moves: all that are left then, those of earlier jobs too.
-        leads: shards that get another preferred leader.
-        seconds: an estimate, at `rate` bytes per second from each node.
-        notes: what the operator should know.
+        changes: False if the cluster was in the requested state already.
+        job: the id of the job to wait for, or 0 if there is none.
+        invited: the name under which a node may now join. The moves begin when it does.
+        moves: all moves that remain after the request, including those of earlier jobs.
+        leads: the number of shards that get another preferred leader.
+        bytes: the data that the moves copy.
+        seconds: the estimated duration, if each node sends `rate` bytes per second.
+        before, after: the failures that the cluster survives now, and after the moves.
+        notes: warnings and advice for the operator.
     """
 
     changes: bool = False
@@ -199,11 +250,13 @@ class ChangePlan(Struct, frozen=True):
 
 
 class AdminReply(Struct, frozen=True):
-    """The answer to a wish.
+    """The reply to an admin request, with its outcome and its plan.
 
     Attributes:
-        outcome: "refused": nothing has changed.  "later": no coordinator answered; ask again.
-        epoch: of a map that holds the wish.
+        outcome: "done" if the request was accepted, "refused" if it was not and nothing has
+            changed, and "later" if there is no decision yet and the request should be repeated.
+        reason: why the outcome is not "done".
+        epoch: the epoch of a cluster map that contains the request's effect.
     """
 
     outcome: Literal["done", "refused", "later"]

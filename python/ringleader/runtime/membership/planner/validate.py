@@ -28,34 +28,38 @@ DAYS_MAX: Final = 365
 
 
 class AdminRequestRefused(RingleaderError):
-    """A wish is invalid, or could never end.  Nothing has changed."""
+    """An admin request is invalid, or its moves could never finish. Nothing has changed."""
 
 
 def check_range(what: str, value: float | None, low: int, high: int) -> None:
-    """A number is in its range, if it is given."""
+    """Refuse an admin request if the number called `what` is outside `low` to `high`.
+
+    None passes.
+    """
     if value is not None and not low <= value <= high:  # refuses NaN, too
         raise AdminRequestRefused(f"{what}: {value} is not between {low:,} and {high:,}")
 
 
 def check_time(what: str, seconds: int | None) -> None:
-    """A time is in its range, if it is given."""
+    """Refuse an admin request if a duration is negative or over `DAYS_MAX` days. None passes."""
     if seconds is not None and not 0 <= seconds <= DAYS_MAX * 86_400:
         raise AdminRequestRefused(f"{what}: use a time of up to {DAYS_MAX}d")
 
 
 def existing_node(map: ClusterMap, name: str) -> NodeDescriptor:
-    """The node of this name."""
+    """Return the cluster's node with this name, or refuse the admin request if there is none."""
     if name in map.nodes:
         return map.nodes[name]
     if name in map.invitations:
         raise AdminRequestRefused(f"{name} is invited, but has not joined yet")
-    # No guess: names differ by a digit, and the wrong one would be removed.
+    # No similar name is suggested: names often differ by one digit, and the operator might then
+    # remove the wrong node.
     what = f"{name} was removed" if name in map.removed else f"no node {name[:80]!r}"
     raise AdminRequestRefused(f"{what}: the nodes are {listed(sorted(map.nodes))}")
 
 
 def check_name_and_place(node: NodeDescriptor) -> None:
-    """A node's name, place and weight would be valid in a cluster file."""
+    """Refuse a node whose name, datacenter, zone or weight would be invalid in a cluster file."""
     for what, value, pattern, rule in (
         ("name", node.name, names.NAME, names.NAME_RULE),
         ("dc", node.dc, names.DC, names.DC_RULE),
@@ -67,18 +71,23 @@ def check_name_and_place(node: NodeDescriptor) -> None:
 
 
 def check_node(disk: str, knows: int) -> None:
-    """What a node says of its disk and its release is valid."""
+    """Refuse a node's report if its disk id, or the highest feature level that it
+    knows, is invalid.
+    """
     if not is_disk_id(disk):
         digits = 2 * limits.DISK_ID_BYTES
         raise AdminRequestRefused(
             f"invalid disk id {disk[:80]!r}: it must be {digits} digits of 0-9 and a-f"
         )
-    check_range("the level that the node knows", knows, 1, limits.LEVEL_MAX)
+    check_range("the feature level that the node knows", knows, 1, limits.LEVEL_MAX)
 
 
 def check_description(request: Describe) -> None:
-    """All fields of a node's description of itself are valid.  Its address may still be another
-    node's, because nodes that trade addresses restart one after the other."""
+    """Refuse a node's description of itself if any of its fields is invalid.
+
+    The address may still be another node's, because nodes that trade addresses restart one after
+    the other.
+    """
     check_node(request.disk, request.knows)
     for key, value in request.address.items():
         if key in PORTS and isinstance(value, int):
@@ -104,7 +113,7 @@ def _check_host(host: str) -> None:
 
 
 def check_new_name(map: ClusterMap, name: str) -> None:
-    """There is room for a node of this name."""
+    """Refuse a new node if its name is taken, even in another case, or if the cluster is full."""
     if name in map.nodes:
         raise AdminRequestRefused(f"{name} is in the cluster already: choose another name")
     others = sorted({*map.nodes, *map.invitations} - {name})
@@ -120,7 +129,10 @@ def check_new_name(map: ClusterMap, name: str) -> None:
 
 
 def check_address(map: ClusterMap, node: NodeDescriptor, but: str = "") -> None:
-    """A node's addresses are valid, and nobody else's.  It may take those of the node `but`."""
+    """Refuse a node whose host or ports are invalid, or are used by another node.
+
+    The node may take over the addresses of the node named `but`.
+    """
     for kind in PORTS:
         check_range(kind, getattr(node, kind), 0, 65_535)
     if not node.host and not any(other.host for other in map.nodes.values()):
@@ -145,30 +157,37 @@ def check_address(map: ClusterMap, node: NodeDescriptor, but: str = "") -> None:
 def check_address_is_correctable(
     map: ClusterMap, node: NodeDescriptor, observed: Observations
 ) -> None:
-    """A node's new address can be corrected.  Only its restart will show whether it works."""
+    """Refuse to change a node's address unless the cluster map has a majority without that node.
+
+    Only the node's restart shows whether the new address works, and correcting a wrong one needs
+    that majority. A node that is down, or has not restarted since an earlier change, always passes.
+    """
     if node.name in observed.down or node.name in observed.misplaced:
         return
     check_restarted(observed)
     group = map.groups[MAP_GROUP]
     for voters in (group.nodes, goal.planned_nodes(group)):
         if 2 * len(set(voters) - {node.name, *observed.down}) <= len(voters):
-            way = "edit the cluster file" if "host" in node.file_fields else "replace it"
+            alternative = (
+                "edit the cluster file" if "host" in node.file_fields else f"replace {node.name}"
+            )
             raise AdminRequestRefused(
-                f"the map has no majority without {node.name}, so a wrong address could not be "
-                f"corrected: start or add nodes, or {way}"
+                f"first start or add nodes, or {alternative}: the cluster map has no majority "
+                f"without {node.name}, so a wrong address could not be corrected"
             )
 
 
 def check_restarted(observed: Observations) -> None:
-    """No node has an untried address."""
+    """Refuse an admin request while a node has been given a new address but has not restarted."""
     if observed.misplaced:
         raise AdminRequestRefused(
-            f"first restart {listed(observed.misplaced)} at the new address, or set it back"
+            f"first restart {listed(observed.misplaced)} at the new address, or set the address "
+            "back: the new address has not been tried yet"
         )
 
 
 def check_policy(map: ClusterMap, request: SetPolicy) -> None:
-    """The values are valid."""
+    """Refuse a change of the cluster's policy if a value is out of range or names no datacenter."""
     by_dc = request.replicas if isinstance(request.replicas, dict) else {}
     leaders = request.leaders or ()
     dcs = sorted({node.dc for node in map.nodes.values()})
@@ -195,7 +214,9 @@ def check_policy(map: ClusterMap, request: SetPolicy) -> None:
 
 
 def check_enough_nodes(map: ClusterMap) -> None:
-    """There are enough nodes for the policy."""
+    """Refuse a cluster map that has too few eligible nodes for the replicas that
+    its policy asks for.
+    """
     nodes, policy = goal.eligible_nodes(map), map.policy
     cell = policy.cell_replicas if CELL_GROUP in map.groups else 0
     for what, key, replicas in (
@@ -208,12 +229,14 @@ def check_enough_nodes(map: ClusterMap) -> None:
             raise AdminRequestRefused(
                 f"{what} needs {count} node{'s' * (count > 1)}{f' in {dc}' if dc else ''}, but "
                 f"{f'only {listed(there)}' if there else 'none'} could hold it: "
-                f"add {missing} first, or set fewer {key}"
+                f"add {missing} first, or lower {key} with `ringleader cluster set`"
             )
 
 
 def check_gone(map: ClusterMap, name: str, observed: Observations) -> None:
-    """A node is down, and leaves no group of two without a replica."""
+    """Refuse `remove --gone` if the node is up, or may hold the only intact replica
+    of a group of two.
+    """
     if name not in observed.down:
         raise AdminRequestRefused(f"{name} is up: remove it without --gone, or stop it first")
     for number, group in map.groups.items():
@@ -225,12 +248,17 @@ def check_gone(map: ClusterMap, name: str, observed: Observations) -> None:
                 or number in observed.damaged_groups
             ):
                 raise AdminRequestRefused(
-                    f"{name} may have the only copy of {title(number)}: see {other}"
+                    f"{name} may have the only copy of {title(number)}: first check the other "
+                    f"replica, on {other}"
                 )
 
 
 def check_majorities(old: ClusterMap, new: ClusterMap, observed: Observations) -> Steps[None]:
-    """The groups that get other nodes can decide that, and can decide afterwards."""
+    """Refuse a change of the map if a group that it moves has no quorum now, or
+    would have none after.
+
+    The map group also cannot move while a node has a new address that it has not tried yet.
+    """
     if set(goal.planned_nodes(new.groups[MAP_GROUP])) != set(
         goal.planned_nodes(old.groups[MAP_GROUP])
     ):
@@ -242,6 +270,9 @@ def check_majorities(old: ClusterMap, new: ClusterMap, observed: Observations) -
                     down = sorted(name for name in nodes if name in observed.down)
                     remedy = f"first start {listed(down)}"
                     if (verb, len(nodes), len(down)) == ("has", 2, 1):
-                        remedy += f", or `ringleader cluster remove {down[0]} --gone`"
+                        remedy += (
+                            f", or run `ringleader cluster remove {down[0]} --gone` if it is lost "
+                            "for good"
+                        )
                     raise AdminRequestRefused(f"{title(number)} {verb} no majority: {remedy}")
         yield from yield_point(at)
