@@ -93,7 +93,7 @@ def test_a_damaged_key_file_is_refused(tmp_path: Path) -> None:
             assert admin._read(file).nodes
 
 
-def test_no_map_has_a_life_that_does_not_fit_on_the_wire() -> None:
+def test_no_map_has_a_replica_id_that_does_not_fit_on_the_wire() -> None:
     group = replace(
         MAP.groups[0], replicas=(cluster_map.ReplicaDescriptor("n1", REPLICA_ID_MAX + 1),)
     )

@@ -23,7 +23,7 @@ def world(consensus):
     return World(consensus)
 
 
-def test_all_founders_are_replaced(world):
+def test_all_initial_members_are_replaced(world):
     for name in "def":
         world.join(name)
     world.settle()
@@ -83,7 +83,7 @@ def test_a_late_order_cannot_revive_a_move_that_was_undone(world):
             host.start()
 
 
-def test_a_wiped_target_never_begins_its_life_again(world):
+def test_a_wiped_target_never_begins_its_replica_id_again(world):
     world.join("d", replaces="c")
     world.until(lambda: world.step(0) == MoveStep.CATCH_UP)
     host = world.up["d"]
@@ -161,7 +161,7 @@ def test_a_copy_that_begins_again_and_again_is_put_off_until_the_rate_rises(worl
     track = world.leader(MAP_GROUP).agent.coordinator.progress.tracks[0]
     assert track.seen.copies == 1
     assert 0 < track.seen.copied <= track.seen.total == len(DATA)
-    world.leader(0).agent.executor._work[0].copies += 3
+    world.leader(0).agent.executor._moves[0].copies += 3
     world.loses = lambda to, group, message: False
     world.run(10)
     assert [move.why[:7] for move in world.ask().moves] == ["put off"]

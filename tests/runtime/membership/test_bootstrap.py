@@ -160,7 +160,7 @@ def test_all_damage_is_noticed(tmp_path: Path) -> None:
             map_file.read(tmp_path)
 
 
-def test_a_node_does_not_start_without_its_lives_or_its_place(tmp_path: Path) -> None:
+def test_a_node_does_not_start_without_its_replica_ids_or_its_place(tmp_path: Path) -> None:
     config = file(4)
     config.check_identity(tmp_path, "n4")
     assert config_at_start(config, "n4", tmp_path) is config

@@ -173,7 +173,9 @@ def test_the_only_copy_is_not_given_up(consensus):
     assert "only copy of shard 0" in world.ask(requests.Remove("b", is_gone=True)).reason
 
 
-def test_a_founder_that_got_the_map_before_it_listed_its_replicas_is_not_written_off(consensus):
+def test_an_initial_member_that_got_the_map_before_it_listed_its_replicas_is_not_written_off(
+    consensus,
+):
     world = World(consensus, "ab", shards=1)
     world.up["b"].agent.replicas.saved = AgentState(world.map)  # the list is still being written
     world.run(2)

@@ -22,10 +22,10 @@ def walk(membership, leader, source, target, dead, undo_at):
     is_sealed = False
     for at in range(8):
         live = {*membership.members} - dead
-        heirs = tuple(sorted(live & {*membership.voters} - {leader}))
-        view = LeaderView(leader, membership, live, heirs, at < 2, at > 2, is_sealed)
+        transferees = tuple(sorted(live & {*membership.voters} - {leader}))
+        view = LeaderView(leader, membership, live, transferees, at < 2, at > 2, is_sealed)
         due = next_step(Move(source, target, undo=at >= undo_at), view)
-        leader = due.heir or leader
+        leader = due.transferee or leader
         if due.change:
             new = membership.changed(due.change)
             new = new.left() if new.joint else new

@@ -1,1 +1,1 @@
-"""A cluster that changes while it runs: its map, and the moves of replicas between nodes."""
+"""Changes a running cluster: keeps the cluster map, admits nodes, and moves replicas."""

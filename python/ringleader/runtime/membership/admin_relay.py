@@ -1,4 +1,4 @@
-"""Operators' requests.  Any node takes them; the coordinator answers them."""
+"""Relays admin requests. Any node accepts them, and the coordinator answers them."""
 
 from __future__ import annotations
 
@@ -27,15 +27,19 @@ from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminR
 Respond = Callable[[bytes], None]
 
 CALL_AGAIN_S: Final = 0.5
-#: How long a node waits for the coordinator.  Then it tells the status itself, or says "later".
+#: How long a node waits for the coordinator. After that, it computes a status itself, and answers a
+#: change with "later".
 STATUS_TIMEOUT_S: Final = 1.5
 CHANGE_TIMEOUT_S: Final = 8.0
-#: Calls that wait on one node, and answers that a coordinator keeps for repeated calls.
+#: The most calls that wait on one node, and the most answers that a coordinator keeps for repeated
+#: calls.
 CALLS_MAX: Final = 256
 
 
 @dataclass(slots=True)
-class _Waiting:
+class _PendingCall:
+    """A request that waits for the coordinator until `until_s`, and is resent at `again_s`."""
+
     call: AdminCall
     is_change: bool
     respond: Respond
@@ -44,7 +48,7 @@ class _Waiting:
 
 
 class AdminRelay:
-    """Both ends of a `AdminCall`."""
+    """Forwards admin requests to the coordinator, and answers them on the coordinator."""
 
     def __init__(self, gossip: MapGossip, liveness: NodeLiveness, boot: int, send: Send) -> None:
         self._gossip = gossip
@@ -52,34 +56,38 @@ class AdminRelay:
         self._boot = boot
         self._send = send
         self._count = 0
-        self._waiting: dict[int, _Waiting] = {}
-        #: By the coordinator's term, and the call's node, boot and id.  Empty while in work.
+        self._waiting: dict[int, _PendingCall] = {}
+        #: The answers, by the coordinator's term and the call's node, boot and id. An answer is
+        #: empty while it is being computed.
         self._answers: dict[tuple[int, str, int, int], bytes] = {}
         self._statuses: deque[tuple[Steps[report.ClusterStatus], Respond]] = deque()
 
     @property
     def has_work(self) -> bool:
-        """Whether a status is half made."""
+        """Return whether a cluster status is still being computed."""
         return bool(self._statuses)
 
     def submit(self, data: bytes, respond: Respond) -> None:
-        """Get an encoded `AdminEnvelope` answered, exactly once."""
+        """Queue an encoded `AdminEnvelope` for the coordinator.
+
+        `respond` is called exactly once with the encoded reply, even if no coordinator answers.
+        """
         if (envelope := _decoded(data, respond)) is None:
             return
         is_change, now_s = envelope.request is not None, self._liveness.host.now_s()
-        patience_s = CHANGE_TIMEOUT_S if is_change else STATUS_TIMEOUT_S
-        until_s = now_s + patience_s * (len(self._waiting) < CALLS_MAX)
+        timeout_s = CHANGE_TIMEOUT_S if is_change else STATUS_TIMEOUT_S
+        until_s = now_s + timeout_s * (len(self._waiting) < CALLS_MAX)
         self._count += 1
         call = AdminCall(self._boot, self._count, data)
-        self._waiting[call.id] = _Waiting(call, is_change, respond, until_s, now_s)
+        self._waiting[call.id] = _PendingCall(call, is_change, respond, until_s, now_s)
 
     def on_answer(self, answer: AdminAnswer) -> None:
-        """Pass on the coordinator's answer."""
+        """Pass the coordinator's answer to the caller that is waiting for it."""
         if answer.boot == self._boot and answer.id in self._waiting:
             self._waiting.pop(answer.id).respond(answer.reply)
 
     def run(self) -> None:
-        """Send the calls that are due, end those that are late, and work for one turn."""
+        """Send or resend pending requests, time out late ones, and work on statuses briefly."""
         for waiting in list(self._waiting.values()):
             now_s = self._liveness.host.now_s()
             if now_s >= waiting.until_s:
@@ -91,16 +99,19 @@ class AdminRelay:
         for _ in range(SLICES_PER_TURN // 2):
             if not self._statuses:
                 return
-            slices, respond = self._statuses.popleft()
+            steps, respond = self._statuses.popleft()
             try:
-                next(slices)
+                next(steps)
             except StopIteration as stop:
                 respond(encode(stop.value))
             else:
-                self._statuses.appendleft((slices, respond))
+                self._statuses.appendleft((steps, respond))
 
     def serve(self, node: str, call: AdminCall, coordinator: Coordinator) -> None:
-        """Answer a call, once a quorum has confirmed the coordinator."""
+        """Answer a node's forwarded admin request, once a quorum has confirmed this coordinator.
+
+        A repeated call gets the stored answer, and is not executed again.
+        """
         key = (coordinator.term, node, call.boot, call.id)
 
         def respond(reply: bytes) -> None:
@@ -119,17 +130,18 @@ class AdminRelay:
                 forget = partial(self._answers.pop, key, b"")
                 _decide(coordinator, self._liveness, envelope, respond, forget)
             elif envelope:
-                slices = report.status(
+                steps = report.status(
                     map, self._liveness, coordinator.progress, coordinator.postponed
                 )
-                self._statuses.append((slices, respond))
+                self._statuses.append((steps, respond))
 
         if reply := self._answers.get(key):
             respond(reply)
         else:
             confirm(coordinator.driver, confirmed)
 
-    def _give_up(self, waiting: _Waiting) -> None:
+    def _give_up(self, waiting: _PendingCall) -> None:
+        """Answer a call without the coordinator: with this node's own status, or with "later"."""
         map = self._gossip.map
         if not waiting.is_change:
             self._statuses.append((report.status(map, self._liveness), waiting.respond))
@@ -141,6 +153,7 @@ class AdminRelay:
 
 
 def _decoded(data: bytes, respond: Respond) -> AdminEnvelope | None:
+    """Decode an admin request. If it is malformed, respond with a refusal and return None."""
     try:
         return msgspec.msgpack.decode(data, type=AdminEnvelope)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
@@ -157,6 +170,11 @@ def _decide(
     respond: Respond,
     forget: Callable[[], object],
 ) -> None:
+    """Queue the edit of the map that an admin request asks for, and respond with the outcome.
+
+    If the edit's outcome is unknown, call `forget` instead, so that a repeated call is decided
+    again.
+    """
     reply = AdminReply("later")
 
     def edit(map: ClusterMap) -> Steps[ClusterMap]:
@@ -185,6 +203,6 @@ def _decide(
         if is_done:
             respond(encode(reply))
         else:
-            forget()  # the call comes again
+            forget()  # the caller will repeat the call
 
     coordinator.editor.add(edit, done)

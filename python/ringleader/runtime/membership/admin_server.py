@@ -1,12 +1,12 @@
-"""Serves a node's visitors: operators, newcomers (`joining`), and nodes with another map.
+"""Serves the RPCs of operators, of joining nodes, and of nodes that have another cluster map.
 
-Maps usually spread over the connections between peers.  But a node that was away may know none of
-today's nodes or addresses, and a removed one is nobody's peer.  Then the side that can reach the
-other one visits it, and both end up with the newer map.  Such a visit uses the cluster's first key,
-which a node that was away still has, and both sides authenticate as peers do.
+Maps usually spread over the connections between peers. But a node that was away may know none of
+the current nodes or addresses, and a removed node is nobody's peer. In these cases, the side that
+can reach the other one calls it, and both end up with the newer map. Such a call uses the cluster's
+first admin key, which a node that was away still has, and both sides authenticate as peers do.
 
-A removed node gets the map without its secrets (`keys`), and its own map is ignored.  With TLS, its
-certificate changes nothing either, whichever key comes with it.
+A removed node gets the map without its secrets, and its own map is ignored. It may still have an
+admin key, so with TLS, changes are also refused if the caller's certificate is a removed node's.
 """
 
 from __future__ import annotations
@@ -43,13 +43,14 @@ from ringleader.runtime.peers.rpc import RpcCall, RpcHandler, rpc_call
 from ringleader.runtime.peers.seal import RpcCipher
 
 _MAP: Final = "map"
-#: The pause between two visits to the same node.
-_SWAP_AGAIN_S: Final = 2.0
-#: For this long, a command that was watching a job when the key changed still gets the status.
+#: The pause between two exchanges of maps with the same node.
+_EXCHANGE_AGAIN_S: Final = 2.0
+#: How long a replaced admin key may still read the status, so that a command that is watching a job
+#: survives the rotation.
 _WATCH_S: Final = 60.0
 _WRONG_KEY: Final = (
     "the admin key is not this cluster's, or is out of date: it changes with `rotate-key`, and "
-    "when a node is removed.  Use the directory of a running node, or copy its admin.key again"
+    "when a node is removed. Use the directory of a running node, or copy its admin.key again"
 )
 _WRONG_SECRET: Final = (
     "the secret is wrong, has expired, or is another cluster's: get a new one with "
@@ -58,9 +59,12 @@ _WRONG_SECRET: Final = (
 
 
 class _MapExchange(Struct):
-    """The sender's epoch, and its map if it knows that the receiver's is older.
+    """The request or reply by which two nodes compare their cluster maps.
 
-    `name` and `disk` are the sender's.  Releases before level 5 leave them out.
+    Attributes:
+        epoch: the epoch of the sender's map.
+        map: the sender's encoded map, if the sender knows that the receiver's is older.
+        name, disk: the sender's name and disk id. Releases before feature level 5 omit them.
     """
 
     epoch: int
@@ -70,12 +74,12 @@ class _MapExchange(Struct):
 
 
 class AdminServer:
-    """See the module's docstring.  It is shut until `use`.
+    """Handles admin, join and map-exchange RPCs on the peer port, from the first call of `use` on.
 
     Args:
-        context: for TLS to other nodes.
-        settings: gives `JoinAccepted.settings`.
-        enter: is called before each call of the agent.
+        context: the TLS context for calls to other nodes.
+        settings: returns the encoded settings that a joining node takes over.
+        enter: is called before each call into the agent.
     """
 
     def __init__(
@@ -91,13 +95,14 @@ class AdminServer:
         self._context = context
         self._settings = settings
         self._enter = enter
-        self._swaps: dict[str, asyncio.Task[None]] = {}
-        #: The admin key in force, after those that it has replaced within `_WATCH_S`.
+        self._exchanges: dict[str, asyncio.Task[None]] = {}
+        #: The admin keys that were replaced within `_WATCH_S`, followed by the current one.
         self._recent_keys: list[bytes] = []
-        RpcCipher(_MAP, b"")  # the first one loads a library: that must not hold up a turn
+        # the first cipher loads a library, which must not stall the event loop later
+        RpcCipher(_MAP, b"")
 
     def use(self, map: cluster_map.ClusterMap, config: ClusterConfig) -> None:
-        """Admit the holders of this map's keys."""
+        """Register the RPC handlers with the admin keys and join secrets of a new cluster map."""
         self._map, self._config = map, config
         self._invited = {each.secret: name for name, each in map.invitations.items()}
         first, current = ([key] if key else [] for key in (map.head.admin_key, map.head.key))
@@ -109,7 +114,7 @@ class AdminServer:
         self._peers.rpc_handlers = {
             _MAP: RpcHandler(first, self._serve_map, _WRONG_KEY, is_for_peers=True)
         }
-        if self._peers.name in map.nodes:  # or the visitor should ask another node
+        if self._peers.name in map.nodes:  # a removed node leaves these calls to the others
             self._peers.rpc_handlers |= {
                 admin.PURPOSE: RpcHandler(current, self._serve_admin, _WRONG_KEY),
                 admin.WATCH: RpcHandler(self._recent_keys, self._serve_watch, _WRONG_KEY),
@@ -117,11 +122,12 @@ class AdminServer:
             }
 
     def close(self) -> None:
-        """End this node's own visits.  Call it after the peers have stopped."""
-        for task in self._swaps.values():
+        """Cancel the map exchanges that this node has started. Call this after the peers stop."""
+        for task in self._exchanges.values():
             task.cancel()
 
     def _serve_admin(self, call: RpcCall, request: bytes) -> None:
+        """Pass an admin request to the agent, but refuse changes that a removed node asks for."""
         if (name := self._removed(call)) and decoded(request, AdminEnvelope).request:
             why = f"{name} was removed, and its certificate changes nothing: use another node"
             self._agent.host.log("refused a request", host=call.host, why=why)
@@ -131,29 +137,34 @@ class AdminServer:
             self._agent.admin(self._with_rotations(request, call.key), call.reply)
 
     def _with_rotations(self, request: bytes, key: bytes) -> bytes:
-        """Tell the coordinator which key was proved.  It may have changed since the knock."""
+        """Add to a request which admin key the caller proved, so that the coordinator can check it.
+
+        The key may have been rotated since the call began.
+        """
         head = self._map.head
         try:
-            asked = decoded(request, AdminEnvelope)
+            received = decoded(request, AdminEnvelope)
         except FormatError:
             return request  # the agent refuses it, and says why
-        return encode(replace(asked, rotations=head.rotations if key == head.key else -1))
+        return encode(replace(received, rotations=head.rotations if key == head.key else -1))
 
     def _serve_watch(self, call: RpcCall, request: bytes) -> None:
+        """Answer with the cluster's status, whatever the request says."""
         self._enter()
         self._agent.admin(encode(AdminEnvelope()), call.reply)
 
     def _removed(self, call: RpcCall) -> str:
-        """The removed node that the visitor's certificate is for, or ""."""
+        """Return the removed node that the caller's certificate names, or "" if there is none."""
         if not call.names or not call.names.isdisjoint(self._map.nodes):
             return ""
         return min(call.names.intersection(self._map.removed), default="")
 
-    # --- newcomers ------------------------------------------------------------------------------
+    # --- joining nodes --------------------------------------------------------------------------
 
     def _serve_join(self, call: RpcCall, request: bytes) -> None:
+        """Answer an empty join request with the terms, and handle any other as an application."""
         name = self._invited.get(call.key)
-        if name is None:  # withdrawn since the knock
+        if name is None:  # the invitation was withdrawn after the call began
             self._deny(call, _WRONG_SECRET)
         elif call.names is not None and name not in call.names:
             self._deny(call, f"the secret is for {name}: its certificate must have DNS:{name}")
@@ -165,56 +176,73 @@ class AdminServer:
             ports = {kind: port for kind in config.port_kinds if (port := getattr(own, kind))}
             call.reply(encode(JoinTerms(name, call.host, ports, config.tls.clients)))
 
-    def _admit(self, call: RpcCall, name: str, asked: JoinApplication) -> None:
+    def _admit(self, call: RpcCall, name: str, received: JoinApplication) -> None:
+        """Ask the coordinator to add a joining node to the map, and send that node the result."""
+
         def done(reply: AdminReply) -> None:
             if reply.outcome == "refused":
                 self._deny(call, reply.reason)
             elif reply.outcome == "later" or self._map.epoch < reply.epoch:
                 call.reply(
-                    encode(JoinDenied(reply.reason or "its map is behind", is_transient=True))
+                    encode(
+                        JoinDenied(
+                            reply.reason or "the contacted node lacks the newest map",
+                            is_transient=True,
+                        )
+                    )
                 )
             else:
                 call.reply(encode(JoinAccepted(cluster_map.encode(self._map), self._settings())))
 
-        disk = joining.disk_of(asked.token, call.key).hex()
-        ports = {kind: asked.ports.get(kind, 0) for kind in PORTS}
+        disk = joining.disk_of(received.token, call.key).hex()
+        ports = {kind: received.ports.get(kind, 0) for kind in PORTS}
         self._enter()
-        self._agent.submit(Join(name, call.key, disk, asked.host, knows=asked.knows, **ports), done)
+        self._agent.submit(
+            Join(name, call.key, disk, received.host, knows=received.knows, **ports), done
+        )
 
     def _deny(self, call: RpcCall, why: str) -> None:
+        """Log why a join is refused, and tell the caller."""
         self._agent.host.log("refused a join", host=call.host, why=why)
         call.reply(encode(JoinDenied(why)))
 
     # --- nodes with another map -----------------------------------------------------------------
 
     async def exchange_maps(self) -> None:
-        """Swap maps with all nodes that answer.  It needs no port of this node."""
+        """Compare cluster maps with every node that answers, so that both sides have the newer one.
+
+        This node only dials, so its own ports need not be open.
+        """
         if self._peers.rpc_handlers:
             others = [node for node in self._config.nodes if node.name != self._peers.name]
-            await asyncio.gather(*(self._swap(node, pause_s=0) for node in others))
+            await asyncio.gather(*(self._exchange(node, pause_s=0) for node in others))
 
     def _on_map_mismatch(self, node: PeerNode) -> None:
-        if node.name not in self._swaps:
-            task = self._swaps[node.name] = self._peers.loop.create_task(self._swap(node))
-            task.add_done_callback(lambda _: self._swaps.pop(node.name))
+        """Start an exchange of maps with a node, unless one is in progress."""
+        if node.name not in self._exchanges:
+            task = self._exchanges[node.name] = self._peers.loop.create_task(self._exchange(node))
+            task.add_done_callback(lambda _: self._exchanges.pop(node.name))
 
-    async def _swap(self, node: PeerNode, pause_s: float = _SWAP_AGAIN_S) -> None:
+    async def _exchange(self, node: PeerNode, pause_s: float = _EXCHANGE_AGAIN_S) -> None:
+        """Compare maps with one node, transfer the newer one, and then wait for `pause_s`."""
+
         async def offer(own: _MapExchange) -> _MapExchange:
             address, key = (node.host, node.peer_port), self._map.head.admin_key
             peer = self._peers.auth.peer_check(node.name)
             reply = await rpc_call(address, self._context, _MAP, key, encode(own), peer=peer)
             return self._answer(reply)
 
-        # The peers have logged the trouble, and report it again while it lasts.
+        # The peer connections have logged the failure, and report it again while it lasts.
         with contextlib.suppress(RefusedError, UnreachableError, FormatError):
-            answer = await offer(self._own_swap())
+            answer = await offer(self._own_message())
             if answer.map:
                 await offer(answer)
         await asyncio.sleep(pause_s)
 
     def _serve_map(self, call: RpcCall, request: bytes) -> None:
+        """Answer another node's call to compare maps. Ignore its map if that cannot be trusted."""
         other = decoded(request, _MapExchange)
-        if self._removed(call):  # it only learns that it is out
+        if self._removed(call):  # a removed node only learns of its removal
             request = encode(_MapExchange(other.epoch))
         elif other.name and call.names is not None and other.name not in call.names:
             raise FormatError(f"its certificate is not for {other.name!r}")
@@ -222,36 +250,44 @@ class AdminServer:
             request = encode(replace(other, map=b""))
         call.reply(encode(self._answer(request)))
 
-    def _may_be_of_a_copy(self, visitor: str, offered: cluster_map.ClusterMap) -> bool:
-        """A visitor is not called back, so its map counts only for a node that has no other source.
+    def _may_be_of_a_copy(self, caller: str, offered: cluster_map.ClusterMap) -> bool:
+        """Return whether an offered map must be ignored, as it may come from a copy of the cluster.
 
-        The coordinator has the newest map, and a connected peer sends its own over the connection.
+        A caller is not verified by dialling back, so its map is accepted only by a node that has no
+        other source. The coordinator has the newest map, and a connected peer sends its own over
+        the connection.
         """
         now, is_up = relocation.addresses_of(self._config.nodes), self._peers.connected
         coordinator = self._agent.liveness.coordinator() or ""
-        if coordinator == self._peers.name or is_up(coordinator) or is_up(visitor):
+        if coordinator == self._peers.name or is_up(coordinator) or is_up(caller):
             return True
         return bool(relocation.conflicting_peers(offered, self._map, now, is_up))
 
     def _answer(self, data: bytes) -> _MapExchange:
+        """Adopt the other node's map if it is acceptable, and return this node's next message."""
         other = decoded(data, _MapExchange)
         if other.map and not self._is_removed(other):
-            offered, this = cluster_map.decode(other.map), self._own_swap()
+            offered, this = cluster_map.decode(other.map), self._own_message()
             if admin_key.has_secrets(offered) or not offered.has(this.name, this.disk):
                 self._enter()
                 self._agent.adopt(offered)
         own = self._map
         if own.epoch <= other.epoch:
-            return self._own_swap()
+            return self._own_message()
         shown = own if own.has(other.name, other.disk) else admin_key.without_secrets(own)
-        return self._own_swap(cluster_map.encode(shown))
+        return self._own_message(cluster_map.encode(shown))
 
     def _is_removed(self, other: _MapExchange) -> bool:
-        """A sender that this node does not know may have joined while this node was away."""
+        """Return whether the sender of a map counts as removed from the cluster.
+
+        An unknown sender does not, because it may have joined while this node was away. A sender
+        without a name does, once the feature level requires names.
+        """
         if not other.name:
             return self._map.head.level >= admin_key.LEVEL
         return self._map.removed.get(other.name) in (other.disk, "")
 
-    def _own_swap(self, map: bytes = b"") -> _MapExchange:
+    def _own_message(self, map: bytes = b"") -> _MapExchange:
+        """Return a message with this node's epoch, name and disk id, and the given encoded map."""
         disks = self._peers.disks
         return _MapExchange(self._map.epoch, map, self._peers.name, disks.id.hex() if disks else "")

@@ -1,8 +1,8 @@
-"""Reads the state of a node's replicas from their drivers, for `monitor.verdict`.
+"""Reads the health of a node's replicas from their drivers, for `monitor.verdict` to judge.
 
-Lag is measured in time, because a count of entries means nothing without the rate of writes.  At
-each look, a leader notes its commit index.  A follower has been behind since the oldest of these
-notes that it has not reached, or since it was first seen not to answer.
+Lag is measured in time, because a count of entries means nothing without the rate of writes. At
+each inspection, a leader samples its commit index. A follower has been behind since the oldest
+sample that it has not reached, or since it was first seen not to respond.
 """
 
 from __future__ import annotations
@@ -18,21 +18,21 @@ from ringleader.runtime.monitor import state
 from ringleader.runtime.monitor.state import BEHIND_S, LAGGING_S, Fault, ReplicaStates
 from ringleader.storage.snapshot import SnapshotFile
 
-#: The least time between two notes of a commit index.
-NOTE_PERIOD_S: Final = 0.25
-#: The notes must reach back further than `LAGGING_S`.
-NOTES_MAX: Final = round(2 * LAGGING_S / NOTE_PERIOD_S)
+#: The least time between two samples of a commit index.
+SAMPLE_PERIOD_S: Final = 0.25
+#: The samples must reach back further than `LAGGING_S`.
+SAMPLES_MAX: Final = round(2 * LAGGING_S / SAMPLE_PERIOD_S)
 
 
 @dataclass(slots=True)
 class _Leadership:
-    """What a leader remembers of one term.
+    """What a leader remembers during one term to measure the lag of its followers.
 
     Attributes:
-        inherited: the last entry that an earlier leader may have committed.
-        commits: times and commit indexes, oldest first, that some follower has not reached.
-        silent_s: since when each member has not answered.
-        is_behind: some follower was behind at the last look.
+        inherited: the index of the last entry that an earlier leader may have committed.
+        commits: the times and commit indexes that some follower has not reached, oldest first.
+        silent_s: the time since which each unresponsive member has not responded.
+        is_behind: some follower was behind at the last inspection.
     """
 
     term: int
@@ -43,7 +43,10 @@ class _Leadership:
 
 
 class Inspector:
-    """See the module docstring.  Call `look` at least once a second."""
+    """Finds the faults of this node's replicas, and the lag of followers in the groups it leads.
+
+    Call `look` at least once a second.
+    """
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -56,7 +59,10 @@ class Inspector:
         lost: Iterable[int],
         now_s: float,
     ) -> ReplicaStates:
-        """Return the state of these replicas.  The groups in `lost` should have one here too."""
+        """Inspect the running replicas, and return their faults, leaderships and lagging followers.
+
+        `lost` names the groups of which this node should have a replica, but has none.
+        """
         groups = map.groups if map else {}
         found = ReplicaStates({n: Fault(state.MISSING) for n in lost if n not in drivers})
         before, self._led = self._led, {}
@@ -87,13 +93,13 @@ class Inspector:
         return found
 
     def _counts(self, fault: Fault, core: Any, group: GroupDescriptor | None) -> bool:
-        """Whether a fault is a problem.  A replica that is coming or going need not serve."""
+        """Return whether a fault must be reported. A joining or leaving replica need not serve."""
         if fault.kind in (state.FAILED, state.DAMAGED) or (group and self._name in group.nodes):
             return True
         if group is None or group.on(self._name) is None:
             return False
-        # The target of a move votes before the map lists it.  One that has lost entries may have
-        # forgotten that it votes.  If it hears no leader, only the leader knows whether that
+        # The target of a move votes before the map lists it. One that has lost entries may have
+        # forgotten that it votes. If it hears no leader, only the leader knows whether that
         # matters, because the move may have been undone.
         votes = core.membership.is_voter(core.id)
         return fault.kind == state.REPAIRING or (fault.kind == state.LOADING and votes)
@@ -107,6 +113,7 @@ def snapshot_file(driver: Driver) -> SnapshotFile | None:
 
 
 def _fault(driver: Driver) -> Fault | None:
+    """Return the most serious reason why a replica cannot serve, or None."""
     if driver.failed is not None:
         return Fault(state.FAILED, state.describe_error(driver.failed))
     if (file := snapshot_file(driver)) is not None and file.damage:
@@ -131,7 +138,7 @@ def _voters(core: Any) -> list[tuple[str, ...]]:
 def _behind(
     core: Any, led: _Leadership, voters: list[tuple[str, ...]], now_s: float
 ) -> dict[str, float]:
-    """Note the commit index, and return for how long each node's voter has been behind."""
+    """Sample the commit index, and return the lag in seconds of each node whose voter is behind."""
     commits, commit = led.commits, max(core.commit, led.inherited)
     peers = core.progress.values()
     if len(voters) == 1 and all(
@@ -139,7 +146,7 @@ def _behind(
     ):
         led.commits, led.silent_s, led.is_behind = [], {}, False
         return {}
-    if not commits or (commit > commits[-1][1] and now_s - commits[-1][0] >= NOTE_PERIOD_S):
+    if not commits or (commit > commits[-1][1] and now_s - commits[-1][0] >= SAMPLE_PERIOD_S):
         commits.append((now_s, commit))
     behind: dict[str, float] = {}
     silent_s, led.silent_s = led.silent_s, {}
@@ -156,6 +163,6 @@ def _behind(
         if is_silent or held < led.inherited or now_s - since_s >= BEHIND_S:
             name = node_of(id)
             behind[name] = max(behind.get(name, 0.0), round(now_s - since_s, 1))
-    led.commits = [note for note in commits[-NOTES_MAX:] if note[1] > least]
+    led.commits = [sample for sample in commits[-SAMPLES_MAX:] if sample[1] > least]
     led.is_behind = bool(behind)
     return behind

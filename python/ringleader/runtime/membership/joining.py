@@ -1,12 +1,14 @@
-"""How a machine joins: the messages, and the newcomer's side.  `door` is the cluster's side.
+"""Defines the messages by which a machine joins a cluster, and the joining side of the protocol.
 
-    1  A first visit fetches the `JoinTerms`.  The node checks its ports and certificate by them.
-    2  It writes a random token to its directory.  Its disk id is the token's hash.
-    3  A second visit brings the `JoinApplication`.  The map binds the secret to that disk.
-    4  From the `JoinAccepted`, the caller writes the directory.
+`admin_server` is the cluster's side.
 
-After a crash, the same command goes on with the same token.  Disk ids are public and tokens are
-not, so a used secret is of no use to anybody else.
+1. A first RPC fetches the `JoinTerms`. The machine checks its ports and certificate against them.
+2. The machine writes a random token to its data directory. Its disk id is a hash of the token.
+3. A second RPC sends the `JoinApplication`. The map binds the invitation's secret to that disk id.
+4. The caller writes the data directory from the `JoinAccepted` reply.
+
+After a crash, the same command continues with the same token. Disk ids are public and tokens are
+not, so a secret that has been used is of no use to anybody else.
 """
 
 from __future__ import annotations
@@ -33,19 +35,19 @@ from ringleader.storage import durable
 
 PURPOSE: Final = "join"
 FILE_NAME: Final = "joining.json"
-#: How long a newcomer waits for the cluster to get a coordinator.
+#: How long a joining node waits for the cluster to have a coordinator.
 TIMEOUT_S: Final = 30.0
 _AGAIN_S = 0.2
 _T = TypeVar("_T")
 
 
 class JoinTerms(Struct, tag="Terms"):
-    """The answer to an empty request.
+    """What a cluster tells an invited machine before it joins, in reply to an empty request.
 
     Attributes:
-        name: that the secret is for.
-        host: the address from which the visit came.
-        ports: of the node that answers, by their names in the cluster file; only those in use.
+        name: the node name that the invitation is for.
+        host: the address from which the request came.
+        ports: the ports that the answering node uses, by their names in the cluster file.
         tls_clients: whether clients use TLS.
     """
 
@@ -56,7 +58,12 @@ class JoinTerms(Struct, tag="Terms"):
 
 
 class JoinApplication(Struct):
-    """Uses the secret up.  `knows`: the highest level of the newcomer's release."""
+    """A machine's request to become a node, which uses up its invitation.
+
+    Attributes:
+        token: the random bytes from which the machine's disk id is derived.
+        knows: the highest feature level that the machine's release supports.
+    """
 
     token: bytes
     host: str
@@ -65,37 +72,39 @@ class JoinApplication(Struct):
 
 
 class JoinAccepted(Struct, tag="Welcome"):
-    """An encoded map that has the newcomer, and what a node needs besides."""
+    """The reply to a successful join: the encoded map with the new node, and its settings."""
 
     map: bytes
     settings: bytes
 
 
 class JoinDenied(Struct, tag="Denial"):
-    """In place of any answer.  `is_transient`: ask again."""
+    """The refusal of a join request. If `is_transient` is set, the machine should try again."""
 
     why: str
     is_transient: bool = msgspec.field(name="may_pass", default=False)
 
 
 def disk_of(token: bytes, key: bytes) -> bytes:
-    """The disk id of the newcomer with this token and secret."""
+    """Derive a joining node's disk id from its random token and the invitation's secret."""
     return hashlib.sha256(key + token).digest()[:DISK_ID_BYTES]
 
 
 def decoded(data: bytes, kind: type[_T]) -> _T:
-    """Raises FormatError."""
+    """Decode a MessagePack message as the type `kind`. Raise FormatError if it is malformed."""
     try:
         return msgspec.msgpack.decode(data, type=kind)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
-        raise FormatError(f"a message of a visit is malformed: {error}") from None
+        raise FormatError(f"a message of an RPC is malformed: {error}") from None
 
 
 def ports_for(terms: JoinTerms, given: Mapping[str, int]) -> dict[str, int]:
-    """The newcomer's ports.  Those not given are as far from `port` as on the node that answered.
+    """Return all ports of a joining node: those that the operator gave, and defaults for the rest.
+
+    Each default is as far from the client port as it is on the node that answered.
 
     Raises:
-        SettingError: such a port does not exist.
+        SettingError: a default is not a valid port number.
     """
     shift = given.get("port", terms.ports["port"]) - terms.ports["port"]
     ports = {kind: port + shift for kind, port in terms.ports.items()} | dict(given)
@@ -106,7 +115,7 @@ def ports_for(terms: JoinTerms, given: Mapping[str, int]) -> dict[str, int]:
 
 
 def check_ports(listen: str, ports: Mapping[str, int]) -> None:
-    """Raises SettingError if this machine cannot listen on all of them."""
+    """Raise SettingError unless this machine can listen on all these ports at the host `listen`."""
     for kind, port in ports.items():
         try:
             family, *_, address = socket.getaddrinfo(listen, port, type=socket.SOCK_STREAM)[0]
@@ -121,11 +130,16 @@ def check_ports(listen: str, ports: Mapping[str, int]) -> None:
 
 
 def _option(kind: str) -> str:
+    """Return the command-line option for a kind of port, such as `--peer-port`."""
     return "--" + kind.replace("_", "-")
 
 
 class JoinClient:
-    """Visits one node of a cluster.  Its methods raise as `rpc_call`."""
+    """Joins a cluster by calling one of its nodes with the secret of an invitation.
+
+    Its methods block. They raise RefusedError if the cluster refuses, UnreachableError if it does
+    not answer or has no coordinator in time, and FormatError for a malformed reply.
+    """
 
     def __init__(self, address: tuple[str, int], key: bytes, tls: Tls) -> None:
         self._address = address
@@ -133,13 +147,15 @@ class JoinClient:
         self._context = peer_dial(tls)
 
     def terms(self) -> JoinTerms:
-        """Changes nothing."""
+        """Fetch the invited name and the cluster's ports and TLS setting. This changes nothing."""
         return self._ask(b"", JoinTerms)
 
     def apply(self, directory: Path, host: str, ports: dict[str, int]) -> JoinAccepted:
-        """Become a node of the map.  Delete `FILE_NAME` once the directory is written.
+        """Add this machine to the cluster map, and return the map and the settings for its node.
 
-        A new token that the cluster has certainly not accepted is deleted again.
+        The join token is stored in `FILE_NAME` in `directory`. The caller deletes that file once it
+        has written the directory. A new token that the cluster has certainly not accepted is
+        deleted here.
         """
         path = directory / FILE_NAME
         fields = checksummed.read(path) if path.exists() else None
@@ -154,6 +170,10 @@ class JoinClient:
     def _ask(
         self, request: bytes, kind: type[_T], on_refusal: Callable[[], None] | None = None
     ) -> _T:
+        """Send a request, and retry it for up to `TIMEOUT_S` while the refusal is transient.
+
+        `on_refusal` is called only if the request has certainly had no effect.
+        """
         end_s = time.monotonic() + TIMEOUT_S
         while True:
             reply = asyncio.run(rpc_call(self._address, self._context, PURPOSE, self._key, request))

@@ -1,4 +1,4 @@
-"""A node's directory that needs no cluster file: how a newcomer gets one, and how it is read."""
+"""Writes and reads a data directory that needs no cluster file, such as that of a joined node."""
 
 from __future__ import annotations
 
@@ -28,14 +28,19 @@ _PASSWORD_FILES: Final = ("password", "super_password")
 
 
 class _Settings(msgspec.Struct):
+    """What a joining node takes over from a member: identity, `node.toml` and passwords."""
+
     identity: dict[str, Any]
     toml: str
-    #: The content of `_PASSWORD_FILES`; empty: there is none.
+    #: The contents of `_PASSWORD_FILES`. A file with empty contents is not written.
     passwords: tuple[bytes, bytes]
 
 
 def settings(config: ClusterConfig, directory: Path) -> bytes:
-    """What a newcomer takes over from this node.  It has the passwords: send it encrypted."""
+    """Encode the settings that a joining node takes over from this node.
+
+    The result contains the passwords, so send it only encrypted.
+    """
 
     def lines(*passwords: str) -> bytes:
         return "".join(f"{each}\n" for each in passwords if each).encode(errors="surrogateescape")
@@ -51,10 +56,10 @@ def settings(config: ClusterConfig, directory: Path) -> bytes:
 
 
 def has_joined(directory: Path, key: bytes) -> bool:
-    """True if the directory has joined with this secret, False if it can.
+    """Return True if a directory has already joined with this secret, and False if it is free to.
 
     Raises:
-        IdentityError: it is in use for something else.
+        IdentityError: the directory is in use for something else.
     """
     found = identity.contents(directory) if directory.exists() else []
     if identity.FILE_NAME in found:
@@ -75,8 +80,13 @@ def has_joined(directory: Path, key: bytes) -> bool:
 def write_directory(
     directory: Path, name: str, key: bytes, map: ClusterMap, given: bytes, tls: Tls, bind: str
 ) -> None:
-    """Write a newcomer's directory from a peer's `settings`.  The identity comes last: until
-    then, a join begins again.  Raises OSError."""
+    """Write the data directory of a node that has just joined, from the map and a peer's settings.
+
+    The identity file is written last. If a crash comes before that, the join is repeated.
+
+    Raises:
+        OSError: a file cannot be written.
+    """
     found = joining.decoded(given, _Settings)
     fields = found.identity | {"node": name, identity.DISK: map.nodes[name].disk}
     for file, content in zip(_PASSWORD_FILES, found.passwords, strict=True):
@@ -92,17 +102,17 @@ def write_directory(
 
 
 def load(directory: Path, *, secrets: bool = True) -> tuple[ClusterConfig, str]:
-    """The cluster as this directory knows it, and its node's name.
+    """Return the cluster's configuration and the node's name, read from a data directory alone.
 
     Raises:
-        IdentityError: it is no node's directory, has no map, or its node was removed.
-        ClusterFileError: as `parse.load_config`.
+        IdentityError: the directory belongs to no node or has no map, or its node was removed.
+        ClusterFileError: `node.toml` is invalid, or a file that it names cannot be read.
     """
     if not (directory / identity.FILE_NAME).exists():
         if (directory / joining.FILE_NAME).exists():
             raise IdentityError(f"{directory}: its join is unfinished: repeat `ringleader join`")
         raise IdentityError(
-            f"{directory}: no node's directory: mount its disk, or give --config and --node.  If "
+            f"{directory}: no node's directory: mount its disk, or give --config and --node. If "
             "the disk is lost for good, run `ringleader cluster replace` on another node"
         )
     fields = identity.read(directory)
@@ -114,17 +124,21 @@ def load(directory: Path, *, secrets: bool = True) -> tuple[ClusterConfig, str]:
 
 
 def newest_map(config: ClusterConfig) -> ClusterMap | None:
-    """Of the nodes in this cluster file's `data_dir`."""
+    """Return the newest cluster map stored by any node under the cluster file's `data_dir`."""
     maps: list[ClusterMap] = []
     for file in Path(config.data_dir).glob(f"*/{identity.FILE_NAME}"):
-        with contextlib.suppress(OSError, RingleaderError):  # that node says it when it starts
+        # that node reports the error when it starts
+        with contextlib.suppress(OSError, RingleaderError):
             if found := stored_map(file.parent):
                 maps.append(overridden(found, addresses.read(file.parent).overrides))
     return max(maps, key=lambda each: each.epoch, default=None)
 
 
 def local_node_names(config: ClusterConfig) -> list[str]:
-    """The nodes that belong in this cluster file's `data_dir`, by the newest map there."""
+    """Return the nodes whose directories belong under the cluster file's `data_dir`.
+
+    These are the nodes of the newest map there that the file lists, or that have a directory there.
+    """
     names = [node.name for node in config.nodes]
     nodes = found.nodes if (found := newest_map(config)) else names
     return [name for name in nodes if name in names or config.directory(name).exists()]

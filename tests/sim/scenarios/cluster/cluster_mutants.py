@@ -158,20 +158,20 @@ MUTANTS = {
         "3", MoveExecutor.execute_order, "order.epoch >= self._epochs[number]", "True", "none",
         OldOrders),
     "order-of-an-old-term": Mutant(
-        "3", MoveExecutor._step, "order.term == work.term", "order.term", "none", OldOrders),
+        "3", MoveExecutor._step, "order.term == state.term", "order.term", "none", OldOrders),
     "routed-before-the-swap": Mutant(
         "3", steps.next_step, "NextStep(MoveStep.CATCH_UP,", "NextStep(MoveStep.ROUTE,"),
     "undo-leaves-the-learner": Mutant("3", steps._undo, "if coming and", "if False and"),
     "no-limit-on-moves": Mutant("3", move_order.next_moves, "map.policy.moves", "64"),
     "delete-without-asking": Mutant(
-        "4", LocalReplicas.send_notices, "self._tell(RemovalQuery(number, held.replica_id))",
+        "4", LocalReplicas.send_notices, "self._send_notice(RemovalQuery(number, held.replica_id))",
         "self.remove(RemovalConfirmed(number, held.replica_id))"),
     "only-the-first-removal-changes-the-key": Mutant(
         "9", admin_key.after_removals, "old.nodes.keys() - new.nodes.keys() or ", "", "membership"),
-    "life-reused": Mutant(
+    "replica-id-reused": Mutant(
         "5", ClusterMap.with_new_move, ", next_replica_id=replica_id", ""),
     "empty-disk-believes-the-map": Mutant(
-        "5", LocalReplicas.send_notices, "self._tell(ReplicaLost(number, replica_id))",
+        "5", LocalReplicas.send_notices, "self._send_notice(ReplicaLost(number, replica_id))",
         "self.hold(number, replica_id)", "loss"),
     "survivor-waits-for-the-lost": Mutant(
         "12", MoveExecutor.write_off, "core.write_off(name)", "pass", "loss,membership"),

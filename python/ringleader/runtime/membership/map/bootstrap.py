@@ -1,4 +1,4 @@
-"""The first map of a cluster, made from its cluster file.  No data is converted or moved."""
+"""Builds a cluster's first map from its cluster file. No data is converted or moved."""
 
 from __future__ import annotations
 
@@ -19,28 +19,38 @@ from ringleader.runtime.membership.map.cluster_map import (
 from ringleader.runtime.membership.map.effective import ADDRESS, PLACE
 
 
-def initial_members(born: Identity) -> tuple[str, ...]:
-    """The first voters of the map group: the nodes of shard 0, then those of the next shards.
+def initial_members(identity: Identity) -> tuple[str, ...]:
+    """Return the nodes that are the first voters of the group that replicates the cluster map.
 
-    Every node and every release must find the same.  So only the identity counts, and this rule
-    never changes.
+    Nodes are taken in order from shard 0, then from the next shards. Their number is the largest
+    odd one up to five, except that two nodes both vote. Every node and every release must get the
+    same result, so it depends only on the cluster's identity, and this rule must never change.
     """
-    names = tuple(dict.fromkeys(name for names in born.sets for name in names))
+    names = tuple(dict.fromkeys(name for names in identity.sets for name in names))
     return names if len(names) == 2 else names[: min(5, (len(names) - 1) | 1)]
 
 
 def initial_map(
     config: ClusterConfig, disks: Mapping[str, bytes], admin_key: bytes, level: int = MAPPED
 ) -> ClusterMap:
-    """What one node offers as the first map.  A `requests.Describe` adds the lock service."""
-    born = config.identity()
+    """Return the map that this node proposes as the cluster's first, built from the cluster file.
+
+    The map has no lock service yet. A `Describe` request adds that later.
+
+    Args:
+        disks: the disk id of each node, as far as it is known.
+        level: the cluster's feature level.
+    """
+    identity = config.identity()
     groups = [
         GroupDescriptor(
             it.number, tuple(map(ReplicaDescriptor, it.replicas)), it.slots.start, it.slots.stop
         )
         for it in config.layout.shards
     ]
-    groups.append(GroupDescriptor(MAP_GROUP, tuple(map(ReplicaDescriptor, initial_members(born)))))
+    groups.append(
+        GroupDescriptor(MAP_GROUP, tuple(map(ReplicaDescriptor, initial_members(identity))))
+    )
     nodes = [
         NodeDescriptor(
             node.name,
@@ -52,7 +62,7 @@ def initial_map(
         for node in config.nodes
     ]
     replicas = config.replicas if isinstance(config.replicas, int) else dict(config.replicas)
-    head = MapHeader(config.name, born.cluster_id, config.consensus, level, admin_key)
+    head = MapHeader(config.name, identity.cluster_id, config.consensus, level, admin_key)
     return (
         ClusterMap(head, 0, Policy(replicas, config.leaders))
         .with_nodes(*nodes)

@@ -1,12 +1,13 @@
-"""The one command of the map group: a `MapChange`, the difference between two maps.
+"""Defines `MapChange`, the difference between two maps and the map group's only command.
 
-It applies only to the epoch that it was made from:
+A change applies only to the epoch that it was computed from:
 
-    new = old.with_new_move(5, "eu-1", "eu-4", now_ms).with_step(8, Step.SWAP, now_ms)
+    new = old.with_step(8, MoveStep.SWAP, now_ms)
     driver.propose(encode(difference(old, new)))
 
-So a coordinator with an old map changes nothing.  Replicas never plan, so releases that plan
-differently still reach the same state.  A node that is behind can be sent the same changes.
+So a coordinator with an outdated map changes nothing. Replicas only apply changes and never plan,
+so releases that plan differently still reach the same state. The same changes also bring a lagging
+node up to date.
 """
 
 from __future__ import annotations
@@ -33,12 +34,16 @@ from ringleader.runtime.membership.map.cluster_map import (
 
 _K = TypeVar("_K")
 _V = TypeVar("_V")
-#: Older releases apply a change with any disk id, and all replicas must do the same.
+#: Disk ids are validated from this feature level on. Older releases accept any disk id, and all
+#: replicas must accept the same changes.
 _DISKS_CHECKED_LEVEL: Final = 5
 
 
 class MapChange(Struct, frozen=True, omit_defaults=True):
-    """What leads from the map of `epoch` to the next one.  None in a dict deletes the key."""
+    """The difference between the cluster map of `epoch` and the next map.
+
+    A `head` or `policy` of None is unchanged. A value of None in a dict deletes its key.
+    """
 
     epoch: Count
     head: MapHeader | None = None
@@ -51,7 +56,7 @@ class MapChange(Struct, frozen=True, omit_defaults=True):
 
 
 def difference(old: ClusterMap, new: ClusterMap) -> MapChange:
-    """The change that makes `new` of `old`."""
+    """Return the change that turns the map `old` into the map `new`."""
     return MapChange(
         old.epoch,
         None if new.head == old.head else new.head,
@@ -65,10 +70,12 @@ def difference(old: ClusterMap, new: ClusterMap) -> MapChange:
 
 
 def changed(old: ClusterMap, change: MapChange) -> ClusterMap | None:
-    """The map of the next epoch; None if the change was made from another epoch.
+    """Apply a change to a map, and return the map of the next epoch.
+
+    Return None if the change was computed from another epoch than that of `old`.
 
     Raises:
-        FormatError: the result would contradict itself.
+        FormatError: the resulting map would be inconsistent.
     """
     if change.epoch != old.epoch:
         return None
@@ -89,7 +96,7 @@ def changed(old: ClusterMap, change: MapChange) -> ClusterMap | None:
 
 
 def _check_disks(old: ClusterMap, change: MapChange) -> None:
-    """Refuse a new disk id that is invalid.  One that the map has already may stay."""
+    """Raise FormatError if a change adds an invalid disk id. Ids already in the map may stay."""
     known = {"", *(it.disk for it in old.nodes.values())}
     known.update(it.disk for it in old.invitations.values())
     entries: list[tuple[str, NodeDescriptor | Invitation | None]]
@@ -100,16 +107,18 @@ def _check_disks(old: ClusterMap, change: MapChange) -> None:
 
 
 def _differing(old: Mapping[_K, _V], new: Mapping[_K, _V]) -> dict[_K, _V | None]:
+    """Return the entries that are new or changed in `new`, and None for each deleted key."""
     gone: dict[_K, _V | None] = {key: None for key in old if key not in new}
     return gone | {key: value for key, value in new.items() if old.get(key) != value}
 
 
 def _patched(old: dict[_K, _V], patch: Mapping[_K, _V | None]) -> dict[_K, _V]:
+    """Return `old` updated with `patch`, in which a value of None deletes its key."""
     if not patch:
         return old
     return {key: value for key, value in {**old, **patch}.items() if value is not None}
 
 
 def decode_change(data: bytes) -> MapChange:
-    """The change in these bytes.  Raises FormatError."""
+    """Decode a change of the cluster map. Raise FormatError if the bytes are malformed."""
     return decoded_as(data, MapChange)

@@ -1,11 +1,13 @@
-"""The cluster map: nodes, policy, the place of every replica, and the work under way.
+"""Defines the cluster map: the nodes, the policy, the place of every replica, and running jobs.
 
-The map is intention and routing.  Only a group's own log says who votes in it.
+The map says where replicas should be, and where requests are routed. Only a group's own log says
+who votes in that group.
 
-A `ClusterMap` never changes: its methods return a new one.
+A `ClusterMap` is immutable: its `with_...` methods return a new map. The map group replicates the
+differences between maps, which the module `changes` defines.
 
-Times are ms of the coordinator's wall clock.  They decide when something is tried, never whether
-it is safe.
+Times are milliseconds of the coordinator's wall clock. They decide when something is attempted,
+never whether it is safe.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ from ringleader.limits import CELL_GROUP
 from ringleader.runtime.config.slots import SLOTS
 from ringleader.runtime.datadir.replica_ids import REPLICA_ID_MAX
 
-#: The group that replicates the map.  Shards have the numbers below it.
+#: The number of the consensus group that replicates the map. Shards have the numbers below it.
 MAP_GROUP: Final = limits.SHARDS_MAX
 #: The fields of `NodeDescriptor` that are ports. These strings are stored and sent.
 PORTS: Final = ("port", "peer_port", "http_port", "locks_port", "second_port")
@@ -37,7 +39,7 @@ _DISK_ID: Final = re.compile(f"[0-9a-f]{{{2 * limits.DISK_ID_BYTES}}}")
 
 
 def is_disk_id(text: str) -> bool:
-    """Whether this is the id of a disk, as the map writes it."""
+    """Return whether the text is a valid disk id: lower-case hex digits of the right length."""
     return _DISK_ID.fullmatch(text) is not None
 
 
@@ -47,7 +49,14 @@ def total_replicas(replicas: int | Mapping[str, int]) -> int:
 
 
 class MoveStep(IntEnum):
-    """The steps of a move.  From DELETE on, see `GroupDescriptor.pending_deletes`."""
+    """The steps by which a replica moves to another node, in their order.
+
+    The target creates an empty replica (MAKE). The leader adds it as a learner (LEARN) and sends it
+    a snapshot (COPY). The target catches up (CATCH_UP). The source hands over leadership if it
+    leads (LEAD). The leader exchanges the two voters (SWAP), and the coordinator records that in
+    the map (ROUTE). The source then deletes its replica (DELETE); during that step the map lists it
+    only in `GroupDescriptor.pending_deletes`.
+    """
 
     MAKE = 1
     LEARN = 2
@@ -60,14 +69,15 @@ class MoveStep(IntEnum):
 
 
 class MapHeader(Struct, frozen=True, omit_defaults=True):
-    """What holds for the whole cluster.
+    """The part of the cluster map that describes the cluster as a whole.
 
     Attributes:
-        cluster_id: never changes.
-        level: the feature level in force.  A node of a release that does not know it cannot join.
-        admin_key: the cluster's first admin key.  It never changes; `key` is the one in force.
-        cell_founders: the first members of the lock service.
-        rotated_key, rotations: the admin key after the last rotation, and their number (`keys`).
+        cluster_id: identifies the cluster, and never changes.
+        level: the active feature level. A node whose release does not support it cannot join.
+        admin_key: the cluster's first admin key, which never changes. `key` is the current one.
+        cell_initial_members: the nodes on which the lock service was bootstrapped.
+        rotated_key: the admin key after the last rotation.
+        rotations: how often the admin key has been rotated.
     """
 
     name: str
@@ -81,25 +91,28 @@ class MapHeader(Struct, frozen=True, omit_defaults=True):
 
     @property
     def key(self) -> bytes:
-        """The admin key in force."""
+        """Return the current admin key: the first one, or the result of the last rotation."""
         return self.rotated_key if self.rotations else self.admin_key
 
     def __repr__(self) -> str:
-        return f"Head({self.name!r})"  # the rest may be secret
+        return f"Head({self.name!r})"  # the other fields include secrets
 
 
 class Policy(Struct, frozen=True, omit_defaults=True):
-    """What the operator asks of the cluster.
+    """The cluster-wide settings that the operator chooses for placement, moves and repair.
 
     Attributes:
-        replicas: of each shard, in total or by datacenter.
-        leaders: datacenters, most preferred first.
-        cell_replicas: of the lock service; 0: five, or as many as are of use.
-        rate: bytes per second that one node sends for moves.
-        moves: at a time, to one node and from one node.
-        repair_after_s: how long a node is gone before its replicas are made anew; 0: never.
-        moved: who gets -MOVED; "auto": cluster clients.
-        shards: split until there are this many; 0: no split is wanted.
+        replicas: the number of replicas of each shard, in total or by datacenter.
+        leaders: the datacenters that should hold leaders, most preferred first.
+        cell_replicas: the number of replicas of the lock service. 0 means five, or fewer in a small
+            cluster.
+        rate: the most bytes per second that one node sends for moves.
+        moves: the most concurrent moves to one node, and the most from one node.
+        repair_after_s: how long a node must be down before its replicas are rebuilt on other nodes.
+            0 means never.
+        moved: which Redis clients get -MOVED redirects. "auto" means cluster clients.
+        paused: moves and splits are suspended.
+        shards: shards are split until there are this many. 0 means that no split is wanted.
     """
 
     replicas: int | dict[str, int] = 3
@@ -114,16 +127,20 @@ class Policy(Struct, frozen=True, omit_defaults=True):
 
 
 class NodeDescriptor(Struct, frozen=True, omit_defaults=True):
-    """One node.  Its place and addresses are as in `NodeConfig`.
+    """The cluster map's record of one node: its location, its addresses and its state.
+
+    The location, host and ports mean the same as in `NodeConfig`.
 
     Attributes:
-        disk: the id of its directory; "": not known yet.
-        knows: the highest level of its release.
-        leaving: it gets no replicas, and is forgotten once it has none.
-        is_gone: it is leaving, and is written off in groups of two.  That is never taken back.
-        drained_until_ms: if not 0, it should lead nothing, and is not repaired.  The coordinator
-            sets it back to 0, so readers need no clock.
-        filed: the fields that follow the cluster file (`effective`).  A founder's name always does.
+        disk: the id of the node's data directory, in hex, or "" if it is not known yet.
+        knows: the highest feature level that the node's release supports.
+        leaving: the node gets no new replicas, and is removed from the map once it has none.
+        is_gone: the node is leaving and was declared lost, so groups of two replicas go on without
+            it. This is never taken back.
+        drained_until_ms: if not 0, the node should lead no group, and its replicas are not rebuilt
+            elsewhere. The coordinator resets it to 0, so readers need no clock.
+        file_fields: the names of the fields that follow the cluster file instead of the map. For an
+            initial member, they always include "name".
     """
 
     name: str
@@ -145,23 +162,31 @@ class NodeDescriptor(Struct, frozen=True, omit_defaults=True):
 
     @property
     def disk_id(self) -> bytes:
-        """The bytes of `disk`; empty if unknown.  An older release may have recorded any text."""
+        """Return the node's disk id as bytes, or b"" if it is unknown or invalid.
+
+        An older release may have recorded any text as `disk`.
+        """
         return bytes.fromhex(self.disk) if is_disk_id(self.disk) else b""
 
     @property
     def has_joined(self) -> bool:
-        """Whether it is no founder.  Then another disk under its name is an earlier node's."""
+        """Return whether the node joined a running cluster, instead of being an initial member.
+
+        If so, any other disk under its name belongs to an earlier node of that name.
+        """
         return not self.file_fields
 
 
 class Invitation(Struct, frozen=True, omit_defaults=True):
-    """The right of one machine to join under a name.
+    """The permission for one machine to join the cluster under a given name.
 
     Attributes:
-        node: its name, place and weight.
-        secret: what the machine has to prove.
-        replaces: the node whose replicas it takes; "": it takes its share.
-        disk: of the machine that used it.  Only that one may ask again, as it does after a crash.
+        node: the name, location and weight of the future node.
+        secret: the secret that the machine must prove to know.
+        replaces: the node whose replicas the new node takes over. If it is "", the new node gets a
+            fair share of all replicas.
+        disk: the disk id of the machine that used the invitation. Only that machine may use it
+            again, as it does after a crash.
     """
 
     node: NodeDescriptor
@@ -175,25 +200,31 @@ class Invitation(Struct, frozen=True, omit_defaults=True):
 
 
 class ReplicaDescriptor(Struct, frozen=True, array_like=True, order=True, gc=False):
-    """One replica of a group.  Founders have life 0.  No other life is used twice in a group."""
+    """Identifies one replica of a group by its node and its replica id.
+
+    All initial members have the replica id 0. No other id is used twice in a group.
+    """
 
     node: str
     replica_id: Annotated[int, Meta(ge=0, le=REPLICA_ID_MAX)] = (
-        0  # a higher one has no room on the wire
+        0  # a higher id does not fit into a message between peers
     )
 
     @property
     def member(self) -> str:
-        """Its id in the group's core."""
+        """Return the replica's id in its consensus group, such as `eu-4` or `eu-4#7`."""
         return f"{self.node}#{self.replica_id}" if self.replica_id else self.node
 
 
 class Move(Struct, frozen=True, omit_defaults=True):
-    """A replica on its way.  Without a source the group grows; without a target it shrinks.
+    """The move of one replica from a source to a target.
+
+    Without a source, the move adds a replica to the group. Without a target, it removes one.
 
     Attributes:
-        step, since_ms: the last step recorded, and when.  A new coordinator does not trust it.
-        undo: take the move back, unless its swap has happened.
+        step: the last step that was recorded in the map. The group may be further along.
+        since_ms: when that step was recorded.
+        undo: the move is to be rolled back, unless its voters have been swapped already.
     """
 
     source: ReplicaDescriptor | None
@@ -204,18 +235,22 @@ class Move(Struct, frozen=True, omit_defaults=True):
 
 
 class GroupDescriptor(Struct, frozen=True, omit_defaults=True):
-    """A shard, the cell or the map group.
+    """The cluster map's record of one consensus group: a shard, the lock service or the map group.
 
     Attributes:
-        replicas: preferred leaders first.  A move changes them only at ROUTE.
-        start, stop: its slots, as in `range`.
-        generation: rises with each split.
-        next_life: above every life that the group ever had.
-        goal: the nodes that should hold it, preferred leaders first; (): it stays where it is.
-        job: the one that the goal belongs to.
-        debts: former replicas that their nodes have not deleted yet.
-        is_next: it is the next to be split, and its replicas prepare that.
-        parent: the shard that it is being split off, until a majority of its replicas runs.
+        replicas: the current replicas, preferred leaders first. A move changes them only at its
+            step ROUTE.
+        start, stop: the shard's hash slots, as in `range`.
+        generation: a counter that rises with each split.
+        next_replica_id: an id above every replica id that the group has ever used.
+        goal: the nodes that should hold the group, preferred leaders first. If it is empty, the
+            group stays where it is.
+        job: the id of the job that set the goal.
+        move: the group's move in progress. There is at most one.
+        pending_deletes: former replicas that their nodes have not deleted yet.
+        parent: the shard that this one is being split from, until a majority of this one's replicas
+            runs.
+        is_next: this shard will be split next, and its replicas are preparing for that.
     """
 
     number: Count
@@ -233,32 +268,36 @@ class GroupDescriptor(Struct, frozen=True, omit_defaults=True):
 
     @property
     def slots(self) -> range:
-        """Empty for the cell and the map group."""
+        """Return the group's hash slots. The lock service and the map group have none."""
         return range(self.start, self.stop)
 
     @property
     def nodes(self) -> tuple[str, ...]:
-        """The nodes of `replicas`."""
+        """Return the names of the nodes that hold the current replicas, preferred leaders first."""
         return tuple([replica.node for replica in self.replicas])
 
     def on(self, node: str) -> ReplicaDescriptor | None:
-        """The replica that this node should run: the target of the move, or one of `replicas`."""
+        """Return the replica of this group that a node should run, or None.
+
+        The target of a move takes precedence over a current replica on the same node.
+        """
         if self.move and self.move.target and self.move.target.node == node:
             return self.move.target
         return next((replica for replica in self.replicas if replica.node == node), None)
 
 
 class AdminJob(Struct, frozen=True, omit_defaults=True):
-    """A wish that takes time.
+    """A long-running operation of the cluster, such as adding a node or repairing replicas.
 
     Attributes:
         kind: "add", "remove", "replace", "set", "rebalance", "repair" or "split".
-        title: for people, such as "add eu-4".
-        node: the one that it is about, if any.
-        moves_done: routed so far.
-        moves, bytes: in all, as planned.
-        before: the replicas of the policy, if the job changed them: for `cancel`.
-        note: why it falls short of its wish; "": it does not.
+        title: a description for operators, such as "add eu-4".
+        node: the node that the job is about, if any.
+        moves_done: the number of moves that have finished.
+        moves, bytes: the planned totals.
+        before: the policy's earlier `replicas` if the job changed them, so that a cancellation can
+            restore them.
+        note: why the job falls short of what was requested, or "" if it does not.
     """
 
     id: Count
@@ -276,12 +315,15 @@ class AdminJob(Struct, frozen=True, omit_defaults=True):
 
 
 class ClusterMap(Struct, frozen=True, omit_defaults=True):
-    """The cluster at one epoch.  Never change its dicts.
+    """An immutable version of the cluster's metadata: nodes, groups, policy and jobs.
+
+    Versions share their dicts, so never modify one.
 
     Attributes:
-        epoch: 0 only in `EMPTY`.  Methods keep it; `changed` raises it.
-        jobs: those that run, and the last few that ended.
-        removed: the disks of the last nodes that were removed, by name.
+        epoch: the version number, which is 0 until a first map is committed. The methods keep it,
+            and `changes.changed` increments it.
+        jobs: the running jobs, and the last few that have ended.
+        removed: the disk ids of the most recently removed nodes, by name.
     """
 
     head: MapHeader
@@ -295,12 +337,18 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
 
     @property
     def shards(self) -> list[GroupDescriptor]:
-        """By number.  After a split, that is not the order of their slots."""
+        """Return the shards in the order of their numbers.
+
+        After a split, that is not the order of their slots.
+        """
         return [self.groups[number] for number in sorted(self.groups) if number < MAP_GROUP]
 
     @property
     def splitting(self) -> tuple[int, ...]:
-        """Parent and child of the split under way, if any.  Neither may move."""
+        """Return the numbers of the parent and child shards of the split in progress, or ().
+
+        Neither of the two shards may move.
+        """
         for group in self.groups.values():
             if group.parent is not None:
                 return group.parent, group.number
@@ -308,39 +356,46 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
 
     @property
     def leaving(self) -> set[str]:
-        """The names of the nodes that are leaving."""
+        """Return the names of the nodes that are leaving the cluster."""
         return {name for name, node in self.nodes.items() if node.leaving}
 
     def has(self, name: str, disk: str) -> bool:
-        """Whether this node is in the cluster.  A removed node's name may be in use again."""
+        """Return whether the node with this name and disk id belongs to the cluster.
+
+        The disk id matters because a removed node's name may be in use again. An initial member is
+        matched by its name alone.
+        """
         node = self.nodes.get(name)
         return node is not None and (node.disk == disk or not node.has_joined)
 
     def moves(self) -> Iterator[tuple[GroupDescriptor, Move]]:
-        """The moves under way."""
+        """Iterate over the replica moves in progress, each with its group."""
         return ((group, group.move) for group in self.groups.values() if group.move)
 
     def preferred(self, number: int) -> tuple[ReplicaDescriptor, ...]:
-        """A group's replicas, best leader first: drained nodes and a move's source come last."""
+        """Return the replicas of a group, the most preferred leader first.
+
+        Replicas on drained nodes come after the others, and the source of a move comes last.
+        """
         group = self.groups[number]
-        going = group.move.source if group.move and not group.move.undo else None
+        source = group.move.source if group.move and not group.move.undo else None
         return tuple(
             sorted(
                 group.replicas,
-                key=lambda each: (each == going, self.nodes[each.node].drained_until_ms > 0),
+                key=lambda each: (each == source, self.nodes[each.node].drained_until_ms > 0),
             )
         )
 
     def with_groups(self, *groups: GroupDescriptor) -> ClusterMap:
-        """With these groups added or replaced."""
+        """Return a copy of the map with these groups added or replaced."""
         return replace(self, groups=self.groups | {group.number: group for group in groups})
 
     def with_nodes(self, *nodes: NodeDescriptor) -> ClusterMap:
-        """With these nodes added or replaced."""
+        """Return a copy of the map with these nodes added or replaced."""
         return replace(self, nodes=self.nodes | {node.name: node for node in nodes})
 
     def with_jobs(self, *jobs: AdminJob) -> ClusterMap:
-        """With these jobs added or replaced."""
+        """Return a copy of the map with these jobs added or replaced."""
         return replace(self, jobs=self.jobs | {job.id: job for job in jobs})
 
     def with_new_move(
@@ -351,10 +406,14 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
         now_ms: int,
         usable: Callable[[ReplicaDescriptor], bool] = lambda replica: True,
     ) -> ClusterMap:
-        """With a new move between these nodes.  One may be ""; for a lost disk they are equal.
+        """Return a copy of the map in which a group starts to move a replica between two nodes.
+
+        A `source` of "" adds a replica, and a `target` of "" removes one. To replace a replica
+        after its disk was lost, both name the same node.
 
         Args:
-            usable: lives that it refuses are skipped.
+            usable: returns whether the new replica may have the proposed id. Rejected ids are
+                skipped.
         """
         group = self.groups[number]
         assert group.move is None
@@ -367,17 +426,21 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
         return self.with_groups(replace(group, move=move, next_replica_id=replica_id))
 
     def with_step(self, number: int, step: MoveStep, now_ms: int) -> ClusterMap:
-        """With a group's move at this step."""
+        """Return a copy of the map in which a group's move has reached this step."""
         group, move = self._moving(number)
         return self.with_groups(replace(group, move=replace(move, step=step, since_ms=now_ms)))
 
     def with_undo_requested(self, number: int) -> ClusterMap:
-        """With a group's move marked to be taken back."""
+        """Return a copy of the map in which a group's move is marked to be rolled back."""
         group, move = self._moving(number)
         return self.with_groups(replace(group, move=replace(move, undo=True)))
 
     def with_move_routed(self, number: int) -> ClusterMap:
-        """After the swap: the move is over, its target is a replica, and its source a debt."""
+        """Return a copy of the map in which a group's move has finished.
+
+        The target becomes a current replica, and the source awaits deletion. Call this only after
+        the group has swapped its voters.
+        """
         group, move = self._moving(number)
         swapped = [move.target if each == move.source else each for each in group.replicas]
         replicas = [each for each in (*swapped, None if move.source else move.target) if each]
@@ -393,7 +456,10 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
         return new.with_jobs(replace(job, moves_done=job.moves_done + 1)) if job else new
 
     def with_move_undone(self, number: int) -> ClusterMap:
-        """After the learner was removed: the move is over, and its target is a debt."""
+        """Return a copy of the map in which a group's move has been rolled back.
+
+        The target then awaits deletion. Call this only when the target is not a learner.
+        """
         group, move = self._moving(number)
         pending_deletes = (
             (*group.pending_deletes, move.target) if move.target else group.pending_deletes
@@ -401,30 +467,33 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
         return self.with_groups(replace(group, move=None, pending_deletes=pending_deletes))
 
     def without_pending_delete(self, number: int, replica: ReplicaDescriptor) -> ClusterMap:
-        """Without this debt."""
+        """Return a copy of the map that no longer waits for this former replica to be deleted."""
         group = self.groups[number]
         pending_deletes = tuple(each for each in group.pending_deletes if each != replica)
         return self.with_groups(replace(group, pending_deletes=pending_deletes))
 
     def _moving(self, number: int) -> tuple[GroupDescriptor, Move]:
+        """Return a group and its move, which must exist."""
         group = self.groups[number]
         assert group.move is not None
         return group, group.move
 
 
-#: The state of a map group before its first command, which is `difference(EMPTY, founded)`.
+#: The map group's state before its first command, which is `difference(EMPTY, first_map)`.
 EMPTY: Final = ClusterMap(MapHeader(""))
 
 
 def title(number: int) -> str:
-    """What people call a group."""
+    """Return the name of a group for operators, such as "shard 3" or "the lock service"."""
     return {MAP_GROUP: "the map", CELL_GROUP: "the lock service"}.get(number, f"shard {number}")
 
 
 def check(new: ClusterMap, valid: ClusterMap = EMPTY) -> None:
-    """Raise FormatError if a map contradicts itself.  What it shares with `valid` is skipped.
+    """Raise FormatError if a cluster map is inconsistent.
 
-    Replicas run this to apply a change.  So once released, a stricter rule needs a new level.
+    Groups that `new` shares with `valid`, a map that was checked before, are not checked again.
+    Replicas call this when they apply a change, so a rule that is stricter than a released one
+    needs a new feature level.
     """
     if any(name != node.name or not name for name, node in new.nodes.items()):
         raise FormatError("cluster map: a node is listed under a wrong name")
@@ -452,19 +521,26 @@ _VERSION: Final = b"\x01"
 
 
 def encode(what: Struct) -> bytes:
-    """A version byte, then MessagePack.  Defaults are left out, so they must never change."""
+    """Encode a map or a change of the map as a version byte followed by MessagePack.
+
+    Fields at their defaults are left out, so a default must never change.
+    """
     return _VERSION + msgspec.msgpack.encode(what)
 
 
 def decode(data: bytes) -> ClusterMap:
-    """The map in these bytes.  Raises FormatError."""
+    """Decode and validate a cluster map. Raise FormatError if it is malformed or inconsistent."""
     found = decoded_as(data, ClusterMap)
     check(found)
     return found
 
 
 def decoded_as(data: bytes, kind: type[_V]) -> _V:
-    """The reverse of `encode`, without `check`.  Raises FormatError."""
+    """Decode the output of `encode` as the type `kind`, without checking its consistency.
+
+    Raises:
+        FormatError: the bytes are malformed, too long, or of an unknown version.
+    """
     if data[:1] != _VERSION or len(data) > limits.MAP_BYTES_MAX:
         raise FormatError("cluster map: unknown version, or too large")
     try:

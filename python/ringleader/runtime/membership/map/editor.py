@@ -1,4 +1,4 @@
-"""How the leader of the map group changes the map: one edit at a time, in slices."""
+"""Lets the leader of the map group edit the cluster map, one edit at a time and in short steps."""
 
 from __future__ import annotations
 
@@ -12,22 +12,29 @@ from ringleader.runtime.membership.map.changes import difference
 from ringleader.runtime.membership.map.cluster_map import ClusterMap, encode
 from ringleader.runtime.membership.map.machine import MapMachine
 
-#: Makes a new map of the current one.  It yields about once per ms.
+#: Computes a new map from the current one, and yields about once a millisecond.
 Edit: TypeAlias = Callable[[ClusterMap], Steps[ClusterMap]]
-#: Is told whether the map now has the edit.  If not, it may still get it.
+#: Is called with True if the map now includes the edit. After False, the edit may still commit.
 Done: TypeAlias = Callable[[bool], None]
 
+#: The most steps of edits that one call of `MapEditor.run` takes.
 SLICES_PER_TURN: Final = 8
 
 
 def map_of(driver: Driver) -> ClusterMap:
-    """What a replica of the map group has applied."""
+    """Return the cluster map that this replica of the map group has applied so far."""
     assert isinstance(driver.machine, MapMachine)
     return driver.machine.map
 
 
 class MapEditor:
-    """A queue of edits.  `on_commit` is called with each map that they lead to."""
+    """Computes queued edits of the cluster map, and proposes them to the map group in order.
+
+    An edit starts only after the proposal of the one before it has an outcome.
+
+    Args:
+        on_commit: is called with the applied map whenever a proposal has an outcome.
+    """
 
     def __init__(self, driver: Driver, on_commit: Callable[[ClusterMap], None]) -> None:
         self._driver = driver
@@ -38,15 +45,15 @@ class MapEditor:
 
     @property
     def has_work(self) -> bool:
-        """Whether `run` would do something."""
+        """Return whether an edit is being computed or can start now."""
         return self._running is not None or (bool(self._edits) and not self._is_proposing)
 
     def add(self, edit: Edit, done: Done) -> None:
-        """Queue an edit."""
+        """Queue an edit of the map. `done` is told whether the edit is known to be applied."""
         self._edits.append((edit, done))
 
     def run(self) -> None:
-        """Work for one turn."""
+        """Compute queued edits for at most `SLICES_PER_TURN` steps of about a millisecond."""
         for _ in range(SLICES_PER_TURN):
             if not self.has_work:
                 return
@@ -56,6 +63,8 @@ class MapEditor:
                 self._running = None
 
     def _edit(self, edit: Edit, done: Done) -> Steps[None]:
+        """Compute one edit, and propose the difference unless the map stays the same."""
+
         def decided(outcome: Outcome) -> None:
             self._is_proposing = False
             self._on_commit(map_of(self._driver))
@@ -65,7 +74,7 @@ class MapEditor:
         try:
             new = yield from edit(old)
         except Exception:
-            done(False)  # one bad edit must not hold up the others
+            done(False)  # a failed edit must not block the later ones
             raise
         if new == old:
             done(True)

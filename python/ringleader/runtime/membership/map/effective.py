@@ -1,8 +1,8 @@
-"""The settings that a node runs with: its own, with the nodes and groups of the cluster map.
+"""Combines a node's own configuration with the nodes and groups of the cluster map.
 
-The map says which nodes there are, and what they hold.  The addresses of the founders follow the
-cluster file, so that a whole cluster can move to other addresses.  An address that was changed by
-`ringleader cluster set` or `ringleader readdress` follows the map from then on.
+The map says which nodes exist, and which replicas they hold. The addresses of the initial members
+follow the cluster file, so that a whole cluster can move to other addresses. Once `ringleader
+cluster set` or `ringleader readdress` has changed an address, it follows the map.
 """
 
 from __future__ import annotations
@@ -43,52 +43,62 @@ PLACE: Final = ("dc", "zone", "weight")
 def effective(
     config: ClusterConfig,
     map: ClusterMap,
-    born: Identity | None = None,
+    initial: Identity | None = None,
     cell: ShardLayout | None = None,
 ) -> ClusterConfig:
-    """See the module's docstring.
+    """Return the configuration with its nodes, shards and policy taken from the cluster map.
 
     Args:
-        born: the identity that the cluster began with; default: that of `config`.
-        cell: a lock service that has begun, and may not be in the map yet.
+        initial: the identity with which the cluster was bootstrapped. The default is that of
+            `config`.
+        cell: the layout of a lock service that has started, but may not be in the map yet.
     """
-    written = {node.name: node for node in config.nodes}
+    in_file = {node.name: node for node in config.nodes}
     shards = tuple([layout_of(group) for group in map.shards])
     if CELL_GROUP in map.groups:
         cell = layout_of(map.groups[CELL_GROUP])
     return replace(
         config,
-        nodes=tuple(_node(it, written.get(it.name), config.is_local) for it in map.nodes.values()),
+        nodes=tuple(_node(it, in_file.get(it.name), config.is_local) for it in map.nodes.values()),
         shards=len(shards),
         replicas=map.policy.replicas,
         leaders=map.policy.leaders,
         locks=config.locks or (Locks() if cell else None),
         epoch=map.epoch,
         moved=map.policy.moved,
-        mapped=MapPlacement(Layout.of_shards(shards), cell, born or config.identity()),
+        mapped=MapPlacement(Layout.of_shards(shards), cell, initial or config.identity()),
     )
 
 
 def layout_of(group: GroupDescriptor) -> ShardLayout:
-    """A group of the map, as the rest of the node sees it."""
+    """Convert a group of the cluster map to the `ShardLayout` that the rest of the node uses."""
     return _spec(group.number, group.slots, group.nodes, group.generation)
 
 
 @lru_cache(maxsize=2 * SHARDS_MAX)  # few groups differ from one map to the next
 def _spec(number: int, slots: range, nodes: tuple[str, ...], generation: int) -> ShardLayout:
+    """Return a shard's layout, in which earlier nodes have a higher priority to lead."""
     priorities = {name: len(nodes) - at for at, name in enumerate(nodes)}
     return ShardLayout(number, slots, nodes, MappingProxyType(priorities), generation)
 
 
-def _node(node: NodeDescriptor, written: NodeConfig | None, is_local: bool) -> NodeConfig:
-    file_fields = node.file_fields if written and not is_local else ()
-    fields = {key: getattr(written if key in file_fields else node, key) for key in ADDRESS + PLACE}
+def _node(node: NodeDescriptor, in_file: NodeConfig | None, is_local: bool) -> NodeConfig:
+    """Return a node's configuration from the map, except for fields that follow the file."""
+    file_fields = node.file_fields if in_file and not is_local else ()
+    fields = {key: getattr(in_file if key in file_fields else node, key) for key in ADDRESS + PLACE}
     fields["locks_port"] = fields["locks_port"] or LOCKS_PORT
-    return NodeConfig(node.name, bind=written.bind if written else "", **fields)
+    return NodeConfig(node.name, bind=in_file.bind if in_file else "", **fields)
 
 
 def stored_map(directory: Path, *, refetch: bool = False) -> ClusterMap | None:
-    """The map in a directory.  With `refetch`, a damaged one counts as none.  Raises as `read`."""
+    """Return the cluster map that is stored in a data directory, or None if there is none.
+
+    With `refetch`, a damaged or missing map file counts as no map.
+
+    Raises:
+        IdentityError: the map file is damaged, or is missing although the directory had one.
+        OSError: the file cannot be read.
+    """
     try:
         found = map_file.read(directory)
         has_identity = (directory / identity.FILE_NAME).exists()
@@ -104,16 +114,18 @@ def stored_map(directory: Path, *, refetch: bool = False) -> ClusterMap | None:
 def config_at_start(
     config: ClusterConfig, name: str, directory: Path, *, refetch: bool = False
 ) -> ClusterConfig:
-    """The settings with which a node starts on this directory.  Nothing is written.
+    """Return the configuration with which a node starts, given the map in its data directory.
+
+    Nothing is written.
 
     Raises:
-        IdentityError: the directory is damaged or another node's, or the node was removed.
+        IdentityError: the directory is damaged or belongs to another node, or the node was removed.
     """
     map = stored_map(directory, refetch=refetch and not config.is_local)
     if map is None:
         return config
-    born = identity.read_cluster(directory) if config.is_local else config.identity()
-    born.claim(directory, name)
+    initial = identity.read_cluster(directory) if config.is_local else config.identity()
+    initial.claim(directory, name)
     fields = identity.read(directory)
     if not map.has(name, fields[identity.DISK]):
         raise IdentityError(
@@ -122,43 +134,43 @@ def config_at_start(
         )
     has_cell = not config.is_local and identity.CELL in fields
     map = overridden(map, addresses.read(directory).overrides)
-    return effective(config, map, born, config.cell if has_cell else None)
+    return effective(config, map, initial, config.cell if has_cell else None)
 
 
 def differs_from_file(config: ClusterConfig, map: ClusterMap) -> bool:
-    """Whether nodes or replicas have changed since this cluster file founded the cluster."""
+    """Return whether nodes or replicas have changed since the bootstrap from this cluster file."""
     has_others = map.nodes.keys() != {node.name for node in config.nodes}
     has_moved = any(group.next_replica_id > 1 for group in map.groups.values())
     return not config.is_local and (has_others or has_moved)
 
 
 def ignored_settings(config: ClusterConfig, map: ClusterMap) -> Iterator[str]:
-    """What a cluster file says in vain, each with the command that does it."""
+    """Yield a warning, with a remedy, for each setting in the file that the map overrides."""
     if config.is_local:
         return
-    say = "{}: the cluster map has {}; to change that, run `ringleader cluster {}`".format
+    warning = "{}: the cluster map has {}; to change that, run `ringleader cluster {}`".format
     if config.leaders != map.policy.leaders:
-        wish = ",".join(config.leaders) or '""'
-        yield say("leaders", list(map.policy.leaders), f"set leaders {wish}")
+        value_text = ",".join(config.leaders) or '""'
+        yield warning("leaders", list(map.policy.leaders), f"set leaders {value_text}")
     cell = map.groups.get(CELL_GROUP)
     if cell and not config.locks:
-        yield "locks: the cluster has a lock service: add [locks], or it has default settings here"
+        yield "locks: the cluster has a lock service: add [locks], or this node uses the defaults"
     has_grown = total_replicas(map.policy.replicas) > 1 or differs_from_file(config, map)
     if total_replicas(config.replicas) == 1 and has_grown:
         yield (
-            "replicas: start this node with `ringleader serve --dir` alone: by this file, it could "
-            "take a missing disk for a new cluster"
+            "replicas: start this node with `ringleader serve --dir` alone, because with this "
+            "file it could bootstrap a new cluster when its disk is missing"
         )
     if cell and config.locks and config.locks.replicas not in (0, len(cell.replicas)):
-        wish = f"set lock-replicas {config.locks.replicas}"
-        yield say("locks.replicas", len(cell.replicas), wish)
-    written = {node.name: node for node in config.nodes}
-    for name in sorted(written.keys() - map.nodes.keys() - map.removed.keys()):
-        yield say("nodes", f"no {name}", f"add {name}")
+        command = f"set lock-replicas {config.locks.replicas}"
+        yield warning("locks.replicas", len(cell.replicas), command)
+    in_file = {node.name: node for node in config.nodes}
+    for name in sorted(in_file.keys() - map.nodes.keys() - map.removed.keys()):
+        yield warning("nodes", f"no {name}", f"add {name}")
     for name, node in map.nodes.items():
-        if name not in written and node.file_fields:
-            yield say("nodes", name, f"remove {name}")
-        for key in ADDRESS + PLACE if name in written else ():
-            value, mapped = getattr(written[name], key), getattr(node, key)
+        if name not in in_file and node.file_fields:
+            yield warning("nodes", name, f"remove {name}")
+        for key in ADDRESS + PLACE if name in in_file else ():
+            value, mapped = getattr(in_file[name], key), getattr(node, key)
             if value != mapped and key not in node.file_fields:
-                yield say(f"{key} of {name}", repr(mapped), f"set {name} {key}={value}")
+                yield warning(f"{key} of {name}", repr(mapped), f"set {name} {key}={value}")

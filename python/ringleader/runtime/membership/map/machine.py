@@ -1,4 +1,4 @@
-"""The replicated state of the map group."""
+"""Defines the replicated state machine that holds the cluster map."""
 
 from __future__ import annotations
 
@@ -14,17 +14,21 @@ if TYPE_CHECKING:
 
 
 class MapMachine:
-    """The state machine of the map group.  The result of a command is whether it was applied."""
+    """The state machine of the map group. Its state is the cluster map, in `map`."""
 
     def __init__(self, start: ClusterMap = EMPTY) -> None:
         self.map = start
 
     def apply(self, entries: Entries) -> list[bool]:
-        """As in `StateMachine`."""
+        """Apply committed changes to the cluster map, and return whether each one took effect."""
         return [self.execute(bytes(command)) for command in entries.commands()]
 
     def execute(self, command: bytes) -> bool:
-        """Apply one encoded `Change`.  Every replica skips a bad one alike."""
+        """Apply one encoded `MapChange`, and return whether it took effect.
+
+        Every replica alike skips a change that is malformed, inconsistent or made for another
+        epoch.
+        """
         try:
             new = changed(self.map, decode_change(command))
         except FormatError:
@@ -33,9 +37,9 @@ class MapMachine:
         return new is not None
 
     def snapshot(self) -> bytes:
-        """As in `StateMachine`."""
+        """Return the encoded cluster map as a snapshot of this state machine."""
         return encode(self.map)
 
     def restore(self, source: SnapshotSource) -> None:
-        """As in `StateMachine`."""
+        """Replace the cluster map with the one in a snapshot."""
         self.map = decode(source.read(0, source.total_bytes))

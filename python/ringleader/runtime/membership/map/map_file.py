@@ -1,4 +1,4 @@
-"""`map.json` in a node's directory: the newest map that it knows, and the lives of its replicas."""
+"""Reads and writes `map.json`, which holds a node's newest cluster map and its replica ids."""
 
 from __future__ import annotations
 
@@ -14,12 +14,13 @@ from ringleader.runtime.membership.map.interfaces import AgentState
 from ringleader.storage import durable
 
 FILE_NAME: Final = "map.json"
-#: An older copy would not do: it may name other lives than the log has.
+#: The remedy for a damaged file. An older copy of the file would not help, because it may name
+#: other replica ids than those that the logs belong to.
 REMEDY: Final = "start this node with --config and --refetch, or use `ringleader cluster replace`"
 
 
 class _File(msgspec.Struct):
-    """`check` is the SHA-256 of the bytes of `kept`."""
+    """The JSON in `map.json`: an encoded `AgentState` in `kept`, and its SHA-256 in `check`."""
 
     format: Literal[1]
     check: str
@@ -27,18 +28,22 @@ class _File(msgspec.Struct):
 
 
 def write(directory: Path, kept: AgentState) -> None:
-    """Replace the file atomically and durably.  Raises OSError."""
+    """Store the map and the list of local replicas in `map.json`, atomically and durably.
+
+    Raises:
+        OSError: the file cannot be written.
+    """
     text = msgspec.json.encode(kept)
     file = _File(1, hashlib.sha256(text).hexdigest(), msgspec.Raw(text))
     durable.replace(directory / FILE_NAME, msgspec.json.encode(file) + b"\n")
 
 
 def read(directory: Path) -> AgentState | None:
-    """What the file holds; None if there is none.
+    """Return the map and the list of local replicas in `map.json`, or None if there is no file.
 
     Raises:
-        IdentityError: it is damaged.
-        OSError: it cannot be read.
+        IdentityError: the file is damaged.
+        OSError: the file cannot be read.
     """
     path = directory / FILE_NAME
     if not path.exists():

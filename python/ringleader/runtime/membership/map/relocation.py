@@ -1,16 +1,16 @@
-"""Decides whether a node that starts at another address may dial its peers.  It does no I/O.
+"""Decides whether a node that starts at a new address may dial its peers. It does no I/O.
 
-Such a node has either moved, or it is a copy, and the peers that kept their addresses belong to its
-original.  It may start in each of these cases:
+Such a node has either moved, or it is a copy of a data directory. For a copy, the peers that kept
+their addresses belong to the original cluster. The node may start in each of these cases:
 
-  - The cluster map has its new address, or `ringleader readdress` has recorded it.
-  - Every peer has a new address too.  Then even a copy reaches no node of its original.
-  - A peer that kept its address dials the node.  Only the operator can have told that peer the new
-    address, and nobody tells a cluster the address of its copy.
+- The cluster map has its new address, or `ringleader readdress` has recorded it.
+- Every peer has a new address too. Then even a copy reaches no node of the original cluster.
+- A peer that kept its address dials the node. Only the operator can have told that peer the new
+  address, and nobody tells a cluster the address of its copy.
 
-`ringleader readdress` also stores *overrides*: addresses that count instead of those in the cluster
-map, so that nodes find each other without a quorum.  Each node then puts its own address into the
-map.  An override ends as soon as the map has another value than the one that it replaces.
+`ringleader readdress` also stores *overrides*: addresses that take precedence over those in the
+cluster map, so that nodes find each other without a quorum. Each node then puts its own address
+into the map. An override ends as soon as the map has another value than the one that it replaces.
 """
 
 from __future__ import annotations
@@ -33,7 +33,10 @@ def addresses_of(nodes: Iterable[NodeDescriptor | NodeConfig]) -> dict[str, Addr
 def unchanged(
     now: Mapping[str, Address], record: AddressRecord, map: ClusterMap | None
 ) -> list[str]:
-    """Return the nodes whose address in `now` is one that the directory knows for them."""
+    """Return the nodes whose address has not changed.
+
+    An address in `now` is unchanged if the data directory's `record` or the map has it too.
+    """
     mapped = addresses_of(map.nodes.values() if map else ())
     return [name for name in now if now[name] in (record.used.get(name), mapped.get(name))]
 
@@ -41,13 +44,16 @@ def unchanged(
 def peers_to_await(
     name: str, now: Mapping[str, Address], record: AddressRecord, map: ClusterMap | None
 ) -> list[str]:
-    """Return the peers of which one has to dial this node before it may start; [] if it may."""
+    """Return the peers of which one must dial the relocated node `name` before it may start.
+
+    The list is empty if the node may start at once. `now` has the configured addresses.
+    """
     stayed = unchanged(now, record, map)
     return [] if name in stayed else stayed
 
 
 def former_addresses(nodes: Iterable[NodeConfig], map: ClusterMap | None) -> dict[str, Address]:
-    """Return the addresses in the map if none of these nodes has kept its own; otherwise {}."""
+    """Return the nodes' addresses in the map if every node now has another one, or else {}."""
     mapped = addresses_of(map.nodes.values() if map else ())
     return mapped if mapped.items().isdisjoint(addresses_of(nodes).items()) else {}
 
@@ -58,9 +64,11 @@ def conflicting_peers(
     now: Mapping[str, Address],
     is_connected: Callable[[str], bool],
 ) -> list[str]:
-    """Return the connected peers to which an offered map gives another address.
+    """Return the connected peers to which an offered cluster map gives an unfamiliar address.
 
-    Such a map may be that of a copy.  If it is this cluster's, it also arrives by other ways.
+    An address is familiar if it is in the node's `own` map, or in `now`, the addresses in use. A
+    map with such conflicts may come from a copy of the cluster. If it is this cluster's map, it
+    also arrives in other ways.
     """
     mapped = addresses_of(own.nodes.values())
     return [
@@ -71,7 +79,7 @@ def conflicting_peers(
 
 
 def active_overrides(overrides: Overrides, map: ClusterMap) -> Overrides:
-    """Return the overrides whose fields have not changed in the map."""
+    """Return the address overrides that still apply, because the map still has the old value."""
     left = {
         name: {key: pair for key, pair in fields.items() if getattr(node, key, None) == pair[0]}
         for name, fields in overrides.items()
@@ -81,13 +89,13 @@ def active_overrides(overrides: Overrides, map: ClusterMap) -> Overrides:
 
 
 def new_values(overrides: Overrides, map: ClusterMap, name: str) -> dict[str, Any]:
-    """Return the fields of a node's address that are overridden, with their new values."""
+    """Return the overridden fields of a node's address, with their new values."""
     fields = active_overrides({name: overrides.get(name, {})}, map).get(name, {})
     return {key: new for key, (_, new) in fields.items()}
 
 
 def overridden(map: ClusterMap, overrides: Overrides) -> ClusterMap:
-    """Return the map as it will be when it has the overrides.  Never store or send the result."""
+    """Return a copy of the map with the address overrides applied. Never store or send it."""
     for name in active_overrides(overrides, map):
         node, fields = map.nodes[name], new_values(overrides, map, name)
         file_fields = tuple(key for key in node.file_fields if key not in fields)

@@ -1,1 +1,1 @@
-"""The coordinator, and the steps that move a replica."""
+"""Moves replicas between nodes: the coordinator, and what leaders and other nodes do for it."""

@@ -1,4 +1,4 @@
-"""The newest map that a node knows, and how it gets newer ones from its peers."""
+"""Keeps a node's newest cluster map, and exchanges newer maps with its peers."""
 
 from __future__ import annotations
 
@@ -13,13 +13,16 @@ from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.moves.messages import FetchMap, MapUpdate, Send
 from ringleader.runtime.membership.planner import admin_key
 
-#: A node that is further behind gets the whole map.
+#: The number of recent changes that are kept. A peer that is further behind gets the whole map.
 CHANGES_KEPT: Final = 16
 FETCH_AGAIN_S: Final = 0.5
 
 
 class MapGossip:
-    """Holds `map`, which is committed.  Its epoch never goes back."""
+    """Holds the newest committed cluster map that this node knows, and spreads it to peers.
+
+    The epoch of `map` never decreases. `on_map` is called with each newer map.
+    """
 
     def __init__(
         self, start: ClusterMap | None, send: Send, on_map: Callable[[ClusterMap], None]
@@ -33,11 +36,15 @@ class MapGossip:
 
     @property
     def epoch(self) -> int:
-        """0 without a map."""
+        """Return the epoch (the version number) of the newest known map, or 0 without a map."""
         return self.map.epoch if self.map else 0
 
     def adopt(self, new: ClusterMap) -> None:
-        """Use this map if it is newer.  Raises FormatError if it is another cluster's."""
+        """Switch to a committed cluster map if it is newer than the current one.
+
+        Raises:
+            FormatError: the map belongs to another cluster.
+        """
         old = self.map
         if new.epoch <= self.epoch:
             return
@@ -53,13 +60,19 @@ class MapGossip:
         self._on_map(new)
 
     def on_peer_epoch(self, node: str, epoch: int, now_s: float) -> None:
-        """A peer has the map of this epoch."""
+        """Ask a peer for its cluster map if the epoch that it reports is newer than this node's.
+
+        The request is repeated at most every `FETCH_AGAIN_S`.
+        """
         if epoch > self.epoch and now_s >= self._fetch_due_s:
             self._fetch_due_s = now_s + FETCH_AGAIN_S
             self._send(node, FetchMap(self.epoch))
 
     def send_update(self, node: str, fetch: FetchMap) -> None:
-        """Send a peer what it lacks."""
+        """Send a peer the changes of the map that it lacks, or the whole map if it is far behind.
+
+        A map whose secrets were removed is never passed on.
+        """
         if self.map and not admin_key.has_secrets(self.map):
             return
         behind = self.epoch - fetch.epoch
@@ -68,10 +81,14 @@ class MapGossip:
         elif behind > 0:
             self._send(node, MapUpdate(changes=list(self._changes)[-behind:]))
 
-    def apply_update(self, newer: MapUpdate) -> None:
-        """Use a peer's answer.  Raises FormatError."""
-        new = cluster_map.decode(newer.whole) if newer.whole else self.map
+    def apply_update(self, update: MapUpdate) -> None:
+        """Adopt the newer cluster map, or the changes, that a peer has sent.
+
+        Raises:
+            FormatError: the update is malformed, or belongs to another cluster.
+        """
+        new = cluster_map.decode(update.whole) if update.whole else self.map
         if new is not None:
-            for change in newer.changes[:CHANGES_KEPT]:
+            for change in update.changes[:CHANGES_KEPT]:
                 new = changed(new, decode_change(change)) or new
             self.adopt(new)

@@ -1,17 +1,20 @@
-"""The side of a group's leader: it carries out orders, confirms removals, and gives up leads.
+"""Acts for the groups that this node leads: executes moves, confirms removals, transfers
+leadership.
 
-The leader checks the conditions of each step itself.  Two rules keep an old coordinator out:
+A group's leader checks the conditions of each step of a move itself. Two rules fence off a deposed
+coordinator:
 
-1. An order counts only in the term that it names.  A coordinator names only a term that it had
-   heard of before it last confirmed its own leadership.
-2. An order is ignored once one of a later epoch has come.
+1. An order is executed only in the group's term that it names. A coordinator names only a term that
+   it had heard of before it last confirmed its own leadership.
+2. An order is ignored once an order from a later map epoch has arrived.
 
-Say a leader of term T answers an order of epoch E.  Every order from before E names T or an earlier
-term.  Rule 2 stops it in T, and an earlier term commits nothing any more.  So the answer "undone"
-stays true.  Rule 2 needs no disk, because a restart ends the term.
+Suppose that a leader of term T answers an order of epoch E. Every order from before E names T or an
+earlier term. Rule 2 stops such an order in T, and an earlier term can no longer commit anything. So
+the answer that a move was undone stays true. Rule 2 needs no durable state, because a restart ends
+the term.
 
-A lost replica is replaced by a move.  If it is one of two voters, there is no quorum for that.  So
-it is written off: see `consensus.survivor`.
+A lost replica is replaced by a move. If it is one of two voters, the group has no quorum for that
+move. So the replica is first written off: see `consensus.survivor`.
 """
 
 from __future__ import annotations
@@ -43,20 +46,23 @@ from ringleader.runtime.membership.moves.messages import (
 )
 from ringleader.runtime.membership.moves.steps import LeaderView, NextStep, next_step
 
-#: A learner that lacks at most this many entries keeps up.
+#: A learner that lacks at most this many entries counts as caught up.
 BEHIND_MAX: Final = 16
-#: A longer log becomes a snapshot before it is copied: only snapshots are throttled.
+#: A longer log is compacted before a move copies it, because only snapshots are throttled.
 LOG_BYTES_MAX: Final = 2**18
 
 
 def leads(driver: Driver) -> bool:
-    """Whether this replica believes that it leads."""
+    """Return whether this replica is running and believes that it is its group's leader."""
     return driver.failed is None and driver.core.leader == driver.core.id
 
 
 def confirm(driver: Driver, then: Callable[[], None]) -> None:
-    """Call `then` if a quorum confirms that this replica leads.  It has then applied everything
-    that was committed before."""
+    """Call `then` once a quorum has confirmed that this replica leads, as for a linearizable read.
+
+    By then, the replica has applied everything that was committed before this call. If the replica
+    is not the leader, or loses its term, `then` is never called.
+    """
     core: Any = driver.core
     term = core.term
 
@@ -69,13 +75,16 @@ def confirm(driver: Driver, then: Callable[[], None]) -> None:
 
 
 @dataclass(slots=True)
-class _Work:
-    """What a leader remembers of one move in one term.
+class _MoveState:
+    """What a group's leader remembers about one move during one term.
 
-    cut         the index that a snapshot must reach before the copy.
-    commit      the commit index at the last order, which came at `ordered_s`.
-    behind_s    when the target last lagged.
-    copied      bytes at the last order; None if no snapshot was on its way.
+    Attributes:
+        cut: the log index that a snapshot must cover before the copy starts.
+        commit: the commit index when the last order arrived, which was at `ordered_s`.
+        behind_s: when the target was last seen to lag.
+        is_sealed: this leader has proposed a membership change for the move in its present form.
+        copied: the bytes of the snapshot sent by the last order, or None if none was being sent.
+        copies: how often this leader has started to send a snapshot.
     """
 
     move: Move
@@ -90,10 +99,13 @@ class _Work:
 
 
 class MoveExecutor:
-    """See the module's docstring.  `drivers` are the replicas that run on this node.
+    """Executes the coordinator's orders to move replicas, in the groups that this node leads.
+
+    It also confirms removals, writes off lost replicas, and steers leadership. `drivers` holds the
+    replicas that run on this node, by group.
 
     Attributes:
-        disk_hangs: this node's disk does not answer.  The agent sets it.
+        disk_hangs: this node's disk does not respond. The agent sets it.
         log_bytes_max: `LOG_BYTES_MAX`, unless a simulation lowers it.
     """
 
@@ -107,12 +119,16 @@ class MoveExecutor:
         self._send = send
         self._election_s = election_s
         self._epochs: dict[int, int] = {}
-        self._work: dict[int, _Work] = {}
-        #: What each core's priorities were made from.
-        self._told: dict[int, object] = {}
+        self._moves: dict[int, _MoveState] = {}
+        #: By group: the values from which its election priorities were last computed.
+        self._priority_inputs: dict[int, object] = {}
 
     def execute_order(self, node: str, order: MoveOrder, map: ClusterMap) -> None:
-        """Take one step of a move, and tell the coordinator."""
+        """Take the next step of a move, and report the progress to the coordinator on `node`.
+
+        Nothing happens unless a quorum confirms that this node leads the group, or if an order from
+        a later map epoch has arrived.
+        """
         number = order.group
         driver = self._drivers.get(number)
         if driver is None or number not in map.groups:
@@ -127,20 +143,28 @@ class MoveExecutor:
 
         confirm(driver, confirmed)
 
-    def confirm_removal(self, node: str, ask: RemovalQuery) -> None:
-        """Tell a node if its replica is out."""
-        if (driver := self._drivers.get(ask.group)) is None:
+    def confirm_removal(self, node: str, query: RemovalQuery) -> None:
+        """Tell a node that its replica has been removed from a group, if that is so.
+
+        Only a leader that a quorum has confirmed answers, and only when no membership change is in
+        progress.
+        """
+        if (driver := self._drivers.get(query.group)) is None:
             return
         core: Any = driver.core
 
         def confirmed() -> None:
-            if _is_settled(core) and member(node, ask.replica_id) not in core.membership.members:
-                self._send(node, RemovalConfirmed(ask.group, ask.replica_id))
+            if _is_settled(core) and member(node, query.replica_id) not in core.membership.members:
+                self._send(node, RemovalConfirmed(query.group, query.replica_id))
 
         confirm(driver, confirmed)
 
     def write_off(self, number: int, replica: ReplicaDescriptor) -> None:
-        """Do without a replica where it is one of two voters, until the next start."""
+        """Let the local replica of a group form a quorum without a lost replica.
+
+        This has an effect only where the lost replica is one of two voters, and lasts until this
+        node restarts.
+        """
         driver: Any = self._drivers.get(number)
         if driver is None or driver.failed is not None:
             return
@@ -153,10 +177,15 @@ class MoveExecutor:
             driver.pump()
 
     def update_leadership(self, map: ClusterMap) -> None:
-        """Tell the cores who should lead.  During a move nobody: a new leader would copy anew."""
+        """Give the local replicas their election priorities from the cluster map.
+
+        During a move no replica is preferred, because a new leader would restart the copy. This
+        also hands over leadership if this node is drained or its hung disk blocks a move, and
+        writes off the replicas on nodes that were declared lost.
+        """
         drained = {name for name, node in map.nodes.items() if node.drained_until_ms}
         gone = {name for name, node in map.nodes.items() if node.is_gone}
-        told, self._told = self._told, {}
+        before, self._priority_inputs = self._priority_inputs, {}
         for number, driver in self._drivers.items():
             if (group := map.groups.get(number)) is None:
                 continue
@@ -164,81 +193,95 @@ class MoveExecutor:
                 for each in placed(group):
                     if each.node in gone and self.host.name not in gone:
                         self.write_off(number, each)
-            self._told[number] = (driver, group, drained)
-            if told.get(number) != self._told[number]:
+            self._priority_inputs[number] = (driver, group, drained)
+            if before.get(number) != self._priority_inputs[number]:
                 core: Any = driver.core
                 order = () if group.move else map.preferred(number)
                 core.set_priorities({each.member: len(order) - at for at, each in enumerate(order)})
-            # Without writes, a core does not notice a hung disk, but a move needs a snapshot.
+            # An idle core does not notice a hung disk, but a move needs that disk for a snapshot.
             blocks_move = self.disk_hangs and group.move and len(group.replicas) > 2
             if self.host.name in drained or blocks_move:
                 self._drain(number, map)
 
     def _drain(self, number: int, map: ClusterMap) -> None:
-        """Give a group's lead to a node that is not drained, if one is ready."""
+        """Transfer a group's leadership to an up-to-date voter on a node that is not drained."""
         driver = self._drivers[number]
         core: Any = driver.core
         if not leads(driver) or core.transferee is not None or core.is_changing:
             return
         move = map.groups[number].move
-        going = move.source.member if move and move.source else None
-        for heir in self._heirs(core, number, map):
-            node = map.nodes.get(node_of(heir))
-            if node and not node.drained_until_ms and heir != going and _is_near(core, heir):
-                driver.transfer(heir)
+        source = move.source.member if move and move.source else None
+        for transferee in self._transferees(core, number, map):
+            node = map.nodes.get(node_of(transferee))
+            if (
+                node
+                and not node.drained_until_ms
+                and transferee != source
+                and _is_near(core, transferee)
+            ):
+                driver.transfer(transferee)
                 return
 
     def _step(self, driver: Driver, order: MoveOrder, map: ClusterMap) -> MoveOrderReply | None:
+        """Work out the next step of a move, take it if the order names this term, and report it.
+
+        Return None during a membership change or a leadership transfer.
+        """
         core: Any = driver.core
         if not _is_settled(core) or core.transferee is not None:
             return None
         number, move, now_s = order.group, order.move, self.host.now_s()
-        work = self._work.get(number)
-        if work is None or (work.move, work.term) != (move, core.term):
+        state = self._moves.get(number)
+        if state is None or (state.move, state.term) != (move, core.term):
             first = _snapshot_index(core) + 1
             is_long = core.log.payload_size(first, core.last_applied + 1) > self.log_bytes_max
             cut = core.last_applied if is_long and not move.undo else 0
-            work = self._work[number] = _Work(move, core.term, cut, core.commit, now_s, now_s)
+            state = self._moves[number] = _MoveState(
+                move, core.term, cut, core.commit, now_s, now_s
+            )
         target = move.target.member if move.target else None
         held = core.progress[target].held() if target in core.progress else 0
         copy = core.copying(target) if target in core.progress else None
-        # Measured against the last order: a distant learner always lacks what is in flight.
-        is_recent = now_s - work.ordered_s <= self._election_s
-        if not held or held + BEHIND_MAX < (work.commit if is_recent else core.commit):
-            work.behind_s = now_s
-        work.commit, work.ordered_s = core.commit, now_s
+        # Compare with the commit index at the last order, because a distant learner always lacks
+        # the entries that are in flight.
+        is_recent = now_s - state.ordered_s <= self._election_s
+        if not held or held + BEHIND_MAX < (state.commit if is_recent else core.commit):
+            state.behind_s = now_s
+        state.commit, state.ordered_s = core.commit, now_s
         copied, total = copy or (0, 0)
-        if copy and (work.copied is None or 2 * copied < work.copied):
-            work.copies += 1
-        work.copied = copied if copy else None
+        if copy and (state.copied is None or 2 * copied < state.copied):
+            state.copies += 1
+        state.copied = copied if copy else None
         view = LeaderView(
             core.id,
             core.membership,
             self._live(core),
-            self._heirs(core, number, map),
+            self._transferees(core, number, map),
             is_copying=not held or (copy is not None and held < core.log.base),
-            is_caught_up=now_s - work.behind_s >= self._election_s,
-            is_sealed=work.is_sealed,
+            is_caught_up=now_s - state.behind_s >= self._election_s,
+            is_sealed=state.is_sealed,
         )
         due = next_step(move, view)
-        if order.term == work.term:
+        if order.term == state.term:
             try:
-                self._act(driver, due, work)
-            except (ProposalRefused, MembershipError) as error:  # the order comes again
+                self._act(driver, due, state)
+            except (ProposalRefused, MembershipError) as error:  # the order will be repeated
                 due = due._replace(why=str(error))
         return MoveOrderReply(
-            number, order.epoch, work.term, due.step, due.why, copied, total, work.copies
+            number, order.epoch, state.term, due.step, due.why, copied, total, state.copies
         )
 
-    def _act(self, driver: Driver, due: NextStep, work: _Work) -> None:
-        if due.heir is not None:
-            driver.transfer(due.heir)
-        elif due.change and (due.step != MoveStep.LEARN or _compacted(driver, work.cut)):
+    def _act(self, driver: Driver, due: NextStep, state: _MoveState) -> None:
+        """Start the leadership transfer or the membership change that a step calls for."""
+        if due.transferee is not None:
+            driver.transfer(due.transferee)
+        elif due.change and (due.step != MoveStep.LEARN or _compacted(driver, state.cut)):
             driver.change_config(due.change)
-            work.is_sealed = True
+            state.is_sealed = True
 
     def _live(self, core: Any) -> set[NodeId]:
-        # A new leader calls everybody active, so a voter must also have acknowledged something.
+        """Return the members of a group that respond to its leader, including the leader."""
+        # A new leader counts every peer as active, so a voter must also have acknowledged an entry.
         learners = core.membership.learners
         return {core.id} | {
             name
@@ -249,19 +292,20 @@ class MoveExecutor:
             and self.host.is_up(node_of(name))
         }
 
-    def _heirs(self, core: Any, number: int, map: ClusterMap) -> tuple[NodeId, ...]:
+    def _transferees(self, core: Any, number: int, map: ClusterMap) -> tuple[NodeId, ...]:
+        """Return the live voters that could take over leadership, best candidate first."""
         live = self._live(core) - {core.id}
         rank = {each.member: at for at, each in enumerate(map.preferred(number))}
-        heirs = [name for name in core.membership.voters if name in live]
-        heirs.sort(key=lambda name: (not _is_near(core, name), rank.get(name, len(rank))))
-        return tuple(heirs)
+        transferees = [name for name in core.membership.voters if name in live]
+        transferees.sort(key=lambda name: (not _is_near(core, name), rank.get(name, len(rank))))
+        return tuple(transferees)
 
 
 def _is_settled(core: Any) -> bool:
-    """Whether a leader's last change of membership is over, and its voters need no former one."""
+    """Return whether the last membership change is over, and no former voter is still needed."""
     if core.is_changing or core.terms_stay:
         return not core.is_changing
-    # In Multi-Paxos the old voters alone choose the slots before the change.  A quorum of the new
+    # In Multi-Paxos the old voters alone choose the slots before the change. A quorum of the new
     # ones must learn them, or one lost disk could take the last copy.
     last = core.memberships[-1][0] - 1
     knowing = [name for name, peer in core.progress.items() if peer.known >= last]
@@ -269,6 +313,7 @@ def _is_settled(core: Any) -> bool:
 
 
 def _is_near(core: Any, name: NodeId) -> bool:
+    """Return whether a member lacks at most `BEHIND_MAX` committed entries."""
     return bool(core.progress[name].held() + BEHIND_MAX >= core.commit)
 
 
@@ -277,7 +322,7 @@ def _snapshot_index(core: Any) -> int:
 
 
 def _compacted(driver: Driver, index: int) -> bool:
-    """Whether a snapshot covers this index.  If not, take one that cuts off the log's start."""
+    """Return whether a snapshot covers this index. If not, start one that truncates the log."""
     core = driver.core
     if _snapshot_index(core) >= index:
         return True

@@ -1,4 +1,7 @@
-"""What the nodes last said of themselves.  It may be stale: it decides only what is tried."""
+"""Tracks which nodes are up, from the reports that they send each other.
+
+The reports may be stale, so they decide only what is attempted, never whether it is safe.
+"""
 
 from __future__ import annotations
 
@@ -10,13 +13,13 @@ from ringleader.runtime.monitor.state import MISSING, Fault, NodeState, ReplicaS
 
 
 class NodeLiveness:
-    """The last report of each node, this one included.
+    """Keeps the last report of each node, including this one, and tells which nodes are up.
 
     Args:
-        silent_s: a node without a report for this long is down.
+        silent_s: a node that sends no report for this long counts as down.
 
     Attributes:
-        sizes: of each group, in bytes, as its last leader said.
+        sizes: the size of each group in bytes, as its leader last reported it.
     """
 
     def __init__(self, host: AgentEnvironment, silent_s: float) -> None:
@@ -28,13 +31,16 @@ class NodeLiveness:
         self._heard_s: dict[str, float] = {}
 
     def use(self, map: ClusterMap) -> None:
-        """Forget removed nodes.  The absence of a new one counts from now."""
+        """Track the nodes of a new cluster map, and forget the nodes that were removed.
+
+        The silence of a new node is measured from now.
+        """
         now_s = self.host.now_s()
         self._heard_s = {name: self._heard_s.get(name, now_s) for name in map.nodes}
         self.reports = {name: each for name, each in self.reports.items() if name in map.nodes}
 
     def record(self, node: str, report: NodeReport) -> None:
-        """Keep a report, unless a later one has overtaken it."""
+        """Store a node's report, unless a later report of the same process has arrived already."""
         last = self.reports.get(node)
         if last is None or last.boot != report.boot or last.sequence < report.sequence:
             self.reports[node] = report
@@ -43,7 +49,7 @@ class NodeLiveness:
             self._heard_s[node] = self.host.now_s()
 
     def up(self) -> dict[str, NodeReport]:
-        """The reports of the nodes that are up."""
+        """Return the last report of each node that is up: connected, and heard from recently."""
         host = self.host
         since_s = host.now_s() - self._silent_s
         return {
@@ -53,18 +59,18 @@ class NodeLiveness:
         }
 
     def states(self) -> dict[str, NodeState]:
-        """The state of each node that is up.  An older release tells only a part of it."""
+        """Return the health of each node that is up. An older release reports only a part of it."""
         return {name: report.state or _partial_state(report) for name, report in self.up().items()}
 
     def capacity(self) -> Capacity:
-        """The figures that tell which nodes have room for more replicas."""
+        """Return the reported sizes and limits that tell which nodes have room for replicas."""
         up = self.up()
         states = {name: report.state for name, report in up.items() if report.state}
         stored = {name: report.bytes for name, report in up.items()}
         return Capacity(states, stored, dict(self.sizes), dict(self._memory))
 
     def down(self, map: ClusterMap) -> dict[str, int]:
-        """For each other node: the ms since it was heard."""
+        """Return each node that is down, with the milliseconds since their last report."""
         up, now_s = self.up(), self.host.now_s()
         return {
             name: round(1000 * (now_s - self._heard_s.get(name, now_s)))
@@ -73,7 +79,7 @@ class NodeLiveness:
         }
 
     def misplaced(self, map: ClusterMap) -> list[str]:
-        """The nodes that are up, but have not restarted since they got another address."""
+        """Return the nodes that are up, but have not restarted since their address was changed."""
         return sorted(
             name
             for name, report in self.up().items()
@@ -86,15 +92,16 @@ class NodeLiveness:
         )
 
     def patience_ms(self) -> int:
-        """The least of any node; 0: unknown."""
+        """Return the shortest command timeout (`patience_ms`) of any node, or 0 if unknown."""
         return min((it.setup.patience_ms for it in self.reports.values() if it.setup), default=0)
 
     def coordinator(self) -> str | None:
-        """The node that leads the map group in the highest term."""
+        """Return the live node that claims to lead the map group in the highest term, or None."""
         terms = {name: report.term for name, report in self.up().items() if report.term}
         return max(terms, key=terms.__getitem__, default=None)
 
 
 def _partial_state(report: NodeReport) -> NodeState:
+    """Derive a node's health from the report of an older release, which does not include it."""
     faults = dict.fromkeys(report.lost, Fault(MISSING))
     return NodeState(replicas=ReplicaStates(faults, [*report.leads], checks_followers=False))

@@ -1,14 +1,17 @@
-"""Begins and drops the replicas of one node, and keeps the record of them.
+"""Starts and deletes the replicas of one node, and keeps a durable list of them.
 
-1. A replica runs only after its life is on disk.  So a log always belongs to one known life.
-2. An empty replica begins only on the word of another node, addressed to this start of the
-   process.  The map alone is not enough: an earlier disk may have voted under the life it names.
-3. A replica is dropped only when the map has no place for it, and its group's leader has confirmed
-   with a quorum that it is no member.  That is recorded first, so a crash cannot bring it back.
-4. A life that was reported as lost never begins, because its group may have written it off.  Only
-   a group's single replica begins again, empty: see `agent_host`.
-5. A shard that was split off may begin empty, without that word, beside the replica that it came
-   from.  Only this disk can have run it.  So to miss a split is to lag, not to lose a replica.
+1. A replica runs only after its replica id is on disk. So a log always belongs to one known id.
+2. An empty replica starts only on a request of the coordinator that names this run of the process.
+   The map alone is not enough, because an earlier disk may have voted under the id that the map
+   names.
+3. A replica is deleted only when the map no longer lists it, and its group's leader has confirmed
+   with a quorum that it is not a member. That is recorded first, so a crash cannot bring the
+   replica back.
+4. A replica id that was reported as lost never starts, because its group may have written it off.
+   Only the single replica of a group starts again, empty: see `runtime.agent_host`.
+5. A shard that was split off may start empty, without such a request, beside the replica of its
+   parent. Only this disk can have run it. So a node that misses a split merely lags, and has not
+   lost a replica.
 """
 
 from __future__ import annotations
@@ -38,32 +41,37 @@ from ringleader.runtime.membership.moves.messages import (
 
 
 def placed(group: GroupDescriptor) -> list[ReplicaDescriptor]:
-    """The replicas of a group, and the target of its move."""
+    """Return a group's current replicas, followed by the target of its move if there is one."""
     target = group.move.target if group.move else None
     return [*group.replicas, target] if target else [*group.replicas]
 
 
 class LocalReplicas:
-    """See the module's docstring.
+    """Starts and deletes this node's replicas as the cluster map and the groups' leaders allow.
+
+    Args:
+        boot: the random id of this run of the process.
+        on_change: is called after a new map was saved, or a replica was started or deleted.
 
     Attributes:
-        held: the replicas on this disk, by group.  It may be ahead of `saved`.
-        drivers: those that run.
+        saved: the map and the list of replicas that are durable.
+        held: the replicas on this disk, by group. It may be ahead of `saved`.
+        drivers: the replicas that are running, by group.
     """
 
     def __init__(
         self,
         host: AgentEnvironment,
-        kept: AgentState,
+        state: AgentState,
         boot: int,
         send: Send,
         on_change: Callable[[], None],
     ) -> None:
         self.host = host
-        self.saved = kept
-        self.held = dict(kept.held)
+        self.saved = state
+        self.held = dict(state.held)
         self.drivers: dict[int, Driver] = {}
-        self._map = kept.map
+        self._map = state.map
         self._boot = boot
         self._send = send
         self._on_change = on_change
@@ -71,7 +79,7 @@ class LocalReplicas:
         self._after_save: list[Callable[[], None]] = []
 
     def start(self) -> None:
-        """Run what is on the disk, and finish the drops that a crash interrupted."""
+        """Start the replicas on this disk, and finish any deletion that a crash interrupted."""
         for number, held in sorted(self.held.items()):
             if held.is_discarded:
                 self._drop(number)
@@ -79,7 +87,7 @@ class LocalReplicas:
                 self._begin(number)
 
     def use(self, map: ClusterMap) -> None:
-        """Keep a newer map."""
+        """Save a newer cluster map, and start the shards of any split that this node has missed."""
         old, self._map = self._map, map
         if old and len(map.groups) > len(old.groups):
             self._note_children(old, map)
@@ -93,79 +101,99 @@ class LocalReplicas:
         initial_members: Sequence[str] = (),
         done: Callable[[], None] = lambda: None,
     ) -> None:
-        """Record a replica, then run it.  If this node has one of that group, it stays as it is."""
+        """Durably record a new replica of a group, start it, and then call `done`.
+
+        If this node already has a replica of the group, that replica stays as it is.
+        """
         if number not in self.held:
             self.held[number] = LocalReplica(replica_id, tuple(initial_members))
             self._save(partial(self._begin, number))
         self._save(done)
 
     def reserve(self, number: int, done: Callable[[], None]) -> None:
-        """Make room for a log that is not held.  A crash before `keep` leaves nothing of it."""
+        """Durably record that a first log is being written for a group, and then call `done`.
+
+        If the node crashes before `keep` is called, the partial log is deleted at the next start.
+        """
         self.held[number] = LocalReplica(0, is_discarded=True)
         self._save(done)
 
     def keep(self, number: int, replica_id: int, done: Callable[[], None]) -> None:
-        """`hold` a reserved log, which is now whole."""
+        """Turn a reserved log, which is now complete, into a running replica, and call `done`."""
         del self.held[number]
         self.hold(number, replica_id, (), done)
 
     def discard(self, number: int) -> None:
-        """Delete a reserved log."""
+        """Delete the partial log of a group that was reserved with `reserve`."""
         self._save(partial(self._drop, number))
 
-    def create(self, make: CreateReplica) -> None:
-        """Begin an empty replica; see rule 2."""
-        group = self._map.groups.get(make.group) if self._map else None
-        if make.boot != self._boot or group is None or make.group in self.held:
+    def create(self, request: CreateReplica) -> None:
+        """Start an empty replica as the target of a move, on the coordinator's request.
+
+        The request is ignored unless it names this run of the process and agrees with the map (rule
+        2).
+        """
+        group = self._map.groups.get(request.group) if self._map else None
+        if request.boot != self._boot or group is None or request.group in self.held:
             return
         move = group.move
         if (
             move
             and move.step == MoveStep.MAKE
-            and move.target == ReplicaDescriptor(self.host.name, make.replica_id)
+            and move.target == ReplicaDescriptor(self.host.name, request.replica_id)
         ):
-            self.hold(make.group, make.replica_id)
+            self.hold(request.group, request.replica_id)
 
-    def remove(self, out: RemovalConfirmed) -> None:
-        """Drop a replica; see rule 3."""
-        held = self.held.get(out.group)
-        if held and held.replica_id == out.replica_id and self._is_unplaced(out.group):
-            self.held[out.group] = replace(held, is_discarded=True)
-            self._save(partial(self._drop, out.group))
+    def remove(self, removal: RemovalConfirmed) -> None:
+        """Delete a replica whose removal its leader has confirmed, unless the map lists it."""
+        held = self.held.get(removal.group)
+        if held and held.replica_id == removal.replica_id and self._is_unplaced(removal.group):
+            self.held[removal.group] = replace(held, is_discarded=True)
+            self._save(partial(self._drop, removal.group))
 
     def send_notices(self) -> None:
-        """Ask about the replicas that should go, and report lost ones that may be one of two."""
+        """Ask whether the replicas that the map no longer lists may be deleted, and report losses.
+
+        A lost replica is reported only if it may be one of two voters, and so must be written off.
+        """
         for number, held in self.held.items():
             if self._is_unplaced(number):
-                self._tell(RemovalQuery(number, held.replica_id))
-        # Rule 4 must outlast a crash.  And a founder may get the map before it lists its replicas.
+                self._send_notice(RemovalQuery(number, held.replica_id))
+        # Use the saved map, so that a reported id does not start even after a crash (rule 4). Check
+        # both lists, because an initial member may get the map before it has saved its replicas.
         map, lists = self.saved.map, (self.saved.held, self.held)
         for number, group in map.groups.items() if map else ():
-            for replica_id in self._begun(group) if len(group.replicas) < 3 or group.move else ():
-                # A later life takes the place of a lost one before the group has replaced that.
+            for replica_id in (
+                self._expected_ids(group) if len(group.replicas) < 3 or group.move else ()
+            ):
+                # A replica with a later id takes the lost one's place on this disk before the group
+                # has swapped the two.
                 if all(
                     number not in each or each[number].replica_id > replica_id for each in lists
                 ):
-                    self._tell(ReplicaLost(number, replica_id))
+                    self._send_notice(ReplicaLost(number, replica_id))
 
     def lost(self) -> dict[int, int]:
-        """By group: the life that should have begun here, and is not on this disk."""
+        """Return the id of each replica that this node should have but lacks, by group."""
         groups = self._map.groups.items() if self._map else ()
         return {
             n: replica_id
             for n, group in groups
             if n not in self.held
-            for replica_id in self._begun(group)
+            for replica_id in self._expected_ids(group)
         }
 
     def moving(self) -> dict[int, int]:
-        """For each group with a move: the life that runs here."""
+        """Return the id of the replica that runs here, for each group with a move in progress."""
         moves = self._map.moves() if self._map else ()
         numbers = [group.number for group, _ in moves if group.number in self.drivers]
         return {number: self.held[number].replica_id for number in numbers}
 
     def deleted(self) -> list[tuple[int, int]]:
-        """The debts of this node that are paid: group and life."""
+        """Return the group and id of each former replica that this node has finished deleting.
+
+        Only replicas that the saved map still lists as pending deletes are included.
+        """
         map, held = self.saved.map, self.saved.held
         return [
             (number, former.replica_id)
@@ -175,24 +203,26 @@ class LocalReplicas:
             and (number not in held or held[number].replica_id != former.replica_id)
         ]
 
-    def _tell(self, message: RemovalQuery | ReplicaLost) -> None:
+    def _send_notice(self, message: RemovalQuery | ReplicaLost) -> None:
+        """Send a removal query to the replica's group, or a loss report to the map group."""
         assert self._map is not None
         number = MAP_GROUP if isinstance(message, ReplicaLost) else message.group
         nodes = {each.node for each in placed(self._map.groups[number])}
-        # This node needs `ReplicaLost` too: it may be the coordinator, or run the successor.
+        # A loss is reported to this node too: it may be the coordinator, or run the replacement.
         for node in sorted(nodes if isinstance(message, ReplicaLost) else nodes - {self.host.name}):
             self._send(node, message)
 
-    def _begun(self, group: GroupDescriptor) -> list[int]:
-        """The lives of a group that should have begun here."""
+    def _expected_ids(self, group: GroupDescriptor) -> list[int]:
+        """Return the ids of a group's replicas that should have started on this node."""
         if group.parent is not None:
-            return []  # a split brings it
+            return []  # the split in progress will create the replica
         replicas = (
             placed(group) if group.move and group.move.step > MoveStep.MAKE else group.replicas
         )
         return [each.replica_id for each in replicas if each.node == self.host.name]
 
     def _note_children(self, old: ClusterMap, new: ClusterMap) -> None:
+        """Record which new shards were split from the replicas on this disk."""
         children = [new.groups[number] for number in new.groups.keys() - old.groups.keys()]
         for number, held in self.held.items():
             parent = old.groups.get(number)
@@ -202,7 +232,7 @@ class LocalReplicas:
                     self.held[number] = replace(held, children=(*held.children, *own))
 
     def _begin_children(self) -> None:
-        """See rule 5."""
+        """Start an empty replica of each split-off shard that this node has missed (rule 5)."""
         groups = self._map.groups if self._map else {}
         for number in [n for held in self.held.values() for n in held.children]:
             if number not in self.held and groups[number].parent is None:
@@ -212,6 +242,7 @@ class LocalReplicas:
                         self._after_save.append(partial(self._begin, number))
 
     def _is_unplaced(self, number: int) -> bool:
+        """Return whether the local replica of a group is still kept, but not listed in the map."""
         group = self._map.groups.get(number) if self._map else None
         held = self.held[number]
         if group is None or held.is_discarded:
@@ -219,6 +250,7 @@ class LocalReplicas:
         return ReplicaDescriptor(self.host.name, held.replica_id) not in placed(group)
 
     def _begin(self, number: int) -> None:
+        """Start the recorded replica of a group."""
         held = self.held[number]
         machine = MapMachine() if number == MAP_GROUP else None
         self.drivers[number] = self.host.start_replica(
@@ -227,6 +259,8 @@ class LocalReplicas:
         self._on_change()
 
     def _drop(self, number: int) -> None:
+        """Stop a replica, delete its data, and then remove it from the durable list."""
+
         def dropped() -> None:
             del self.held[number]
             self._begin_children()
@@ -236,24 +270,26 @@ class LocalReplicas:
         self.host.drop_replica(number, dropped)
 
     def _save(self, then: Callable[[], None]) -> None:
+        """Call `then` once the current map and list of replicas are durable."""
         self._after_save.append(then)
         self._write()
 
     def _write(self) -> None:
+        """Start a write for all waiting callers, unless a write is in progress."""
         if self._is_saving or not self._after_save:
             return
-        kept = AgentState(self._map, dict(self.held))
+        state = AgentState(self._map, dict(self.held))
         waiting, self._after_save = self._after_save, []
 
         def done() -> None:
-            self.saved = kept
+            self.saved = state
             for call in waiting:
                 call()
             self._is_saving = False
             self._write()
 
         self._is_saving = True
-        if kept.map is self.saved.map and kept.held == self.saved.held:
+        if state.map is self.saved.map and state.held == self.saved.held:
             done()
         else:
-            self.host.save(kept, done)
+            self.host.save(state, done)

@@ -1,4 +1,4 @@
-"""What agents tell each other.  Each message may be lost, late or repeated."""
+"""Defines the messages between the agents of nodes. Each may be lost, delayed or duplicated."""
 
 from __future__ import annotations
 
@@ -15,12 +15,15 @@ from ringleader.runtime.monitor.state import NodeState
 
 
 class _Message(Struct, frozen=True, omit_defaults=True):
-    pass
+    """The base class of the messages between agents. Tags and field names are sent as they are."""
 
 
 class MoveOrder(_Message, frozen=True, tag="Order"):
-    """Coordinator to a group's leader: take the next step, if you lead in `term`; else only say
-    what it is."""
+    """The coordinator's order to a group's leader to take the next step of a replica move.
+
+    The leader acts only if it leads in `term`. Otherwise it only reports what the next step is.
+    `epoch` is that of the coordinator's map.
+    """
 
     group: Count
     epoch: Count
@@ -29,11 +32,14 @@ class MoveOrder(_Message, frozen=True, tag="Order"):
 
 
 class MoveOrderReply(_Message, frozen=True, tag="Seen"):
-    """The answer to an `MoveOrder` of this epoch, confirmed by a quorum.
+    """A leader's report of how far a move is, sent after a quorum has confirmed its leadership.
 
-    step, why       as in `steps.Next`.
-    copied, total   bytes of the snapshot on its way.
-    copies          how many snapshots this leader has begun to send for the move.
+    Attributes:
+        epoch: the map epoch of the `MoveOrder` that this answers.
+        step: the step that the move is at.
+        why: what blocks that step, or "".
+        copied, total: the bytes sent, and the size, of the snapshot that is being sent.
+        copies: how often this leader has started to send a snapshot for the move.
     """
 
     group: Count
@@ -47,10 +53,11 @@ class MoveOrderReply(_Message, frozen=True, tag="Seen"):
 
 
 class NodeSetup(Struct, frozen=True, omit_defaults=True):
-    """What a node has started with.
+    """The settings with which a node's process was started, as far as the coordinator needs them.
 
-    address     its host and ports, by the fields of `map.Node`.
-    patience_ms as in its limits; 0: unknown.
+    Attributes:
+        address: the host and ports, by the names of the fields of `NodeDescriptor`.
+        patience_ms: the node's timeout for commands, or 0 if unknown.
     """
 
     address: dict[str, str | int] = {}
@@ -58,17 +65,24 @@ class NodeSetup(Struct, frozen=True, omit_defaults=True):
 
 
 class NodeReport(_Message, frozen=True, tag="Report"):
-    """Each node to all others, periodically and when there is news.
+    """The heartbeat that each node sends to all others, periodically and after a change.
 
-    boot, sequence  the start of the process, and the report's number since then.
-    term            of the map group, if this node leads it.
-    leads           the size of each group that it leads.
-    bytes           of all its replicas.
-    moving, lost, deleted   see `Replicas`.
-    born, prepared  see `Splitter`.
-    state           of the node and its replicas; None from an older release.
-    saved           the epoch of the map on its disk.
-    memory          the bytes in memory of each shard or cell that it leads.
+    Attributes:
+        boot: the random id of this run of the sender's process.
+        sequence: the number of the report within that run.
+        epoch: the epoch of the sender's newest map.
+        term: the term of the map group if the sender leads it, or else 0.
+        leads: the size in bytes of each group that the sender leads.
+        bytes: the total size of the sender's replicas.
+        moving: the replica id that runs on the sender, for each group with a move.
+        lost: the replica id that the sender should have but lacks, by group.
+        deleted: the group and replica id of each former replica that the sender has deleted.
+        born: for the new shard of a split, whether it runs on the sender (True) or cannot start
+            there (False).
+        prepared: the parent and child of the next split, if that need not wait for the sender.
+        state: the health of the node and its replicas. An older release sends none.
+        saved: the epoch of the map on the sender's disk.
+        memory: the bytes in memory of each group that the sender leads, except the map group.
     """
 
     boot: Count
@@ -90,7 +104,10 @@ class NodeReport(_Message, frozen=True, tag="Report"):
 
 
 class CreateReplica(_Message, frozen=True, tag="Make"):
-    """Begin an empty replica, unless you have restarted since `boot`."""
+    """The coordinator's request to a move's target to start an empty replica.
+
+    The target ignores it if its process is no longer the run `boot`.
+    """
 
     group: Count
     replica_id: Count = msgspec.field(name="life")
@@ -98,21 +115,24 @@ class CreateReplica(_Message, frozen=True, tag="Make"):
 
 
 class RemovalQuery(_Message, frozen=True, tag="Ask"):
-    """To a group's replicas: is my replica `RemovalConfirmed`?"""
+    """A node's question to a group's leader: has the sender's replica been removed?"""
 
     group: Count
     replica_id: Count = msgspec.field(name="life")
 
 
 class ReplicaLost(_Message, frozen=True, tag="Lost"):
-    """To the map's replicas: this one of mine will never run again."""
+    """A node's notice to the map group's replicas that one of its replicas will never run again."""
 
     group: Count
     replica_id: Count = msgspec.field(name="life")
 
 
 class WriteOff(_Message, frozen=True, tag="WriteOff"):
-    """Coordinator to `survivor`: do without `lost`.  It may also be the successor of `lost`."""
+    """The coordinator's permission for the replica `survivor` to form a quorum without `lost`.
+
+    The recipient may also be the replica that replaces `lost` on the same node.
+    """
 
     group: Count
     lost: ReplicaDescriptor
@@ -120,27 +140,30 @@ class WriteOff(_Message, frozen=True, tag="WriteOff"):
 
 
 class RemovalConfirmed(_Message, frozen=True, tag="Out"):
-    """A quorum has confirmed that this replica is no member."""
+    """A leader's notice, confirmed by a quorum, that the recipient's replica is not a member."""
 
     group: Count
     replica_id: Count = msgspec.field(name="life")
 
 
 class FetchMap(_Message, frozen=True, tag="Fetch"):
-    """Send me what follows this epoch."""
+    """A request for the cluster map from a node that only has the map of `epoch`."""
 
     epoch: Count
 
 
 class MapUpdate(_Message, frozen=True, tag="Newer"):
-    """An encoded map, or encoded changes."""
+    """A newer cluster map for a peer: either the whole map or the changes that the peer lacks."""
 
     whole: bytes = b""
     changes: list[bytes] = []
 
 
 class AdminCall(_Message, frozen=True, tag="Call"):
-    """An operator's request, on its way to the coordinator."""
+    """An operator's encoded request, which a node forwards to the coordinator.
+
+    `boot` and `id` identify the call, so that the coordinator recognizes a repetition.
+    """
 
     boot: Count
     id: Count
@@ -148,7 +171,7 @@ class AdminCall(_Message, frozen=True, tag="Call"):
 
 
 class AdminAnswer(_Message, frozen=True, tag="Answer"):
-    """The reply to a `AdminCall`."""
+    """The coordinator's encoded reply to a forwarded admin request (`AdminCall`)."""
 
     boot: Count
     id: Count
@@ -177,7 +200,7 @@ _DECODER: Final[msgspec.msgpack.Decoder[Message]] = msgspec.msgpack.Decoder(Mess
 
 
 def decode(data: bytes) -> Message:
-    """The message in these bytes.  Raises FormatError."""
+    """Decode a message from another node's agent. Raise FormatError if it is malformed."""
     if len(data) > 2 * limits.MAP_BYTES_MAX:
         raise FormatError("a message about the cluster map is too large")
     try:

@@ -1,4 +1,4 @@
-"""How far each move is, as its group's leader last said, and how fast bytes arrive."""
+"""Tracks the progress of each replica move, as its group's leader reports it, and the copy rate."""
 
 from __future__ import annotations
 
@@ -9,19 +9,22 @@ from typing import Final
 from ringleader.runtime.membership.map.cluster_map import ClusterMap, Move, MoveStep
 from ringleader.runtime.membership.moves.messages import MoveOrderReply
 
-#: The rate is the mean over this time.
+#: The copy rate is averaged over this time.
 WINDOW_S: Final = 60.0
-#: A move that gets no further for this long is stuck.
+#: A move that makes no progress for this long counts as stuck.
 STUCK_S: Final = 30.0
 
 
 @dataclass(slots=True)
 class TrackedMove:
-    """One move, since `epoch`.
+    """The coordinator's view of the progress of one replica move.
 
-    moved_s     when it last got further.
-    heard_s     when its leader last answered.
-    bytes       copied so far.
+    Attributes:
+        epoch: the map epoch at which the coordinator first saw the move in this form.
+        moved_s: when the move last made progress.
+        heard_s: when the group's leader last replied.
+        seen: the leader's last reply.
+        bytes: the bytes copied so far.
     """
 
     move: Move
@@ -33,17 +36,17 @@ class TrackedMove:
 
 
 class MoveProgress:
-    """The moves under way, by group."""
+    """Tracks the replica moves in progress for the coordinator. `tracks` holds them by group."""
 
     def __init__(self) -> None:
         self.tracks: dict[int, TrackedMove] = {}
         self._epoch = 0
         self._bytes = 0
-        #: (time, `_bytes`), a second apart, while moves go on.
+        #: Pairs of a time and `_bytes`, taken a second apart while moves are running.
         self._samples: deque[tuple[float, int]] = deque(maxlen=round(WINDOW_S))
 
     def use(self, map: ClusterMap, now_s: float) -> None:
-        """Follow the map.  Called each round."""
+        """Track the moves of this map, and sample the bytes copied. Call this in every round."""
         if map.epoch != self._epoch:
             self._epoch = map.epoch
             old, self.tracks = self.tracks, {}
@@ -60,7 +63,10 @@ class MoveProgress:
             self._samples.append((now_s, self._bytes))
 
     def record(self, seen: MoveOrderReply, size: int, now_s: float) -> None:
-        """Note an answer, unless it is about an earlier move.  `size` is that of its group."""
+        """Record a leader's report on a move, unless it is about an earlier move or term.
+
+        `size` is the size of the moving group in bytes.
+        """
         track = self.tracks.get(seen.group)
         if track is None or seen.epoch < track.epoch:
             return
@@ -76,7 +82,7 @@ class MoveProgress:
             track.bytes = done
 
     def rate(self, now_s: float) -> float:
-        """Bytes per second, of all moves."""
+        """Return the recent copy rate of all moves together, in bytes per second."""
         if len(self._samples) < 2:
             return 0.0
         since_s, before = self._samples[0]

@@ -1,7 +1,7 @@
-"""The next step of one move, from what the group's leader sees.  Pure.
+"""Computes the next step of a replica move from what the group's leader sees. It has no state.
 
-The step follows from the membership alone, never from a record of earlier steps.  So any leader can
-go on with a move, and asking twice is asking once.
+The step follows from the group's membership alone, never from a record of earlier steps. So any
+leader can continue a move, and a repeated order does no harm.
 """
 
 from __future__ import annotations
@@ -15,38 +15,40 @@ from ringleader.runtime.membership.map.cluster_map import Move, MoveStep
 
 
 class LeaderView(NamedTuple):
-    """A group in which no change is pending.
+    """What a leader knows about its group while no membership change is pending.
 
-    live            the members that answer, the leader included.
-    heirs           the other live voters, best leader first.
-    is_copying      the target has no state yet, or receives a snapshot.
-    is_caught_up    the target has kept up for an election timeout.
-    is_sealed       this leader has changed the membership since it was told to undo the move.
+    Attributes:
+        live: the members that respond, including the leader.
+        transferees: the other live voters, the best candidate for leadership first.
+        is_copying: the move's target has no state yet, or is receiving a snapshot.
+        is_caught_up: the target has kept up for one election timeout.
+        is_sealed: this leader has changed the membership since it was told to undo the move.
     """
 
     leader: NodeId
     membership: Membership
     live: Set[NodeId]
-    heirs: tuple[NodeId, ...] = ()
+    transferees: tuple[NodeId, ...] = ()
     is_copying: bool = False
     is_caught_up: bool = False
     is_sealed: bool = False
 
 
 class NextStep(NamedTuple):
-    """What the leader does: a change, a transfer, or nothing.
+    """A leader's next action in a move: a membership change, a leadership transfer, or waiting.
 
-    Two steps end a move: ROUTE if it is done, DELETE if it is undone.  `why` names an obstacle.
+    Two steps end a move: ROUTE if it has finished, and DELETE if it was rolled back. `why` says
+    what blocks the step, if anything does.
     """
 
     step: MoveStep
     change: ConfChange | None = None
-    heir: NodeId | None = None
+    transferee: NodeId | None = None
     why: str = ""
 
 
 def next_step(move: Move, view: LeaderView) -> NextStep:
-    """See the module's docstring."""
+    """Return what a group's leader must do next to finish a replica move, or to roll it back."""
     voters, learners = view.membership.voters, view.membership.learners
     going = [each.member for each in (move.source,) if each and each.member in voters]
     coming = [each.member for each in (move.target,) if each and each.member not in voters]
@@ -55,7 +57,7 @@ def next_step(move: Move, view: LeaderView) -> NextStep:
     if move.undo and (coming or move.target is None):
         return _undo(coming, view)
     if move.undo and move.target and move.target.member not in view.live:
-        # A single replica moves by way of two voters.  The new one has died in between.
+        # A single replica moves by way of two voters, and the new one has died in between.
         return NextStep(MoveStep.SWAP, ConfChange(remove=[move.target.member], transition="joint"))
     for target in coming:
         if target not in learners:
@@ -70,19 +72,20 @@ def next_step(move: Move, view: LeaderView) -> NextStep:
         silent = ", ".join(sorted(map(node_of, after - view.live)))
         return NextStep(MoveStep.SWAP, why=f"it would have no majority without {silent}")
     if view.leader in going:
-        # A leader that removes itself leaves an election behind.
-        if view.heirs:
-            return NextStep(MoveStep.LEAD, heir=view.heirs[0])
-        going = []  # the only voter: the target joins it first
-    # Always joint: so a majority of the old voters knows of every change.
+        # A leader that removed itself would cause an election, so it hands over first.
+        if view.transferees:
+            return NextStep(MoveStep.LEAD, transferee=view.transferees[0])
+        going = []  # the leader is the only voter, so the target is added first
+    # The change is always joint, so that a majority of the old voters knows of it.
     return NextStep(MoveStep.SWAP, ConfChange(voters=coming, remove=going, transition="joint"))
 
 
 def _undo(coming: list[str], view: LeaderView) -> NextStep:
+    """Return the next step of rolling back a move whose voters have not been swapped."""
     if coming and coming[0] in view.membership.learners:
         return NextStep(MoveStep.LEARN, ConfChange(remove=coming))
     if view.is_sealed:
         return NextStep(MoveStep.DELETE)
-    # In Multi-Paxos a later leader can revive a change that an earlier one left on a minority.  A
-    # change to the same voters fills every slot in which one may lie.
+    # In Multi-Paxos, a later leader can revive a change that an earlier one left on a minority. A
+    # change to the same voters fills every slot in which such a change may lie.
     return NextStep(MoveStep.LEARN, ConfChange(voters=[view.leader], transition="joint"))

@@ -1,10 +1,13 @@
-"""Throttles the snapshots that one node sends for moves.  No clock, no I/O.
+"""Limits the rate at which one node sends snapshots for replica moves.
 
-Only pieces for the target of a move wait here.  Heartbeats and entries pass them, so waiting causes
-no election.  A voter that has fallen behind is never slowed down or paused.
+`SnapshotThrottle` decides when a chunk may leave, and has no clock or I/O. `ThrottledSender`
+connects it to the event loop and the peers.
 
-A core sends its window of pieces again when it sees no progress.  Such a piece replaces the one
-that waits, so each stream holds one window, and the wire carries each piece once.
+Only chunks for the target of a move wait here. Heartbeats and entries overtake them, so waiting
+causes no election. A snapshot for a voter that has fallen behind is never slowed down or paused.
+
+A consensus core resends its window of chunks when it sees no progress. A resent chunk replaces the
+one that is waiting, so each stream holds one window, and the network carries each chunk once.
 """
 
 from __future__ import annotations
@@ -18,55 +21,65 @@ from ringleader.limits import MOVE_BURST_BYTES, MOVE_RATE_MIN
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.peers.peers import Peers
 
-#: While pieces wait.  With `limits.MOVE_BURST_BYTES`, it caps the rate at about 260 MB/s.
+#: How often waiting chunks are released. With `limits.MOVE_BURST_BYTES`, this caps the rate at
+#: about 260 MB/s.
 _RELEASE_PERIOD_S: Final = 0.004
 _OBSERVE_PERIOD_S: Final = 1.0
-#: A piece that left this recently is taken to be on its way.
+#: A chunk that was sent this recently is assumed to be in flight, and is not sent again.
 _UNDER_WAY_S = 0.5
-#: Fewer commands have no 99th percentile.
+#: The fewest writes from which a 99th percentile is computed.
 _SAMPLES_MIN = 100
-#: What is left of the usual latencies' weight after each observation.
+#: The factor by which the baseline of latencies decays at each observation.
 _MEMORY = 0.95
 
 
 @dataclass(slots=True)
 class _Stream:
+    """The chunks of one snapshot for one target."""
+
     #: The snapshot's index and checksum.
     name: tuple[int, int] = (0, 0)
-    #: Both by offset: the pieces that wait, and when the latest ones left.
+    #: The chunks that are waiting, and the times at which recent ones were sent, both by offset.
     waiting: dict[int, SnapshotChunk] = field(default_factory=dict)
     left_s: dict[int, float] = field(default_factory=dict)
 
 
 class SnapshotThrottle:
-    """A token bucket that the streams take turns at."""
+    """A token bucket that limits the snapshots of all moves from this node, served round-robin."""
 
     def __init__(self) -> None:
-        #: Bytes per second: what the policy allows, and what the latencies allow of that.
+        #: The rate that the policy allows, and the current rate, which high latencies may lower.
+        #: Both are in bytes per second.
         self._rate_max = self.rate = 0.0
         self._is_paused = False
-        #: By group and target.  The first has the next turn.
+        #: The streams by group and target. The first one is served next.
         self._streams: dict[tuple[int, object], _Stream] = {}
-        #: A piece leaves whole, so this may be negative.
+        #: A chunk is never divided, so the credit may become negative.
         self._credit_bytes = 0.0
         self._filled_s = 0.0
-        self._is_calm = True
+        self._is_idle = True
         self._has_sent = False
         self._counts: Sequence[int] = ()
         self._usual: list[float] = []
 
     def use(self, map: ClusterMap) -> None:
-        """Follow a map's policy and moves.  Pieces of moves that have ended are dropped."""
+        """Take the rate limit and the moves from a new cluster map.
+
+        Waiting chunks of moves that have ended are dropped.
+        """
         keys = [(group.number, move.target.member) for group, move in map.moves() if move.target]
         self._streams = {key: self._streams.get(key) or _Stream() for key in keys}
         self._is_paused = map.policy.paused
         is_busy = keys or any(job.state == "running" for job in map.jobs.values())
-        self._is_calm = self._is_paused or not is_busy
-        if self._is_calm or self._rate_max != map.policy.rate:
+        self._is_idle = self._is_paused or not is_busy
+        if self._is_idle or self._rate_max != map.policy.rate:
             self._rate_max = self.rate = map.policy.rate
 
     def holds(self, group: int, chunk: SnapshotChunk, now_s: float) -> bool:
-        """Take a piece, if it belongs to a move."""
+        """Take over a snapshot chunk if it is for the target of a move, and return whether it is.
+
+        If the result is False, the caller sends the chunk itself.
+        """
         stream = self._streams.get((group, chunk.to))
         if stream is None:
             return False
@@ -79,15 +92,18 @@ class SnapshotThrottle:
 
     @property
     def has_work(self) -> bool:
-        """Whether pieces wait only for time to pass."""
+        """Return whether chunks are waiting to be sent, and moves are not paused."""
         return not self._is_paused and any(each.waiting for each in self._streams.values())
 
     def release(self, now_s: float) -> list[tuple[int, SnapshotChunk]]:
-        """The pieces that may leave now, with their groups: about `MOVE_BURST_BYTES` at most."""
+        """Dequeue and return the chunks that the rate limit allows now, each with its group.
+
+        One call returns at most about `MOVE_BURST_BYTES`.
+        """
         earned_bytes = (now_s - self._filled_s) * self.rate
         self._credit_bytes = min(self._credit_bytes + earned_bytes, MOVE_BURST_BYTES, self.rate)
         self._filled_s = now_s
-        pieces = []
+        chunks = []
         while self._credit_bytes > 0 and self.has_work:
             key = next(key for key, each in self._streams.items() if each.waiting)
             stream = self._streams[key] = self._streams.pop(key)
@@ -95,21 +111,24 @@ class SnapshotThrottle:
             stream.left_s[chunk.offset] = now_s
             self._credit_bytes -= len(chunk.data)
             self._has_sent = True
-            pieces.append((key[0], chunk))
-        return pieces
+            chunks.append((key[0], chunk))
+        return chunks
 
     def observe(self, counts: Sequence[int]) -> None:
-        """Halve the rate if the p99 is above twice that before the job, and else raise it again.
+        """Adapt the snapshot rate to the latency of this node's writes. Call this once a second.
+
+        The rate is halved if the 99th percentile is more than twice what it was before the moves
+        began. Otherwise it is doubled, up to the policy's limit.
 
         Args:
-            counts: `metrics.Latencies.counts` of this node's writes, about once a second.
+            counts: the histogram of the latencies of all writes so far (`Latencies.counts`).
         """
         if not self._counts:
             self._counts, self._usual = [0] * len(counts), [0.0] * len(counts)
         recent = [now - before for now, before in zip(counts, self._counts, strict=True)]
         self._counts = list(counts)
         has_sent, self._has_sent = self._has_sent, False
-        if self._is_calm:
+        if self._is_idle:
             self._usual = [_MEMORY * a + b for a, b in zip(self._usual, recent, strict=True)]
         elif has_sent and _p99_us(recent) > 2 * _p99_us(self._usual) > 0:
             self.rate = min(self._rate_max, max(self.rate / 2, MOVE_RATE_MIN))
@@ -118,7 +137,11 @@ class SnapshotThrottle:
 
 
 class ThrottledSender:
-    """`write_counts` is the live histogram for `SnapshotThrottle.observe`."""
+    """Intercepts the snapshot chunks of moves on their way to peers, and sends them throttled.
+
+    Args:
+        write_counts: the histogram of this node's write latencies, which its owner keeps updating.
+    """
 
     def __init__(self, peers: Peers, write_counts: Sequence[int]) -> None:
         self.throttle = SnapshotThrottle()
@@ -130,27 +153,30 @@ class ThrottledSender:
         peers.defer_chunk = self._holds
 
     def use(self, map: ClusterMap) -> None:
-        """As `SnapshotThrottle.use`."""
+        """Take the rate limit and the moves from a new cluster map, and resume sending."""
         self.throttle.use(map)
         self._schedule()
 
     def poll(self) -> None:
-        """Call it several times a second."""
+        """Adapt the rate to the write latencies once a second. Call this several times a second."""
         if (now_s := self._loop.time()) >= self._observed_s + _OBSERVE_PERIOD_S:
             self._observed_s = now_s
             self.throttle.observe(self._write_counts)
 
     def _holds(self, group: int, chunk: SnapshotChunk) -> bool:
+        """Offer a chunk to the throttle, and return whether the throttle has taken it over."""
         holds = self.throttle.holds(group, chunk, self._loop.time())
         self._schedule()
         return holds
 
     def _schedule(self) -> None:
+        """Set the timer for the next release if chunks are waiting."""
         if not self._is_due and self.throttle.has_work:
             self._is_due = True
             self._loop.call_later(_RELEASE_PERIOD_S, self._release)
 
     def _release(self) -> None:
+        """Send the chunks that the rate limit allows now."""
         self._is_due = False
         for group, chunk in self.throttle.release(self._loop.time()):
             self._peers.send(group, [chunk], may_wait=False)
@@ -159,7 +185,10 @@ class ThrottledSender:
 
 
 def _p99_us(counts: Sequence[float]) -> float:
-    """Of buckets for powers of two, interpolated; 0 if there are too few commands."""
+    """Return the 99th percentile of a histogram with buckets for powers of two, interpolated.
+
+    Return 0 if there are too few samples.
+    """
     if sum(counts) < _SAMPLES_MIN:
         return 0.0
     above, at = sum(counts) / 100, len(counts) - 1

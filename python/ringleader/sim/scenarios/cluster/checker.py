@@ -1,6 +1,6 @@
-"""What is committed in a simulated cluster, and the checks after every event.
+"""Tracks what is committed in a simulated cluster, and checks the invariants after every event.
 
-Numbers from 12 on mean what they do in `sim.checker`.
+The invariants from number 12 on correspond to those in `sim.checker`.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ INVARIANTS: Final = {
     2: "no move crowds a zone, except on the way to a goal that had no free zone",
     3: "one map for each epoch; moves keep their limits; a group's members are those of the map",
     4: "a replica is deleted only after its group has confirmed that it is out",
-    5: "no life is used twice, and no member comes back with an empty disk",
+    5: "no replica id is used twice, and no member comes back with an empty disk",
     6: "a term has one leader, and a shard's replicas end with the same keys: those of its slots",
     7: "if nothing fails, clients get no errors but those of a change of leader",
     8: "the status is healthy only if every replica works and is up to date, and calls a stop safe "
     "only if every group keeps a majority of such replicas",
-    9: "the admin key in force was in no map that a removed node belonged to",
+    9: "the current admin key was in no map that a removed node belonged to",
     10: "a replica is taken to have lost entries only if its disk was put back",
     12: "after healing, the goal is reached, nothing is left over, and every client is answered",
     13: "the history is linearizable, and a connection's commands take effect in order",
@@ -47,24 +47,30 @@ INVARIANTS: Final = {
 }
 #: The design allows a new voter to lack this many entries.
 BEHIND_MAX: Final = 16
-#: A leader may take a silent member for live for this many election timeouts.
+#: A leader may regard a silent member as live for this many election timeouts.
 SILENT_ELECTIONS: Final = 3
-#: A plan may rest on a suspicion of this age.
+#: A plan may assume that a node is down for this long after a coordinator last thought so.
 SUSPECT_US: Final = 10_000_000
 
 
 @dataclass(slots=True)
 class GroupRecord:
-    """One group.
+    """What the checker has observed about one consensus group.
 
-    commit, membership  the newest that any replica knew to be committed.
-    cores       the last core of each life, even if its process has ended.
-    entered     for each life that ever was a member: the commit index before that.
-    since       the last entry that the present voters have from the former ones.
-    alone       the member that a leader has proposed as the only voter, in this move.
-    disks       on which each life last began.
-    rolled_back the members that lost entries when their disk was put back.
-    heard_us    (member, node) -> when the member last got a message from there.
+    Attributes:
+        commit, membership: the newest that any replica knew to be committed.
+        first_epoch: the epoch of the first map that had the group.
+        since: the index of the last entry that the present voters inherited from the former ones.
+        alone: the member that a leader has proposed as the only voter during the current move.
+        leaders: the leader of each term.
+        cores: the last core of each replica, even if its process has ended.
+        entered: for each replica that ever was a member, the commit index before it became one.
+        disks: the disk on which each replica last started.
+        heard_us: by member and node, when the member last got a message from that node.
+        replica_ids: the replica ids that the group has used.
+        rolled_back: the members that lost entries when their disk was rolled back.
+        confirmed_out: the replicas whose removal a leader has confirmed.
+        steps: the steps that the current move has reached.
     """
 
     commit: int = 0
@@ -85,13 +91,16 @@ class GroupRecord:
 
 
 def crowding(map: ClusterMap, names: Iterable[str]) -> int:
-    """How many of these nodes are not the first in their zone."""
+    """Return how many of these nodes share their zone with an earlier one in the list."""
     zones = [(map.nodes[name].dc, map.nodes[name].zone) for name in names]
     return len(zones) - len(set(zones))
 
 
 def with_room(map: ClusterMap, names: tuple[str, ...]) -> list[str]:
-    """The nodes in free zones of the datacenters in which `names` share a zone."""
+    """Return the nodes in unused zones of each datacenter in which the named nodes share a zone.
+
+    Nodes that are leaving or have no weight are left out.
+    """
     zones = Counter((map.nodes[name].dc, map.nodes[name].zone) for name in names)
     crowded = {dc for (dc, _), count in zones.items() if count > 1}
     return [
@@ -103,14 +112,16 @@ def with_room(map: ClusterMap, names: tuple[str, ...]) -> list[str]:
 
 
 class ClusterChecker:
-    """Believes no agent: it looks at cores, and at what they apply.
+    """Checks the invariants of a simulated cluster by observing its consensus cores directly.
+
+    It trusts nothing that an agent says.
 
     Attributes:
-        map: the newest committed one.
-        suspected_us: when a coordinator last took each node for down.
-        reported_us: when each process, by its boot number, made its reports.
-        on_step: is told when a move reaches a step for the first time.
-        on_leader: is told the group and the node of each new leader.
+        map: the newest committed cluster map.
+        suspected_us: when a coordinator last regarded each node as down.
+        reported_us: the times at which each process made its reports, by its boot id.
+        on_step: is called when a move reaches a step for the first time.
+        on_leader: is called with the group and the node of each new leader.
     """
 
     def __init__(self, clock: Clock, election_us: int) -> None:
@@ -127,9 +138,11 @@ class ClusterChecker:
         self._maps = [EMPTY]
 
     def note(self, *words: object) -> None:
+        """Add an event to the story that is printed if the run fails."""
         self.story.append((self.clock.now_us, words))
 
     def violate(self, number: int, text: str) -> NoReturn:
+        """Fail the run: raise InvariantViolation for this invariant, with the recent events."""
         now_s = self.clock.now_us / 1e6
         story = (f"{at / 1e6:12.6f}  {' '.join(map(str, words))}" for at, words in self.story)
         raise InvariantViolation(
@@ -140,12 +153,16 @@ class ClusterChecker:
         )
 
     def leader(self, number: int) -> str:
-        """The node that was elected last, or ""."""
+        """Return the node that was last elected to lead a group, or "" if none was."""
         leaders = self.groups[number].leaders if number in self.groups else {}
         return node_of(leaders[max(leaders)]) if leaders else ""
 
     def reach(self, number: int, step: MoveStep, by: NodeId | None = None) -> None:
-        """A group's move is at this step, provided that `by` is its source or target."""
+        """Record that a group's move has reached a step, unless it has before or is being undone.
+
+        If `by` is given, it must be the move's source for the step LEAD, and its target for any
+        other step.
+        """
         move = self.map.groups[number].move if number in self.map.groups else None
         if move is None or move.undo or step in self.groups[number].steps:
             return
@@ -154,6 +171,7 @@ class ClusterChecker:
             self._reach(number, move, step)
 
     def _reach(self, number: int, move: Move, step: MoveStep) -> None:
+        """Count a step of a move, and call `on_step`."""
         self.groups[number].steps.add(step)
         self.coverage[f"step {step.value}: {step.name.lower().replace('_', ' ')}"] += 1
         self.on_step(number, move, step)
@@ -161,11 +179,12 @@ class ClusterChecker:
     # --- the map --------------------------------------------------------------------------------
 
     def used(self, node: str, new: ClusterMap) -> None:
+        """Check that a cluster map which a node uses is one that was committed."""
         if new.epoch > self.map.epoch or new != self._maps[new.epoch]:
             self.violate(3, f"{node} has a map of epoch {new.epoch} that was never committed")
 
     def applied(self, node: str, new: ClusterMap) -> None:
-        """A replica of the map group has executed a command."""
+        """Record and check the map that a replica of the map group has after applying a command."""
         old = self.map
         if new.epoch != old.epoch + 1:
             self.used(node, new)
@@ -190,6 +209,7 @@ class ClusterChecker:
                 self.coverage[f"jobs {job.state}: {job.kind}"] += 1
 
     def _changed(self, old: GroupDescriptor, new: GroupDescriptor) -> None:
+        """Check a change of one group in the map: its members, its goal, and its move."""
         self._check_members(new.number)
         before, after = ((it.source, it.target) if it else None for it in (old.move, new.move))
         if old.move and before != after:
@@ -209,6 +229,7 @@ class ClusterChecker:
             self._begun(new, new.move)
 
     def _check_handed_over(self, group: GroupDescriptor) -> None:
+        """Check that a majority of the new voters holds the log when a move ends."""
         record, members = self.groups[group.number], [each.member for each in group.replicas]
         held = {id: core.log.last for id, core in record.cores.items()}
         lacking = [id for id in members if held.get(id, 0) < record.since]
@@ -221,6 +242,7 @@ class ClusterChecker:
             )
 
     def _begun(self, group: GroupDescriptor, move: Move) -> None:
+        """Check that a new move respects pauses, limits and zones, and has an unused replica id."""
         map, record = self.map, self.groups[group.number]
         if map.policy.paused:
             self.violate(3, f"{GroupText(group)}: the move begins during a pause")
@@ -230,9 +252,7 @@ class ClusterChecker:
                 self.violate(3, f"{own.node} is the {side} of {busy.count(own.node)} moves")
         if move.target:
             if move.target.replica_id in record.replica_ids:
-                self.violate(
-                    5, f"{GroupText(group)}: life {move.target.replica_id} was used before"
-                )
+                self.violate(5, f"{GroupText(group)}: id {move.target.replica_id} was used before")
             record.replica_ids.add(move.target.replica_id)
             after = [each.node for each in (*group.replicas, move.target) if each != move.source]
             if crowding(map, after) > max(crowding(map, group.nodes), crowding(map, group.goal)):
@@ -241,6 +261,7 @@ class ClusterChecker:
         self.reach(group.number, MoveStep.MAKE)
 
     def _check_members(self, number: int) -> None:
+        """Check that a group's committed membership agrees with the map."""
         group, now = self.map.groups.get(number), self.groups[number].membership
         if group is None or not now.voters:
             return
@@ -258,6 +279,7 @@ class ClusterChecker:
     # --- replicas -------------------------------------------------------------------------------
 
     def started(self, number: int, core: Any, disk: str) -> None:
+        """Record that a replica starts, and check that it was not wiped or written off before."""
         record, id = self.groups.setdefault(number, GroupRecord()), core.id
         if id in record.entered and record.disks.get(id, disk) != disk:
             self.violate(5, f"{id} of {title(number)} begins again on an empty disk")
@@ -267,7 +289,7 @@ class ClusterChecker:
         record.cores[id], record.disks[id] = core, disk
 
     def after(self, number: int, core: Any) -> None:
-        """An event may have changed this core."""
+        """Record and check a replica's leadership, commits and membership after an event."""
         record = self.groups[number]
         if core.role_number == LEADER and record.leaders.get(core.term) != core.id:
             if (other := record.leaders.setdefault(core.term, core.id)) != core.id:
@@ -296,7 +318,7 @@ class ClusterChecker:
                     self._check_members(number)
 
     def proposed(self, number: int, core: Any, old: Membership, change: ConfChange) -> None:
-        """A leader has proposed a change of membership."""
+        """Check a leader's proposed membership change: new voters must be live and caught up."""
         record, said = self.groups[number], f"{core.id} proposes {change} in {title(number)}"
         self.note(said)
         if change.learners:
@@ -320,18 +342,19 @@ class ClusterChecker:
         self.reach(number, MoveStep.SWAP)
 
     def dropped(self, number: int, id: NodeId) -> None:
+        """Check that a replica is deleted only after a leader has confirmed its removal."""
         record = self.groups[number]
         self.note(id, "drops", title(number))
         self.coverage["replicas dropped"] += 1
         if id in record.membership.members:
             self.violate(4, f"{id} drops {title(number)}, which has {record.membership}")
         if id not in record.confirmed_out:
-            self.violate(4, f"{id} drops {title(number)} without the word of a leader")
+            self.violate(4, f"{id} drops {title(number)} without a leader's confirmation")
 
 
 @dataclass(slots=True)
 class GroupText:
-    """A group of the map in words, which are made only for a failure."""
+    """Describes a group of the map as text. The text is built only when a failure is printed."""
 
     group: GroupDescriptor
 

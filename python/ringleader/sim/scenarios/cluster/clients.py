@@ -1,7 +1,7 @@
-"""Clients that append to keys and read them, through any node's router.
+"""Simulates clients that append to keys and read them, through the router of any node.
 
-Each write appends a word of its own.  So a key's last value tells which writes took effect, how
-often, and in which order: no outcome stays unknown to the check.
+Each write appends a unique word. So a key's final value tells which writes took effect, how often,
+and in which order, and the check knows the outcome of every write.
 """
 
 from __future__ import annotations
@@ -19,16 +19,19 @@ from ringleader.sim.linearizability import Operation, RegisterModel, check
 from ringleader.sim.scenarios.cluster.checker import ClusterChecker
 from ringleader.sim.scenarios.cluster.computer import Computer, Site
 
-#: One in each sixteenth of the slots, so that both halves of a split have some.
+#: One key in each sixteenth of the slots, so that both halves of a split have keys.
 KEYS: Final = sorted({slot_of(key := b"k%d" % (7 * at)) >> 10: key for at in range(99)}.values())
-#: The longest pause of a client, drawn for each run.  With the last one, shards rest.
+#: The choices for a client's longest pause, drawn once per run. With the last one, shards quiesce.
 THINK_US: Final = (600_000, 1_200_000, 6_000_000)
 POLL_US: Final = 100_000
 
 
 @dataclass(slots=True)
 class ClientCall:
-    """An APPEND of `word`, or a GET.  `after` was sent just before it, on the same connection."""
+    """One command of a simulated client and its reply: an APPEND of `word`, or a GET without one.
+
+    `after` is the command that was sent just before this one on the same connection.
+    """
 
     checker: ClusterChecker
     client: int
@@ -45,16 +48,21 @@ class ClientCall:
 
     @property
     def is_ok(self) -> bool:
+        """Return whether the command has a reply that is not an error."""
         return not isinstance(self.reply, ReplyError)
 
     def resolve(self, reply: Any) -> None:
+        """Record the command's reply. A second reply violates an invariant."""
         if self.returned_us is not None:
             self.checker.violate(15, f"{self} is answered again: {reply!r}")
         self.reply, self.returned_us = reply, self.checker.clock.now_us
 
 
 class AppendClients:
-    """Each client sends a few commands at once, and waits for their replies or its node's end."""
+    """The simulated clients of a run, which send APPEND and GET and check the replies.
+
+    Each client pipelines a few commands, and waits until they are answered or its node stops.
+    """
 
     def __init__(self, site: Site, count: int) -> None:
         self.site = site
@@ -62,19 +70,22 @@ class AppendClients:
         self.think_us = self.random.choice(THINK_US)
         self.calls: list[ClientCall] = []
         self.is_stopped = False
-        #: By client: the node, its boot, the connection, and the last commands.
+        #: By client: its node, that node's boot number, its connection, and its last commands.
         self._open: dict[int, tuple[Computer, int, Origin, list[ClientCall]]] = {}
         for client in range(count):
             site.clock.after(self.random.randrange(THINK_US[0]), self._act, client)
 
     def _waits(self, client: int) -> list[ClientCall]:
+        """Return a client's unanswered commands, unless their process has stopped."""
         node, boot, _, calls = self._open[client]
         return [it for it in calls if it.returned_us is None and node.up and node.boot == boot]
 
     def waiting(self) -> list[ClientCall]:
+        """Return the commands of all clients that a running process has yet to answer."""
         return [call for client in self._open for call in self._waits(client)]
 
     def _act(self, client: int) -> None:
+        """Send a client's next commands unless it is waiting, and schedule its next action."""
         random, running = self.random, self.site.running()
         if self.is_stopped:
             return
@@ -88,10 +99,14 @@ class AppendClients:
         self.site.clock.after(random.randrange(self.think_us), self._act, client)
 
     def burst(self, node: Computer, random: Random) -> None:
+        """Send eight pipelined writes of a random key to a node, from a new client."""
         self.send(-len(self.calls) - 1, node, random.choice(KEYS), [True] * 8)
 
     def send(self, client: int, node: Computer, key: bytes, writes: list[bool]) -> list[ClientCall]:
-        """Pipeline these writes and reads of one key, a few ms apart."""
+        """Pipeline commands for one key, up to 30 ms apart, and return them.
+
+        Each True in `writes` is an APPEND, and each False is a GET.
+        """
         old, site = self._open.get(client), self.site
         origin = old[2] if old and old[:2] == (node, node.boot) else Origin(0.0)
         calls: list[ClientCall] = []
@@ -109,6 +124,7 @@ class AppendClients:
         return calls
 
     def _execute(self, node: Computer, origin: Origin, call: ClientCall) -> None:
+        """Hand one command to a node's router."""
         args = [b"APPEND", call.key, call.word] if call.word else [b"GET", call.key]
         router = node.process.router
         number = router.shard_of_slot[slot_of(call.key)]
@@ -117,7 +133,9 @@ class AppendClients:
             call.resolve(reply)
 
     def check(self, values: dict[bytes, bytes]) -> None:
-        """Check all calls against the keys' last values."""
+        """Check the history of all commands against the keys' final values, and for
+        linearizability.
+        """
         checker, history = self.site.checker, []
         for call in self.calls:
             if call.word:
@@ -148,6 +166,7 @@ class AppendClients:
             checker.violate(13, str(verdict))
 
     def _check_error(self, call: ClientCall) -> None:
+        """Count an error reply, and fail the run if no fault or election explains it."""
         site = self.site
         site.checker.coverage[f"replies -{call.reply.text.split()[0]}"] += 1
         is_bootstrapped = call.invoked_us > 3 * site.election_us
@@ -155,10 +174,11 @@ class AppendClients:
             site.checker.violate(7, f"{call} is refused")
 
     def _operation(self, call: ClientCall, what: tuple[object, ...], result: object) -> Operation:
+        """Convert a command for the linearizability checker. A failed one stays open until now."""
         returned_us = call.returned_us if call.is_ok else self.site.clock.now_us
         return Operation(call.client, call.key, what, result, call.invoked_us, returned_us)
 
 
 def _end(call: ClientCall) -> int:
-    """The length of the value after a call."""
+    """Return the length of the key's value after a successful command."""
     return int(call.reply) if call.word else len(call.reply or b"")

@@ -1,4 +1,4 @@
-"""What outlives a node's process: its disk and clock, and the site at which it stands."""
+"""Simulates what outlives a node's process: its disk, its clock and its environment."""
 
 from __future__ import annotations
 
@@ -19,16 +19,18 @@ from ringleader.sim.profiles import Faults, Profile
 from ringleader.sim.scenarios.cluster.checker import ClusterChecker
 from ringleader.storage.files import Done
 
-#: For every profile: a move takes seconds anyway, and ticks are much of a run's cost.
+#: The length of a tick in every profile. A move takes seconds anyway, and ticks are much of a run's
+#: cost.
 TICK_US: Final = 50_000
 
 
 class Site:
-    """What the nodes of a run share.
+    """The environment that all simulated nodes share: clock, network, settings and checker.
 
     Attributes:
-        make_process: makes a computer's `process.Process`.
-        draft: the first map.
+        make_process: creates the `process.Process` of a computer.
+        draft: the map with which the cluster is bootstrapped.
+        is_healed: the faults of the run have ended.
         is_calm: nothing fails in this run.
     """
 
@@ -55,7 +57,8 @@ class Site:
         self.is_calm = {*faults.parts} <= {"membership"}
         random = Random(f"{seed}:site")
         drawn: Any = self.family.draw_config(profile, faults, random)
-        # As in a real node, but small enough that a few keys take several pieces and segments.
+        # These settings are like a real node's, but small enough that a few keys need several
+        # snapshot chunks and log segments.
         self.config = type(drawn)(
             election_ticks=profile.election_ticks,
             heartbeat_ticks=3,
@@ -70,34 +73,42 @@ class Site:
         self.segment_bytes = random.choice((4000, 50_000, 2**20))
 
     def running(self) -> list[Computer]:
+        """Return the computers whose process is running."""
         return [node for node in self.nodes.values() if node.up]
 
 
 class _Disk(SimDisk):
-    """The end of a sync is an event of the process.  Healing skips a disk that hangs for good."""
+    """A simulated disk whose syncs end as events of its process, and that can hang forever."""
 
     run: Callable[..., None]
     hangs_for_good = False
 
     def resume(self) -> None:
+        """Let a hung disk continue, unless it hangs forever."""
         if not self.hangs_for_good:
             super().resume()
 
     def sync(self, name: str, done: Done) -> None:
+        """Make a file durable, and call `done` as an event of the process."""
         super().sync(name, partial(self.run, done))
 
     def sync_names(self, done: Done) -> None:
+        """Make the directory durable, and call `done` as an event of the process."""
         super().sync_names(partial(self.run, done))
 
 
 class Computer:
-    """One node.  `sim.nemesis` treats it as a `SimNode`.
+    """The simulated machine of one node, which starts, runs and crashes the node's processes.
 
-    kept, keeping   the agent's durable state, and the one being written.
-    orders          all that were sent to it, with their senders.
-    rollback        the fault that has put its disk back, until the node knows of that.
-    lost            it never starts again.
-    crash_countdown            steps of turns until it crashes; -1: never.
+    `sim.nemesis` treats it as a `SimNode`.
+
+    Attributes:
+        saved_state, saving_state: the agent's durable state, and the state that is being written.
+        orders: every encoded move order that was sent to this node, with its sender.
+        rollback: the fault that has rolled back the disk, until the node has noticed that.
+        lost: the node never starts again.
+        boot: the number of processes that have been started.
+        crash_countdown: how many more crash points the process passes, or -1 for no crash.
     """
 
     def __init__(self, site: Site, name: str, dc: str, saved_state: AgentState) -> None:
@@ -126,18 +137,21 @@ class Computer:
 
     @property
     def is_broken(self) -> bool:
-        """Whether the node has to be replaced or removed."""
+        """Return whether the node is lost or its disk hangs forever, so that it must be removed."""
         return self.lost or self.disk.hangs_for_good
 
     def hang_for_good(self) -> None:
-        """Let no sync finish any more.  The process goes on, and answers its peers."""
+        """Make the disk hang forever. The process keeps running, and answers its peers."""
         self.site.checker.note(self.id, "has a disk that hangs for good")
         self.site.checker.coverage["disks hung for good"] += 1
         self.disk.hangs_for_good = True
         self.disk.hang()
 
     def start(self, boot: int = 0) -> None:
-        """Start a process, unless another has started since the one numbered `boot`."""
+        """Start a process, unless another one has started since the one numbered `boot`.
+
+        The start is delayed while the disk hangs or is full. A damaged disk is wiped first.
+        """
         site = self.site
         if self.up or self.lost or boot != self.boot:
             return
@@ -160,11 +174,12 @@ class Computer:
         self.run(process.start)
 
     def connect(self) -> None:
-        """Give the process its ticks and its frames."""
+        """Start to deliver clock ticks and network frames to the process."""
         self.ticker = Ticker(self.clock, TICK_US, partial(self.run, self.process.tick))
         self.site.network.attach(self.id, partial(self.run, self.process.receive))
 
     def crash(self, down_us: int) -> None:
+        """Kill the process, and restart it after `down_us`. Unsynced writes may be lost."""
         if not self.up:
             return
         site = self.site
@@ -183,7 +198,7 @@ class Computer:
         site.clock.after(down_us + 1, self.start, self.boot)
 
     def wipe(self) -> None:
-        """Prepare a start with `--refetch`, with or without the old map."""
+        """Erase the disk as for a start with `--refetch`. The old map is kept at random."""
         self.site.checker.note(self.id, "loses its disk")
         self.site.checker.coverage["disks lost"] += 1
         self.disk.wipe()
@@ -194,12 +209,12 @@ class Computer:
         )
 
     def revive(self) -> None:
-        """Start a node that was thought to be gone for good."""
+        """Start a node again that was thought to be lost forever."""
         self.lost = False
         self.start(self.boot)
 
-    def burns(self) -> bool:
-        """Count one step.  Returns whether the process has crashed at it."""
+    def counts_down_to_crash(self) -> bool:
+        """Pass one possible crash point, and return whether the process has crashed there."""
         self.crash_countdown -= 1
         if self.crash_countdown < 0:
             self.site.checker.coverage["crashes inside a turn"] += 1
@@ -207,7 +222,10 @@ class Computer:
         return not self.up
 
     def run(self, call: Callable[..., object], *arguments: object) -> None:
-        """One event of the process, and the turn after it."""
+        """Run a function as one event of the process, followed by a turn of its event loop.
+
+        Nothing runs if the process is down. An exception violates an invariant.
+        """
         if self._is_busy:
             call(*arguments)
         elif self.up:
@@ -226,9 +244,10 @@ class Computer:
             self._is_busy = False
 
     def later(self, delay_us: int, call: Callable[..., object], *arguments: object) -> None:
-        """`run` after a time, if the same process still runs."""
+        """Run a function as an event after a delay, if the same process is still running then."""
         self.site.clock.after(delay_us, self._run_in, (self.boot, call, arguments))
 
     def _run_in(self, event: tuple[int, Callable[..., object], tuple[object, ...]]) -> None:
+        """Run a delayed event, unless the process that scheduled it has been replaced."""
         if event[0] == self.boot:
             self.run(event[1], *event[2])

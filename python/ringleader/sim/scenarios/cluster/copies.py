@@ -1,9 +1,9 @@
-"""Copies of some node directories are started at other addresses, while the original runs.
+"""Simulates copies of data directories that start at other addresses while the original runs.
 
-A copy has no logs and no handshakes here.  It has the map of a real node, and the real rules of
-`runtime.membership.map.relocation` decide whether it dials, and whether its map is taken.  A copy
-that dials
-is assumed to have put its addresses into its map.  A node that takes that map breaks invariant 3.
+A copy has no logs and no handshakes here. It has the map of a real node, and the real rules of
+`runtime.membership.map.relocation` decide whether it dials, and whether its map is accepted. A copy
+that dials is assumed to have put its addresses into its map. A node that accepts that map breaks
+invariant 3, which allows only one map for each epoch.
 """
 
 from __future__ import annotations
@@ -23,13 +23,14 @@ COPIES_PER_RUN: Final = 40
 
 
 def plan(site: Site, end_us: int) -> None:
-    """Start copies at random times until `end_us`."""
+    """Schedule copies of nodes to start at random times until `end_us`."""
     random = Random(f"{site.seed}:copies")
     for _ in range(COPIES_PER_RUN):
         site.clock.after(random.randrange(max(1, end_us)), lambda _: _start(site, random))
 
 
 def _start(site: Site, random: Random) -> None:
+    """Copy some random nodes to new addresses, and offer their map to the nodes that they dial."""
     # Stopped nodes are preferred, because then no connection protects the original.
     stopped = [node for node in site.nodes.values() if not node.up and random.randrange(2)]
     source = random.choice(stopped or [*site.nodes.values()])
@@ -53,11 +54,12 @@ def _start(site: Site, random: Random) -> None:
 
 
 def _is_connected(node: Computer, names: Sequence[str]) -> bool:
+    """Return whether a node is connected to any of the named nodes."""
     return any(map(node.process.wire.connected, names))
 
 
 def _offer(node: Computer, offered: ClusterMap) -> None:
-    """Hand a visitor's map to a node, as `runtime.membership.admin_server` does."""
+    """Offer a copy's map to a node, with the check that `AdminServer` makes."""
     if (own := node.process.agent.map) is None:
         return
     node.site.checker.coverage["maps of copies offered"] += 1

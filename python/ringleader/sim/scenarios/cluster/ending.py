@@ -1,4 +1,4 @@
-"""What must hold once a healed cluster has come to rest."""
+"""Checks what must hold once the faults have ended and the cluster has settled."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ringleader.sim.scenarios.cluster.computer import Computer, Site
 
 
 def unfinished(site: Site) -> Iterator[str]:
-    """The work that the cluster has not done yet."""
+    """Yield a description of each move, job or cleanup that the cluster has not finished yet."""
     map = site.checker.map
     if not map.epoch:
         yield "there is no map"
@@ -30,6 +30,7 @@ def unfinished(site: Site) -> Iterator[str]:
 
 
 def _leftovers(node: Computer) -> Iterator[str]:
+    """Yield each way in which a node's saved map and replicas differ from the committed map."""
     map, process = node.site.checker.map, node.process
     due = {number: own.replica_id for number, it in map.groups.items() if (own := it.on(node.id))}
     held = {number: each.replica_id for number, each in node.saved_state.held.items()}
@@ -39,8 +40,11 @@ def _leftovers(node: Computer) -> Iterator[str]:
         yield f"{node.id} should hold {due}, but has {held}, and logs of {process.wal.groups}"
 
 
-def restless(site: Site) -> Iterator[str]:
-    """What still changes, although nothing is `unfinished` and no client writes."""
+def unsettled(site: Site) -> Iterator[str]:
+    """Yield a description of each replica that has not converged, and of stray snapshot files.
+
+    Call this when no work is unfinished and no client writes.
+    """
     for group in site.checker.map.groups.values():
         yield from _unequal(site, group)
     for node in site.running():
@@ -52,6 +56,7 @@ def restless(site: Site) -> Iterator[str]:
 
 
 def _unequal(site: Site, group: GroupDescriptor) -> Iterator[str]:
+    """Yield the reasons why a group's replicas are not yet up to date under a proper leader."""
     checker, name = site.checker, title(group.number)
     record = checker.groups[group.number]
     for each in group.replicas:
@@ -66,7 +71,7 @@ def _unequal(site: Site, group: GroupDescriptor) -> Iterator[str]:
 
 
 def check_placement(site: Site) -> None:
-    """After a rebalance, the map meets its policy.  This does not ask the planner."""
+    """Check that the map meets its policy after a rebalance, without relying on the planner."""
     checker, map = site.checker, site.checker.map
     load = Counter(name for shard in map.shards for name in shard.nodes)
     for shard in map.shards:
@@ -91,7 +96,7 @@ def check_placement(site: Site) -> None:
 
 
 def values(site: Site) -> dict[bytes, bytes]:
-    """All keys, after a check that the replicas agree on them."""
+    """Return all keys and their values, after checking that the replicas agree on them."""
     found: dict[bytes, bytes] = {}
     for shard in site.checker.map.shards:
         stores = [site.nodes[name].process.shards[shard.number].machine for name in shard.nodes]

@@ -1,4 +1,4 @@
-"""The faults of `sim.nemesis` for a whole cluster, and those aimed at a step of a move."""
+"""Injects the faults of `sim.nemesis` into a whole cluster, and aims faults at steps of moves."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ from ringleader.sim.scenarios.cluster.rollback import Rollback
 from ringleader.sim.scenarios.cluster.wire import Frame
 
 ROLES: Final = ("coordinator", "source", "target", "leader")
-#: How long a failed replica waits for the restart of its node.
+#: How long a failed replica stays down before its node restarts.
 FAILED_US: Final = 10_000_000
 
 
 def in_role(site: Site, role: str, number: int, move: Move) -> Computer | None:
-    """The node that has this role in a group's move."""
+    """Return the node that is the coordinator, source, target or leader of a group's move."""
     if role in ("source", "target"):
         end = getattr(move, role)
         return site.nodes.get(end.node) if end else None
@@ -38,7 +38,7 @@ def in_role(site: Site, role: str, number: int, move: Move) -> Computer | None:
 
 
 def repeat(node: Computer, order: bytes, delay_us: int) -> None:
-    """Let one of the orders that were sent to a node arrive again."""
+    """Deliver a move order again that was sent to this node earlier."""
     frame = Frame(node.orders[order], node.id)
     frame.data.append(order)
     node.site.checker.coverage["old orders repeated"] += 1
@@ -46,7 +46,10 @@ def repeat(node: Computer, order: bytes, delay_us: int) -> None:
 
 
 def fail_replica(site: Site, random: Random, until_us: int) -> None:
-    """Stop one replica, as an error of its machine does.  Its node restarts by `until_us`."""
+    """Stop a random replica, as an error in its state machine would.
+
+    Its node restarts by `until_us`.
+    """
     nodes = [node for node in site.running() if node.process.drivers]
     if nodes and not site.is_healed:
         node = random.choice(nodes)
@@ -59,15 +62,17 @@ def fail_replica(site: Site, random: Random, until_us: int) -> None:
 
 
 def _group_of(order: bytes) -> int:
+    """Return the group that an encoded move order is about."""
     return msgspec.msgpack.decode(order, type=MoveOrder).group
 
 
 def _is_in_repair(core: Any) -> bool:
+    """Return whether a replica, or one of its followers, is recovering lost entries."""
     return bool(core.repairing or any(peer.repairing for peer in core.progress.values()))
 
 
 class _AsGroup:
-    """A site, as a `Nemesis` sees its group.  The coordinator is the leader."""
+    """Presents the cluster to a `Nemesis` as one group whose leader is the coordinator."""
 
     quiet_disk = DiskFaults()
     crash = staticmethod(Computer.crash)
@@ -81,16 +86,22 @@ class _AsGroup:
         return getattr(self.site, name)
 
     def note(self, kind: str, _: int, what: object) -> None:
+        """Add an event to the story that is printed if the run fails."""
         self.checker.note(kind, what)
 
     def leader(self) -> Computer | None:
+        """Return the computer of the coordinator, or None if it is not running."""
         node = self.site.nodes.get(self.checker.leader(MAP_GROUP))
         return node if node and node.up else None
 
 
 class ClusterNemesis(Nemesis):
-    """A change of membership is a wish here.  Some cancels, crashes and lost disks wait for a
-    move's step.  A new leader may get an order that was sent long ago."""
+    """Injects random faults into the simulated cluster.
+
+    A membership change is a random admin request here. Some cancellations, crashes and disk losses
+    wait until a move reaches a chosen step. A new leader may receive an order that was sent long
+    ago.
+    """
 
     def __init__(
         self, operator: Operator, clients: AppendClients, decisions: Collection[Decision]
@@ -99,24 +110,26 @@ class ClusterNemesis(Nemesis):
         self.operator = operator
         group: Any = _AsGroup(self.site, clients)
         super().__init__(group, decisions)
-        self._ambushes: dict[MoveStep, tuple[str, int]] = {}
-        self._regrets: dict[MoveStep, Random] = {}
+        self._step_crashes: dict[MoveStep, tuple[str, int]] = {}
+        self._step_cancels: dict[MoveStep, Random] = {}
         self._losses: dict[MoveStep, tuple[str, Decision, Random]] = {}
         self._random = Random(f"{self.site.seed}:old orders")
-        self.site.checker.on_step = self._spring
-        self.site.checker.on_leader = self._haunt
+        self.site.checker.on_step = self._on_step
+        self.site.checker.on_leader = self._repeat_old_order
 
     def _crash(self, decision: Decision, random: Random) -> None:
+        """Crash nodes now, or plan a crash for when a move next reaches a random step."""
         if random.randrange(3):
             super()._crash(decision, random)
         else:
-            self._ambushes[random.choice([*MoveStep])] = random.choice(ROLES), decision.lasts_us
+            self._step_crashes[random.choice([*MoveStep])] = random.choice(ROLES), decision.lasts_us
 
-    def _spring(self, number: int, move: Move, step: MoveStep) -> None:
-        if step in self._regrets:
-            self.operator.cancel_or_pause(self._regrets.pop(step))
-        if step in self._ambushes and not self._healed:
-            role, down_us = self._ambushes.pop(step)
+    def _on_step(self, number: int, move: Move, step: MoveStep) -> None:
+        """Inject the faults that were waiting for a move to reach this step."""
+        if step in self._step_cancels:
+            self.operator.cancel_or_pause(self._step_cancels.pop(step))
+        if step in self._step_crashes and not self._healed:
+            role, down_us = self._step_crashes.pop(step)
             if node := in_role(self.site, role, number, move):
                 self.site.checker.coverage[f"crashes aimed at the {role}"] += 1
                 self.site.clock.after(0, node.crash, down_us)
@@ -127,7 +140,10 @@ class ClusterNemesis(Nemesis):
             delay_us = random.randrange(10 ** random.randint(3, 5) * 3)
             self.site.clock.after(delay_us, lambda _: self._destroy(node, decision, random))
 
-    def _haunt(self, number: int, name: str) -> None:
+    def _repeat_old_order(self, number: int, name: str) -> None:
+        """Deliver one of a group's old move orders to its new leader, if messages may be
+        duplicated.
+        """
         site, random, node = self.site, self._random, self.site.nodes[name]
         if self._healed or not site.faults.network.duplicate_rate:
             return
@@ -136,17 +152,21 @@ class ClusterNemesis(Nemesis):
             repeat(node, random.choice(old), random.randrange(site.election_us))
 
     def _change(self, decision: Decision, random: Random) -> None:
+        """Make a random admin request, and perhaps plan to cancel or pause a job later."""
         self.operator.submit_random(random)
         if random.random() < 0.4:
-            self._regrets[random.choice([MoveStep.LEARN, MoveStep.LEARN, *MoveStep])] = random
+            self._step_cancels[random.choice([MoveStep.LEARN, MoveStep.LEARN, *MoveStep])] = random
 
     def _snapshot(self, decision: Decision, random: Random) -> None:
+        """Make about half of the nodes take a snapshot of one random group."""
         number = random.choice(sorted(self.site.checker.groups) or [0])
         for node in self.site.running():
             if random.random() < 0.5:
                 node.run(node.process.take_snapshot, number)
 
     def _transfer(self, decision: Decision, random: Random) -> None:
+        """Transfer the leadership of a random group, often the map group, to a random voter."""
+
         def transfer(driver: Any) -> None:
             with contextlib.suppress(NotLeader, MembershipError, ProposalRefused):
                 Driver.transfer(driver, random.choice(driver.core.membership.voters))
@@ -159,8 +179,11 @@ class ClusterNemesis(Nemesis):
             node.run(transfer, driver)
 
     def _is_spare(self, node: Computer) -> bool:
-        """Whether the cluster promises to survive the loss of this disk: it has got over all
-        earlier losses, and the node is not the only voter of a group."""
+        """Return whether the cluster promises to survive the loss of this node's disk.
+
+        It does if it has recovered from all earlier losses, and the node is not the only voter of a
+        group.
+        """
         site = self.site
         map = site.checker.map
         if self._healed or not map.epoch or not node.up:
@@ -184,7 +207,8 @@ class ClusterNemesis(Nemesis):
                 return False
             for each in placed(group):
                 if (disk := record.disks.get(each.member)) is None:
-                    # It has yet to begin.  A founder or a split's child cannot on a later disk.
+                    # The replica has not started yet. An initial member or the child of a split
+                    # cannot start on a later disk.
                     it = site.nodes.get(each.node)
                     if each in group.replicas and it and it.wiped_epoch >= record.first_epoch:
                         return False
@@ -193,6 +217,7 @@ class ClusterNemesis(Nemesis):
         return True
 
     def _stop(self, node: Computer, decision: Decision) -> bool:
+        """Cut a node's power if the cluster can spare its disk, and return whether it was cut."""
         if not self._is_spare(node):
             return False
         node.power = True
@@ -200,8 +225,10 @@ class ClusterNemesis(Nemesis):
         return True
 
     def _hang(self, decision: Decision, random: Random) -> None:
-        """Half of the disks hang for good, if the cluster can spare them.  The node is one that is
-        leaving already, or the operator then replaces or removes it."""
+        """Make a disk hang. Half of these disks hang forever, if the cluster can spare them.
+
+        Such a disk's node is leaving already, or the operator then replaces or removes it.
+        """
         map, nodes = self.site.checker.map, self.site.nodes
         node = nodes.get(random.choice(sorted(map.leaving or map.nodes or nodes)))
         if node is None or random.randrange(2) or not self._is_spare(node):
@@ -214,16 +241,19 @@ class ClusterNemesis(Nemesis):
             self._end(self.operator.ask, decision, requests.Remove(node.id))
 
     def _flip(self, decision: Decision, random: Random) -> None:
+        """Stop a random node and corrupt synced data on its disk, if the cluster can spare it."""
         node = random.choice([*self.site.nodes.values()])
         if self._stop(node, decision):
             node.disk.flip_synced()
 
     def _rollback(self, decision: Decision, random: Random) -> None:
+        """Start to roll back the disk of a random node that the cluster can spare."""
         nodes = [node for node in self.site.running() if self._is_spare(node)]
         if nodes:
             Rollback(random.choice(nodes), decision.lasts_us, random, self._is_spare)
 
     def _lose(self, decision: Decision, random: Random) -> None:
+        """Destroy a disk now, or plan that for when a move next reaches a random step."""
         if random.randrange(2):
             step = random.choice([MoveStep.SWAP] * 3 + [*MoveStep])
             self._losses[step] = random.choice(ROLES), decision, random
@@ -231,6 +261,7 @@ class ClusterNemesis(Nemesis):
             self._destroy(random.choice([*self.site.nodes.values()]), decision, random)
 
     def _destroy(self, node: Computer | None, decision: Decision, random: Random) -> None:
+        """Wipe a node's disk or lose the node forever, if the cluster can spare it."""
         if node is None or not self._stop(node, decision):
             return
         checker = self.site.checker
@@ -244,7 +275,9 @@ class ClusterNemesis(Nemesis):
         checker.note(node.id, "is gone for good")
         checker.coverage["nodes gone for good"] += 1
         gone = requests.Remove(node.id, is_gone=True)
-        cure = random.choice((gone, requests.Remove(node.id), requests.SetPolicy(repair_after_s=3)))
-        self._end(self.operator.ask, decision, cure)
-        if cure is gone and random.randrange(2):  # the operator was wrong
+        remedy = random.choice(
+            (gone, requests.Remove(node.id), requests.SetPolicy(repair_after_s=3))
+        )
+        self._end(self.operator.ask, decision, remedy)
+        if remedy is gone and random.randrange(2):  # the operator was wrong
             self.site.clock.after(random.randrange(8_000_000), lambda _: node.revive())

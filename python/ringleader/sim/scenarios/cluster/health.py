@@ -1,7 +1,7 @@
 """Compares the coordinator's "healthy" and "safe to stop" with the real state of the replicas.
 
-The coordinator judges by reports, so it cannot know of a fault at once.  A replica counts as broken
-here only if it was so for some time before the oldest of these reports was made, and ever since.
+The coordinator judges by reports, so it cannot know of a fault at once. A replica counts as broken
+here only if its fault began some time before the oldest of these reports, and has lasted since.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ NOTICE_US: Final = 3_000_000
 
 
 class HealthCheck:
-    """Checks invariant 8 twice a second."""
+    """Checks twice a second that the cluster's status is not too optimistic (invariant 8)."""
 
     def __init__(self, site: Site) -> None:
         self.site = site
@@ -49,12 +49,13 @@ class HealthCheck:
         return agent if is_current else None
 
     def problems(self) -> Iterator[str]:
-        """Yield what the coordinator says is wrong.  A cluster at rest must come to have none."""
+        """Yield the problems in the coordinator's status. A settled cluster must have none."""
         agent = self._coordinator()
         for words in agent.status().problems if agent else ["there is no coordinator"]:
             yield f"the status says: {words}"
 
     def _look(self, _: None) -> None:
+        """Record the real state of every voter, and check the coordinator's status against it."""
         site, checker, now_us = self.site, self.site.checker, self.site.clock.now_us
         site.clock.after(LOOK_US, self._look)
         self._commits.appendleft((now_us, {n: it.commit for n, it in checker.groups.items()}))
@@ -95,15 +96,18 @@ class HealthCheck:
         return "has a disk that hangs" if hangs else "", node.boot
 
     def _broken(self, number: int, since_us: int, lag_us: int) -> dict[NodeId, str]:
-        """Return the voters that have had a fault since `since_us`, or that lack an entry which
-        was committed before `lag_us`."""
+        """Return the voters of a group that the status must know to be broken, with the reasons.
+
+        These have had a fault since `since_us`, or lack an entry that was committed before
+        `lag_us`.
+        """
         record = self.site.checker.groups[number]
         due = next((it.get(number, 0) for at_us, it in self._commits if at_us <= lag_us), 0)
         found = {}
         for id in record.membership.voters:
             fault, _, begun_us = self._faults.get((number, id), ("", 0, 0))
             if fault:
-                # A node that has missed a split does not know what it lacks.  Only its leader does.
+                # A node that has missed a split does not know what it lacks. Only its leader does.
                 if begun_us <= (lag_us if fault == "is missing" else since_us):
                     found[id] = fault
             # A restart may have lost entries that the replica had until then.
@@ -112,6 +116,7 @@ class HealthCheck:
         return found
 
     def _check(self, status: ClusterStatus, since_us: int) -> None:
+        """Fail the run if a status hides a broken voter, or calls an unsafe stop safe."""
         checker = self.site.checker
         safe = [node.name for node in status.nodes if not node.stop_risks]
         checker.coverage["unhealthy" if status.problems else "healthy"] += 1

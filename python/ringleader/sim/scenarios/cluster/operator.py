@@ -1,4 +1,4 @@
-"""The operator of a simulated cluster: founds it, makes wishes, and starts new machines."""
+"""Simulates an operator, who bootstraps the cluster, makes admin requests and starts machines."""
 
 from __future__ import annotations
 
@@ -37,11 +37,11 @@ _SECRET: Final = b"secret"
 
 
 class Operator:
-    """Repeats each wish, at any node, until it is granted or refused.
+    """A simulated operator, who repeats each admin request at random nodes until it is decided.
 
     Attributes:
-        fewest: it never asks for fewer replicas.
-        open: the wishes without an answer.
+        fewest: the smallest number of replicas per shard that the operator asks for.
+        open: the requests that have been neither granted nor refused.
     """
 
     def __init__(self, site: Site, fewest: int) -> None:
@@ -52,11 +52,12 @@ class Operator:
         self._asked = self._named = self._tries = 0
 
     def _name(self) -> str:
+        """Return an unused node name."""
         self._named += 1
         return f"n{self._named}"
 
     def bootstrap(self, count: int, replicas: int) -> None:
-        """Start the first nodes, as from a cluster file."""
+        """Create and start the cluster's `count` initial members, as a cluster file would."""
         site = self.site
         nodes = [
             NodeDescriptor(name := self._name(), dc, self.random.choice(ZONES), disk=_disk_of(name))
@@ -81,7 +82,7 @@ class Operator:
             site.clock.after(self.random.randrange(site.election_us // 4), computer.start, 0)
 
     def ask(self, request: AdminRequest, then: Callable[[], None] = lambda: None) -> None:
-        """Make a wish.  `then` follows if it is granted."""
+        """Send an admin request until it is granted or refused. Call `then` if it is granted."""
         site, checker = self.site, self.site.checker
         id = self._asked = self._asked + 1
         self.open[id] = request
@@ -91,7 +92,7 @@ class Operator:
             if reply.outcome != "later" and id in self.open:
                 del self.open[id]
                 checker.note(request, reply.outcome, reply.reason)
-                checker.coverage[f"wishes {reply.outcome}: {type(request).__name__}"] += 1
+                checker.coverage[f"requests {reply.outcome}: {type(request).__name__}"] += 1
                 if reply.outcome == "done":
                     then()
 
@@ -108,15 +109,19 @@ class Operator:
         site.clock.after(0, again)
 
     def add(self, random: Random) -> None:
+        """Invite a new node in a random datacenter and zone, and let it join."""
         name, dc = self._name(), random.choice(self.site.profile.nodes)
         request = requests.Add(name, _SECRET, dc, random.choice(ZONES), random.choice((1, 1, 2)))
         self.ask(request, partial(self._join, name))
 
     def replace(self, old: str) -> None:
+        """Invite a new node to take over the replicas of the node `old`, and let it join."""
         name = self._name()
         self.ask(requests.Replace(old, name, _SECRET), partial(self._join, name))
 
     def _join(self, name: str) -> None:
+        """Join with an invited name, and start the new node once the map has it."""
+
         def start() -> None:
             map = self.site.checker.map
             if name in map.nodes:
@@ -126,7 +131,7 @@ class Operator:
         self.ask(requests.Join(name, _SECRET, _disk_of(name), knows=NEWEST), start)
 
     def submit_random(self, random: Random) -> None:
-        """Ask for anything, sensible or not."""
+        """Make a random admin request, whether it is sensible or not."""
         site = self.site
         map = site.checker.map if site.checker.map.epoch else site.draft
         name = random.choice(sorted(map.nodes))
@@ -144,10 +149,11 @@ class Operator:
             self.ask(self._setting(map, name, random))
 
     def _setting(self, map: ClusterMap, name: str, random: Random) -> AdminRequest:
+        """Return a random request that changes a setting, drains a node, or rebalances."""
         count = random.randint(self.fewest, self.fewest + 2)
         dcs = [node.dc for node in map.nodes.values()]
         some = random.sample(dcs, count) if count <= len(dcs) else dcs[:1] * count
-        wishes: list[AdminRequest] = [
+        choices: list[AdminRequest] = [
             requests.SetNode(name, weight=random.choice((0, 0.5, 3))),
             requests.SetNode(name, zone=random.choice(ZONES)),
             requests.SetPolicy(replicas=count),
@@ -157,10 +163,10 @@ class Operator:
             requests.Drain(name, random.choice((3, 3600))),
             requests.Rebalance(),
         ]
-        return random.choice(wishes)
+        return random.choice(choices)
 
     def cancel_or_pause(self, random: Random) -> None:
-        """Cancel a job, or pause for a while."""
+        """Cancel a random running job, or pause all moves for a while."""
         jobs = [id for id, job in self.site.checker.map.jobs.items() if job.state == "running"]
         if not jobs or self.site.is_healed:
             return
@@ -171,7 +177,10 @@ class Operator:
             self.ask(requests.Pause(), partial(self.site.clock.after, pause_us, self.ask, resume))
 
     def intervene(self) -> None:
-        """After the healing: do what no cluster does by itself."""
+        """Take the manual steps that the cluster needs to recover after the faults have ended.
+
+        The operator resumes paused moves, repairs disks, and replaces or removes broken nodes.
+        """
         map, nodes = self.site.checker.map, self.site.nodes
         self._refetch()
         self._repair_disks()
@@ -180,7 +189,8 @@ class Operator:
         for name, node in map.nodes.items():
             if self.open or node.is_gone or (name in nodes and not nodes[name].is_broken):
                 continue
-            # A refusal changes nothing.  So it may try both ways, until one is open.
+            # A refusal changes nothing, so the operator alternates between both remedies until one
+            # is accepted.
             self._tries += 1
             if self._tries % 2 and not node.leaving:
                 self.replace(name)
@@ -188,7 +198,7 @@ class Operator:
                 self._give_up(name)
 
     def _give_up(self, name: str) -> None:
-        """Remove a dead node that has one of two replicas.  That may need a new node first."""
+        """Declare a dead node lost that has one of two replicas, or first add a node if needed."""
         map = self.site.checker.map
         old = map.nodes[name]
         if goal.shortage(map.policy.replicas, goal.eligible_nodes(map, [name])):
@@ -198,7 +208,7 @@ class Operator:
             self.ask(requests.Remove(name, is_gone=True))
 
     def _repair_disks(self) -> None:
-        """Let a hung disk go on if a group has no majority without it.  No request could help."""
+        """Let a hung disk go on if a group has no majority without it. No request could help."""
         groups = self.site.checker.map.groups.values()
         for name, node in self.site.nodes.items():
             if node.disk.hangs_for_good and any(
@@ -209,7 +219,10 @@ class Operator:
                 node.disk.resume()
 
     def _refetch(self) -> None:
-        """If a dead node is one of the map's two, no wish is heard.  Its name gets a new disk."""
+        """Restart a dead node on an empty disk if it is one of the map group's two voters.
+
+        Without that node, no admin request can be decided.
+        """
         group = self.site.checker.map.groups.get(MAP_GROUP)
         for name in sorted({name for pair in _pairs(group) for name in pair} if group else ()):
             node = self.site.nodes.get(name)
@@ -219,11 +232,12 @@ class Operator:
 
 
 def _disk_of(name: str) -> str:
+    """Return a valid disk id that is derived from a node's name."""
     return name.encode().ljust(DISK_ID_BYTES, b"\0").hex()
 
 
 def _pairs(group: GroupDescriptor) -> list[set[str]]:
-    """The nodes of each two voters that a group may have."""
+    """Return each pair of nodes that may be a group's only voters, before, in or after its move."""
     both = {each.node for each in placed(group)}
     sets = [{*group.nodes}, both]
     if group.move and group.move.source:

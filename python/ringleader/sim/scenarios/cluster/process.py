@@ -236,11 +236,11 @@ class Process:
         for number, driver in self.drivers.items():
             self.checker.after(number, driver.core)
         if wire.frames:
-            if computer.crash_countdown >= 0 and computer.burns():
+            if computer.crash_countdown >= 0 and computer.counts_down_to_crash():
                 return
             wire.flush()
         if not self.wal.idle:
-            if computer.crash_countdown >= 0 and computer.burns():
+            if computer.crash_countdown >= 0 and computer.counts_down_to_crash():
                 return
             self.wal.flush()
             wire.flush()

@@ -1,9 +1,10 @@
-"""The fault `rollback` for a whole node: its log and its map are put back to an older image.
+"""Injects the fault `rollback`, which restores a node's log and map from an older disk image.
 
-As in `sim.rollback`, safety is promised only from the moment that the node knows of its loss.  An
-image holds many groups.  So it is put back only if each group has either lost nothing, or has a
-leader that can notice the loss.  Until all those replicas abstain, the node gets no ticks, and its
-cores hear only new heartbeats of those leaders.  If it stops first, it gets its real disk back.
+As in `sim.rollback`, safety is promised only from the moment that the node knows of its loss. An
+image holds many groups, so it is restored only if each group either loses nothing, or has a leader
+that can notice the loss. Until all affected replicas abstain from voting, the node gets no ticks,
+and its cores receive only new heartbeats and loss notices from those leaders. If the node stops
+before that, it gets its real disk back.
 """
 
 from __future__ import annotations
@@ -25,11 +26,14 @@ from ringleader.sim.scenarios.cluster.wire import Frame
 from ringleader.storage.wal import Wal
 
 #: The node gets its real disk back after this many election timeouts without all notices.
-PATIENCE_ELECTIONS: Final = 4
+TIMEOUT_ELECTIONS: Final = 4
 
 
 def _contents(found: Recovered) -> object:
-    """Return all that a replica must not forget.  Two entries of one index and term are equal."""
+    """Return the state that a replica must not forget, in a form that can be compared.
+
+    Terms stand for entries, because two entries with the same index and term are equal.
+    """
     log, state = found.log, found.hard_state
     terms = [log.term(index) for index in range(log.first, log.last + 1)]
     return state.term, state.vote, log.last, terms, [bytes(block) for block in found.aside]
@@ -45,7 +49,7 @@ class _Image:
         self.disk_id = node.disk_id
 
     def load(self) -> dict[int, Recovered]:
-        """Return what each replica would find at a start."""
+        """Return the state that each replica would recover from this image, by group."""
         disk = SimDisk(Clock(), Random(0), sync=self.node.site.profile.sync)
         disk.revert(self.files)
         wal = Wal(disk, self.node.process.wal.identity, manual=True)
@@ -53,13 +57,18 @@ class _Image:
         return {number: wal.group(number).load() for number in wal.groups}
 
     def revert(self) -> None:
+        """Replace the contents of the node's disk with this image."""
         self.node.disk.revert(self.files)
         self.node.saved_state = self.node.saving_state = self.saved_state
 
 
 class Rollback:
-    """One such fault.  The node hands over its groups, because a leader's own loss is not noticed.
-    Then the image is taken, and it is put back after `age_us` if the node `is_spare`."""
+    """One rollback of a node's disk to an older image.
+
+    The node first hands over its leaderships, because nobody notices a leader's own loss. Then the
+    image is taken. It is restored after `age_us`, if `is_spare` says that the cluster can survive
+    the loss of this disk.
+    """
 
     def __init__(
         self, node: Computer, age_us: int, random: Random, is_spare: Callable[[Computer], bool]
@@ -75,12 +84,14 @@ class Rollback:
         self.site.clock.after(self.site.election_us // 2, self._take_image, age_us)
 
     def _hand_over(self, driver: Any, random: Random) -> None:
+        """Transfer a group's leadership to a random other voter, if this replica leads."""
         others = [voter for voter in driver.core.membership.voters if voter != driver.core.id]
         if others and driver.failed is None and driver.core.role == "leader":
             with contextlib.suppress(NotLeader, MembershipError, ProposalRefused):
                 Driver.transfer(driver, random.choice(others))
 
     def _take_image(self, age_us: int) -> None:
+        """Copy the node's disk, and schedule the rollback to that copy."""
         if self.is_spare(self.node):
             self._old = _Image(self.node)
             self.site.clock.after(age_us, self._roll_back)
@@ -95,7 +106,10 @@ class Rollback:
         return driver.core if own.core.id in driver.core.progress else None
 
     def _is_noticeable(self, real: _Image) -> bool:
-        """Whether something is lost, and all of it can be noticed.  This fills `_leaders`."""
+        """Return whether the rollback loses something, and leaders can notice every loss.
+
+        This also fills `_leaders`.
+        """
         before, now = self._old.load(), real.load()
         if before.keys() != now.keys():
             return False
@@ -111,6 +125,7 @@ class Rollback:
         return bool(self._leaders)
 
     def _roll_back(self, _: None) -> None:
+        """Restart the node from the old image, if the conditions for a safe rollback hold."""
         node, checker, old = self.node, self.site.checker, self._old
         if not self.is_spare(node) or node.disk.hangs or node.disk.full or node.process.wal.failed:
             return
@@ -134,9 +149,10 @@ class Rollback:
         assert node.ticker is not None
         node.ticker.cancel()
         self.site.network.attach(node.id, self._receive)
-        self._watch(self.site.clock.now_us + PATIENCE_ELECTIONS * self.site.election_us)
+        self._watch(self.site.clock.now_us + TIMEOUT_ELECTIONS * self.site.election_us)
 
     def _shows_loss(self, number: int, message: Any) -> bool:
+        """Return whether a message lets a rolled-back replica or its leader detect the loss."""
         if number not in self._leaders:
             return False
         core, term, round = self._leaders[number]
@@ -146,12 +162,14 @@ class Rollback:
         return isinstance(message, LossNotice) or (is_heartbeat and message.round > round)
 
     def _receive(self, frame: Frame) -> None:
+        """Deliver only the messages that reveal the loss, and those about quiescence."""
         passed = Frame(frame.sender, frame.to)
         passed.messages = [it for it in frame.messages if self._shows_loss(*it)]
         passed.data = [data for data in frame.data if data.startswith(quiescence.MARK)]
         self.node.run(self.node.process.receive, passed)
 
     def _watch(self, until_us: int) -> None:
+        """Reconnect the node once it knows of all its losses, or crash it at `until_us`."""
         node, site = self.node, self.site
         if node.rollback is not self:
             return
@@ -170,7 +188,7 @@ class Rollback:
             site.clock.after(TICK_US // 10, self._watch, until_us)
 
     def undo(self) -> None:
-        """Give the stopped node its real disk back.  It has promised nothing meanwhile."""
+        """Give the stopped node its real disk back. The node has promised nothing in between."""
         self._real.revert()
         self.site.checker.coverage["rollbacks undone"] += 1
         self.node.rollback = None

@@ -1,4 +1,4 @@
-"""One run of a whole cluster: wishes under faults, the healing, and the last checks."""
+"""Runs a simulated cluster: admin requests under faults, then recovery, then the final checks."""
 
 from __future__ import annotations
 
@@ -20,13 +20,16 @@ from ringleader.sim.scenarios.cluster.health import HealthCheck
 from ringleader.sim.scenarios.cluster.operator import Operator
 from ringleader.sim.scenarios.cluster.process import Process
 
-#: For each wait of a healed cluster.  A move waits a minute for a dead target.
+#: The limit for each wait after the faults have ended. A move waits a minute for a dead target.
 TIMEOUT_US: Final = 180_000_000
 LOOK_US: Final = 250_000
 
 
 class ClusterScenario:
-    """A `sim.runner.Simulation` with random wishes.  The first one always makes replicas move."""
+    """One simulated run of a whole cluster with random admin requests and faults.
+
+    It implements `sim.runner.Simulation`. The first request always makes replicas move.
+    """
 
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
@@ -40,6 +43,7 @@ class ClusterScenario:
         self.health = HealthCheck(site)
 
     def run(self) -> None:
+        """Bootstrap the cluster, run it under faults, let it recover, and check the final state."""
         site, operator = self.site, self.operator
         operator.bootstrap(self.count, operator.fewest)
         if self.random.random() < 0.5:
@@ -60,13 +64,13 @@ class ClusterScenario:
         for node in site.nodes.values():
             node.start(node.boot)
         self.wait(self.unfinished)
-        # Cancelled jobs and repairs may have left it uneven.
+        # Cancelled jobs and repairs may have left the replicas unevenly spread.
         operator.ask(requests.Rebalance())
         self.finish()
         ending.check_placement(site)
 
     def wait(self, reasons: Callable[[], Iterator[str]]) -> None:
-        """Run until no reason is left."""
+        """Run the simulation until `reasons` yields nothing. Fail the run after `TIMEOUT_US`."""
         due_us = self.clock.now_us + TIMEOUT_US
         while why := next(reasons(), ""):
             if self.clock.now_us > due_us:
@@ -74,33 +78,36 @@ class ClusterScenario:
             self.clock.run(self.clock.now_us + LOOK_US)
 
     def unfinished(self) -> Iterator[str]:
+        """Let the operator intervene, and yield each unfinished request or piece of work."""
         self.operator.intervene()
         yield from (f"{request} has no answer" for request in self.operator.open.values())
         yield from ending.unfinished(self.site)
 
-    def _restless(self) -> Iterator[str]:
+    def _unsettled(self) -> Iterator[str]:
+        """Yield all unfinished work, unanswered commands and replicas that have not converged."""
         yield from self.unfinished()
         yield from (f"{call} has no answer" for call in self.clients.waiting())
-        yield from ending.restless(self.site)
+        yield from ending.unsettled(self.site)
 
     def finish(self) -> None:
-        """Let the cluster come to rest, read every key, and check the history."""
+        """Let the cluster settle, read every key, and check the clients' history."""
         self.wait(self.unfinished)
         self.clients.is_stopped = True
-        self.wait(self._restless)
+        self.wait(self._unsettled)
         nodes = [self.site.nodes[name] for name in self.checker.map.nodes]
         reads = [
             self.clients.send(at, nodes[at % len(nodes)], key, [False])[0]
             for at, key in enumerate(KEYS)
         ]
-        self.wait(self._restless)
+        self.wait(self._unsettled)
         for read in reads:
             if not read.is_ok:
-                self.checker.violate(12, f"a cluster at rest refuses {read}")
+                self.checker.violate(12, f"a settled cluster refuses {read}")
         self.wait(self.health.problems)
         self.clients.check(ending.values(self.site))
 
     def digest(self) -> str:
+        """Return a hash of the run's event count, replies and final map, to compare replays."""
         replies = [(call.returned_us, call.is_ok and call.reply) for call in self.clients.calls]
         seen = repr((self.clock.scheduled_count, replies)).encode() + encode(self.checker.map)
         return hashlib.blake2b(seen, digest_size=16).hexdigest()
@@ -108,26 +115,32 @@ class ClusterScenario:
 
 @dataclass(frozen=True)
 class KillAtStep:
-    """Makes runs with one fault: a node is replaced, and at `step` of a shard's move, the node in
-    `role` loses power.  The move must end without another wish."""
+    """Creates simulated runs in which one node loses power at a chosen step of a move.
+
+    A node is replaced. When a shard's move reaches `step`, the node in `role` loses power. The move
+    must finish without another admin request.
+    """
 
     step: MoveStep
     role: str
 
     def __call__(self, settings: Settings) -> Simulation:
-        return _Killing(settings, self)
+        return _KillScenario(settings, self)
 
 
-class _Killing(ClusterScenario):
+class _KillScenario(ClusterScenario):
+    """The run that a `KillAtStep` describes."""
+
     def __init__(self, settings: Settings, kill: KillAtStep) -> None:
         super().__init__(settings)
         self.kill = kill
         self.site.is_calm = False
-        # So every move copies a snapshot.
+        # Without retained entries, every move copies a snapshot.
         self.site.keep_entries, self.clients.think_us = 0, THINK_US[0]
         self.checker.on_step = self._on_step
 
     def run(self) -> None:
+        """Replace a node of a settled cluster, and check the final state."""
         site, checker = self.site, self.checker
         self.operator.bootstrap(self.count, 3)
         self.wait(self.unfinished)
@@ -141,6 +154,7 @@ class _Killing(ClusterScenario):
         self.finish()
 
     def _on_step(self, number: int, move: Move, step: MoveStep) -> None:
+        """Crash the chosen node when a shard's move first reaches the chosen step."""
         coverage = self.checker.coverage
         node = in_role(self.site, self.kill.role, number, move)
         if node and step == self.kill.step and number != MAP_GROUP and not coverage["kills"]:
@@ -150,10 +164,13 @@ class _Killing(ClusterScenario):
 
 @dataclass(frozen=True)
 class HungDisk:
-    """Makes runs with one fault: the disk of a node hangs for good, and the node is replaced or
-    removed.  The disk hangs from `step` of the first move on, or from before the request.
+    """Creates simulated runs in which a node's disk hangs forever and the node is taken out.
 
-    If `is_idle`, no client writes meanwhile, and each move needs a new snapshot.
+    Attributes:
+        is_replaced: the node is replaced. Otherwise it is removed.
+        step: the step of the first move at which the disk hangs. With None, it hangs before the
+            request.
+        is_idle: no client writes meanwhile, and each move needs a new snapshot.
     """
 
     is_replaced: bool = True
@@ -161,10 +178,12 @@ class HungDisk:
     is_idle: bool = False
 
     def __call__(self, settings: Settings) -> Simulation:
-        return _Hanging(settings, self)
+        return _HungDiskScenario(settings, self)
 
 
-class _Hanging(ClusterScenario):
+class _HungDiskScenario(ClusterScenario):
+    """The run that a `HungDisk` describes."""
+
     def __init__(self, settings: Settings, plan: HungDisk) -> None:
         super().__init__(settings)
         self.plan = plan
@@ -172,13 +191,14 @@ class _Hanging(ClusterScenario):
         self.count = max(self.count, 4)
 
     def run(self) -> None:
+        """Hang a leader's disk, replace or remove its node, and check the final state."""
         site, checker = self.site, self.checker
         self.operator.bootstrap(self.count, 3)
         self.wait(self.unfinished)
         self.clock.run(self.clock.now_us + 2 * site.election_us)
         if self.plan.is_idle:
             self.clients.is_stopped = True
-            self.wait(self._restless)
+            self.wait(self._unsettled)
             for each in site.running():
                 each.process.agent.executor.log_bytes_max = 0
         node = site.nodes[checker.leader(self.random.choice((0, MAP_GROUP)))]

@@ -1,7 +1,7 @@
-"""The connections of one simulated process.
+"""Simulates the network connections of one process.
 
-Messages of cores and agents travel in frames, which suffer every fault of `sim.network`.  A router
-relies on TCP: so its requests and responses come once and in order, and wait while a link is cut.
+Messages of cores and agents travel in frames, which suffer every fault of `sim.network`. A router
+relies on TCP, so its requests and responses arrive once and in order, and wait while a link is cut.
 """
 
 from __future__ import annotations
@@ -14,16 +14,17 @@ from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.peer import Responder
 from ringleader.sim.scenarios.cluster.computer import Computer
 
-#: A peer without a frame for this long is silent.  After twice as long, it is not connected.
+#: A peer without a frame for this long is silent. After twice as long, it is not connected.
 SILENT_US: Final = 1_200_000
 RETRANSMIT_US: Final = 200_000
-#: With faults of the network, this share of the agents' messages comes again, up to so much later.
+#: If the network duplicates messages, this share of the agents' messages is delivered again, up to
+#: `ECHO_US` later.
 ECHO_RATE: Final = 0.1
 ECHO_US: Final = 8_000_000
 
 
 class Frame:
-    """What one turn sends to one peer."""
+    """All that one process sends to one peer in one turn of its event loop."""
 
     __slots__ = ("claims", "data", "messages", "sender", "to")
 
@@ -36,7 +37,7 @@ class Frame:
 
 
 class _Pipe:
-    """One direction of a connection to the process that runs on `target` now."""
+    """One direction of a reliable, ordered connection to the process that now runs on `target`."""
 
     def __init__(self, source: Computer, target: Computer, take: Callable[[Any], None]) -> None:
         self.boot = target.boot
@@ -46,11 +47,13 @@ class _Pipe:
         self._queue: deque[object] = deque()
 
     def send(self, item: object) -> None:
+        """Queue an item, to be delivered after the link's latency."""
         self._queue.append(item)
         delay_us = self._target.random.choice(self._link.table) + self._link.extra_us
         self._target.site.clock.after(delay_us, self._arrive)
 
     def _arrive(self, _: None) -> None:
+        """Deliver the oldest item, or try again later if the link is cut or clogged."""
         if self._link.cut or self._link.clog is not None:
             self._target.site.clock.after(RETRANSMIT_US, self._arrive)
         elif self._target.boot == self.boot:
@@ -58,11 +61,11 @@ class _Pipe:
 
 
 class Wire:
-    """The `router.Calls` of a process, and its frames.
+    """The network interface of one simulated process: its frames, and its router's calls to peers.
 
     Attributes:
-        heard_us: when the last frame of each peer came.
-        frames: those of this turn, by peer.
+        heard_us: when the last frame from each peer arrived.
+        frames: the frames that this turn will send, by peer.
     """
 
     def __init__(self, computer: Computer) -> None:
@@ -75,12 +78,14 @@ class Wire:
         self._count = 0
 
     def frame(self, to: str) -> Frame:
+        """Return the frame that this turn will send to a peer, and create it if necessary."""
         frame = self.frames.get(to)
         if frame is None:
             frame = self.frames[to] = Frame(self.computer.id, to)
         return frame
 
     def send_data(self, to: str, data: bytes) -> None:
+        """Queue bytes for a peer. Under network faults, they may be sent again much later."""
         self.frame(to).data.append(data)
         random = self.computer.random
         if self.computer.site.network.faults.duplicate_rate and random.random() < ECHO_RATE:
@@ -89,20 +94,25 @@ class Wire:
             self.clock.after(random.randrange(ECHO_US), self._echo, echo)
 
     def _echo(self, frame: Frame) -> None:
+        """Send a delayed duplicate, unless the faults have ended."""
         if not self.computer.site.is_healed:
             self.computer.port.send([frame])
 
     def flush(self) -> None:
+        """Send all frames that this turn has queued."""
         frames, self.frames = self.frames, {}
         self.computer.port.send([*frames.values()])
 
     def silent(self, peer: str) -> bool:
+        """Return whether no frame has arrived from a peer for `SILENT_US`."""
         return peer not in self.heard_us or self.clock.now_us - self.heard_us[peer] > SILENT_US
 
     def connected(self, peer: str) -> bool:
+        """Return whether a frame has arrived from a peer within twice `SILENT_US`."""
         return peer in self.heard_us and self.clock.now_us - self.heard_us[peer] < 2 * SILENT_US
 
     def call(self, peer: str, request: PeerRequest, done: Callable[[PeerResponse], None]) -> bool:
+        """Send a request to a peer's router, and call `done` with the response. Return True."""
         other = self.computer.site.nodes[peer]
         if peer not in self._pipes or self._pipes[peer].boot != other.boot:
             self._pipes[peer] = self._connect(other)
@@ -112,6 +122,7 @@ class Wire:
         return True
 
     def _connect(self, other: Computer) -> _Pipe:
+        """Create a connection to another process's router, and return its outgoing direction."""
         back = _Pipe(other, self.computer, self._answer)
         unused: Any = None  # only very long replies ask for the peer
         respond = Responder(lambda _, __, response: back.send(response), unused, 0)
@@ -119,11 +130,12 @@ class Wire:
         return _Pipe(self.computer, other, lambda request: router.serve([request], respond))
 
     def _answer(self, response: PeerResponse) -> None:
+        """Pass a response to the call that is waiting for it, if there still is one."""
         if call := self._calls.pop(response.id, None):
             call[0](response)
 
     def give_up(self) -> None:
-        """End the calls that will get no answer."""
+        """Fail the calls whose deadline has passed, or whose peer is no longer connected."""
         for id, (_, peer, due_us) in [*self._calls.items()]:
             if due_us < self.clock.now_us or not self.connected(peer):
                 self._answer(PeerResponse(id, "lost"))
