@@ -114,10 +114,12 @@ def test_a_seed_is_salvaged_with_the_map_from_before_or_after_it() -> None:
     store, lower, upper = Store(), range(8192), range(8192, 16384)
     store.apply([(1, store.encode(1, [[b"SET", key, b""] for key in KEYS]))])
     store.apply([(2, split_entries.split_entry(store, 0, lower, upper))])
-    assert keys(PendingSplits(1).own(GroupOutline((), (0, 16384)).spec(0), store)) == set(KEYS)
+    assert keys(PendingSplits(1).keys_of_shard(GroupOutline((), (0, 16384)).spec(0), store)) == set(
+        KEYS
+    )
     spare = PendingSplits(1)
-    assert keys(spare.own(GroupOutline((), (0, 8192), 1).spec(0), store)) == within(lower)
-    assert keys(spare.of(GroupOutline((), (8192, 16384), 1).spec(1))) == within(upper)
+    assert keys(spare.keys_of_shard(GroupOutline((), (0, 8192), 1).spec(0), store)) == within(lower)
+    assert keys(spare.keys_from_parent(GroupOutline((), (8192, 16384), 1).spec(1))) == within(upper)
 
 
 def test_a_damaged_layout_is_refused_or_usable() -> None:

@@ -1,1 +1,1 @@
-"""Backups: their file, how a node serves one, and the ways from and to directories."""
+"""Backups: their file format, how a node serves one, and how data directories become or use one."""

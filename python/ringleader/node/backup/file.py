@@ -1,4 +1,7 @@
-"""The backup file: a snapshot of each group, then a manifest (docs/formats/log.md, "Backup")."""
+"""Reads and writes the backup file, which has a snapshot of each group and then a manifest.
+
+docs/formats/log.md describes the bytes under "Backup".
+"""
 
 from __future__ import annotations
 
@@ -26,19 +29,22 @@ from ringleader.services.store.machine.store import Store
 from ringleader.storage.directory import FileReader
 
 MAGIC: Final = b"RLBACKUP"
-#: Version 2 has `Manifest.slots`.  Only a cluster whose shards were split needs it.
+#: Version 2 has `Manifest.slots`. Only a cluster whose shards were split needs it.
 VERSION: Final = 2
 _HEAD: Final = MAGIC + b"\x01"
 #: The manifest's length and SHA-256.
 _TAIL: Final = struct.Struct("<I32s")
 
 _Natural: TypeAlias = Annotated[int, Meta(ge=0, lt=2**61)]
-#: Is told the current step, how many groups are done, and how many there are.
+#: A progress callback. It gets the current step, how many groups are done, and how many there are.
 ReportProgress: TypeAlias = Callable[[str, int, int], None]
 
 
 class GroupSnapshot(msgspec.Struct, frozen=True):
-    """The snapshot of a group, from `node`, after entry `index`, with `count` keys or znodes."""
+    """The manifest's entry for the snapshot of one consensus group.
+
+    The snapshot came from `node` after the log entry `index`, and has `count` keys or znodes.
+    """
 
     group: _Natural
     node: str
@@ -49,8 +55,14 @@ class GroupSnapshot(msgspec.Struct, frozen=True):
 
 
 class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """`began` is in seconds since 1970.  `doubtful` groups may lack acknowledged writes.
-    `slots` has the start and stop of each shard, if any was split."""
+    """The table of contents at the end of a backup file.
+
+    Attributes:
+        began: when the backup began, in seconds since 1970.
+        doubtful: the groups that may lack acknowledged writes.
+        parts: the snapshots, in the order of the file.
+        slots: the start and stop of each shard's slots, if any shard was split.
+    """
 
     cluster: str
     shards: Annotated[int, Meta(ge=1, le=SHARDS_MAX)]
@@ -61,44 +73,53 @@ class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def name_of(group: int) -> str:
+    """Return a group's name for messages: "shard 3", or "the lock service"."""
     return "the lock service" if group == CELL_GROUP else f"shard {group}"
 
 
 def new_store() -> Store:
-    """Earlier ones are freed first: outside a node, nothing else does that."""
+    """Return an empty store, after freeing the memory of dropped ones.
+
+    Outside a node, nothing else frees that memory.
+    """
     for _ in sweeping():
         pass
     return Store(lambda: NEWEST)
 
 
 def machine_of(group: int) -> Store | CellMachine:
-    """An empty machine."""
+    """Return an empty state machine for a group: a store, or the lock service's machine."""
     return CellMachine() if group == CELL_GROUP else new_store()
 
 
 def pieces(source: SnapshotSource) -> Iterator[bytes]:
+    """Yield the bytes of a snapshot in pieces of at most `BACKUP_PIECE_BYTES`."""
     for offset in range(0, source.total_bytes, BACKUP_PIECE_BYTES):
         yield source.read(offset, BACKUP_PIECE_BYTES)
 
 
 @dataclass(frozen=True)
 class _Range:
-    """A part's bytes as a `SnapshotSource`."""
+    """The bytes of one group's snapshot within the backup file, as a `SnapshotSource`."""
 
     reader: FileReader
     start: int
     total_bytes: int
 
     def read(self, offset: int, count: int) -> bytes:
+        """Return up to `count` bytes from an offset within the snapshot."""
         return self.reader.read(self.start + offset, min(count, self.total_bytes - offset))
 
 
 class Backup:
-    """An open file.  `id` is the hash of its manifest; `parts`, `sources` and `slots` go by group.
+    """A backup file that is open for reading, and whose manifest has been checked.
+
+    `id` is the hash of the manifest. `parts`, `sources` and `slots` map a group's number to its
+    manifest entry, its snapshot and its slots.
 
     Raises:
-        FormatError: it is no backup, or its manifest is damaged.
-        StorageError: it cannot be read.
+        FormatError: the file is no backup, or its manifest is damaged.
+        StorageError: the file cannot be read.
     """
 
     def __init__(self, path: Path) -> None:
@@ -109,7 +130,10 @@ class Backup:
         if not head.startswith(MAGIC) or end < len(_HEAD):
             raise FormatError(f"{path}: not a backup of ringleader")
         if not 1 <= head[-1] <= VERSION:
-            raise VersionError(f"{path}: has version {head[-1]}, and this release reads {VERSION}")
+            raise VersionError(
+                f"{path}: use a newer release of ringleader: this backup has version {head[-1]}, "
+                f"and this release reads up to {VERSION}"
+            )
         size, digest = _TAIL.unpack(reader.read(end, _TAIL.size))
         text = reader.read(end - size, size) if size <= min(end, BACKUP_MANIFEST_BYTES_MAX) else b""
         self.id = hashlib.sha256(text).digest()
@@ -137,10 +161,10 @@ class Backup:
             raise FormatError(f"{path}: damaged: its manifest does not match its content")
 
     def verify(self, report: ReportProgress) -> None:
-        """Check every byte, and load one group after the other as a node would.
+        """Check the checksum of each snapshot, and load one after the other as a node would.
 
         Raises:
-            FormatError: the message names the group.
+            FormatError: a snapshot is damaged. The message names its group.
         """
         for done, (group, part) in enumerate(self.parts.items()):
             report("verifying", done, len(self.parts))
@@ -159,7 +183,10 @@ class Backup:
 
 
 class BackupWriter:
-    """Writes the `file` that will be `path`.  For each group in order: `begin`, `add`, `end`."""
+    """Writes a backup into `file`, which the caller will rename to `path`.
+
+    Call `begin`, `add` and `end` for each group in order, and then `finish`.
+    """
 
     def __init__(self, path: Path, file: IO[bytes]) -> None:
         self.doubtful: list[int] = []
@@ -172,23 +199,31 @@ class BackupWriter:
 
     @property
     def done(self) -> int:
-        """The number of parts that have ended."""
+        """Return the number of groups whose snapshots are complete."""
         return len(self._parts)
 
     def use(self, shards: Sequence[ShardLayout]) -> None:
-        """These are the shards now.  From the first that was split since, parts are dropped."""
+        """Set the current layout of shards, and drop the snapshots that a split has outdated.
+
+        Those are the snapshot of the first shard that was split since the last call, and all later
+        ones.
+        """
         for at, (old, new) in enumerate(zip(self._shards, shards, strict=False)):
             if old.slots != new.slots:
                 del self._parts[at:]
         self._shards, self._start = shards, len(_HEAD) + sum(part.bytes for part in self._parts)
 
     def begin(self) -> None:
-        """Begin a part, and drop one that was not ended."""
+        """Begin the next group's snapshot, and drop the bytes of one that was not ended."""
         self._file.truncate(self._file.seek(self._start))
         self._digest = hashlib.sha256()
 
     def add(self, piece: bytes) -> None:
-        """Append to the part.  A `StorageError` tells a full disk from a failed network."""
+        """Append bytes to the current snapshot.
+
+        A failed write raises `StorageError`, so that callers can tell a full disk from a failed
+        network.
+        """
         self._digest.update(piece)
         try:
             self._file.write(piece)
@@ -197,12 +232,13 @@ class BackupWriter:
             raise StorageError(f"{self._path}: cannot be written: {error.strerror}") from error
 
     def end(self, group: int, node: str, index: int, count: int) -> None:
+        """Complete the current snapshot, and record it for the manifest."""
         size = self._file.tell() - self._start
         self._parts.append(GroupSnapshot(group, node, index, count, size, self._digest.hexdigest()))
         self._start += size
 
     def finish(self, cluster: str, report: ReportProgress) -> None:
-        """Make the file durable, and read it back."""
+        """Write the manifest, make the file durable, and verify it by reading it back."""
         shards = sum(part.group != CELL_GROUP for part in self._parts)
         is_split = any(it.generation for it in self._shards)
         slots = tuple((it.slots.start, it.slots.stop) for it in self._shards if is_split)

@@ -1,7 +1,7 @@
-"""Makes one store of the keys that others have in some slots.
+"""Builds a store for a range of slots from the keys of other stores.
 
-Splits give shards other numbers and borders than a new cluster has, and a survivor may have stopped
-in the middle of one.
+After splits, shards have other numbers and borders than a new cluster has. A surviving node may
+also have stopped in the middle of a split.
 """
 
 from __future__ import annotations
@@ -17,8 +17,11 @@ from ringleader.services.store.machine.snapshots import StoreState
 from ringleader.services.store.machine.store import Store
 
 
-def gathered(slots: range, stores: Iterable[Store | StoreState]) -> Store:
-    """A store that was never split, and has no watches.  It shares its keys with `stores`."""
+def store_of_slots(slots: range, stores: Iterable[Store | StoreState]) -> Store:
+    """Return a new store with those keys of `stores` that are in these slots.
+
+    The result was never split and has no watches. It shares its keys' memory with `stores`.
+    """
     state = StoreState()
     for each in stores:
         state.now, state.watch_version = (
@@ -33,48 +36,53 @@ def gathered(slots: range, stores: Iterable[Store | StoreState]) -> Store:
 
 
 def from_backup(slots: range, backup: Backup) -> Store:
-    """`gathered` from the shards of a backup."""
+    """Return a new store with the backup's keys in these slots, whichever shards had them."""
 
     def loaded(group: int) -> Store:
+        """Return a store with one shard of the backup."""
         (store := new_store()).restore(backup.sources[group])
         return store
 
     groups = (
         n for n, it in backup.slots.items() if it.start < slots.stop and slots.start < it.stop
     )
-    return gathered(slots, map(loaded, groups))
+    return store_of_slots(slots, map(loaded, groups))
 
 
 class PendingSplits:
-    """Keeps what stores hold beyond their shards, for children that had not begun yet.
+    """Keeps the keys that parent shards hold for child shards which had not started yet.
 
     Args:
-        born: the number of shards that the cluster began with.
+        initial_count: the number of shards that the cluster began with.
     """
 
-    def __init__(self, born: int) -> None:
-        self._born = [range(first, last + 1) for first, last in shard_ranges(born)]
+    def __init__(self, initial_count: int) -> None:
+        self._initial = [range(first, last + 1) for first, last in shard_ranges(initial_count)]
         self._spare: list[tuple[range, Store | StoreState]] = []
 
-    def own(self, spec: ShardLayout, store: Store) -> Store:
-        """The keys of this shard.  Its store may be before, in or after a split."""
+    def keys_of_shard(self, spec: ShardLayout, store: Store) -> Store:
+        """Return a store with only this shard's keys, and remember the keys of its children.
+
+        The given store may be from before, during or after a split.
+        """
         if store.generation == spec.generation and store.child_state is None:
             return store
         parts: list[Store | StoreState] = [store, *filter(None, [store.child_state])]
-        self._spare += [(each.slots or self._born[spec.number], each) for each in parts]
-        return gathered(spec.slots, parts)
+        self._spare += [(each.slots or self._initial[spec.number], each) for each in parts]
+        return store_of_slots(spec.slots, parts)
 
-    def of(self, spec: ShardLayout) -> Store | None:
-        """The keys of a shard, if the store of an earlier one has them."""
+    def keys_from_parent(self, spec: ShardLayout) -> Store | None:
+        """Return a shard's keys from a remembered parent, or None if no parent has them."""
         for slots, store in reversed(self._spare):
             if spec.slots and spec.slots[0] in slots and spec.slots[-1] in slots:
-                return gathered(spec.slots, [store])
+                return store_of_slots(spec.slots, [store])
         return None
 
 
 def _divide(
     data: keyspace.Keyspace, slot: int, lower: keyspace.Keyspace, upper: keyspace.Keyspace
 ) -> None:
+    """Copy the keys of the slots below `slot` to `lower`, and the others to `upper`."""
     at = 0
     while at < len(data):
         at = data.divide(at, STORE_STEP_ITEMS, STORE_STEP_BYTES, slot, lower, upper)

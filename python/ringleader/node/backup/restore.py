@@ -1,11 +1,12 @@
-"""Makes a node's directory from a backup.
+"""Creates a node's data directory from a backup.
 
-Restored nodes found a new cluster, whose logs begin with the backup's snapshots.  Each node does
-this alone, so the result depends only on the backup, the cluster file, and the *token*: the time of
-the restore.  Nodes compare a hash of backup and token before they believe anything of each other.
+Restored nodes bootstrap a new cluster, whose logs begin with the backup's snapshots. Each node does
+this alone, so the result depends only on the backup, the cluster file, and the *token*, which is
+the time of the restore. Nodes compare a hash of the backup and the token before they trust each
+other.
 
-A restored directory has a new disk (`cluster.disks`).  So a node that is restored a second time,
-and has thus forgotten its votes, is known as one that lost its disk.
+A restored directory has a new disk id (`runtime.datadir.disks`). So a node that is restored a
+second time, and has thus forgotten its votes, is recognized as one that lost its disk.
 """
 
 from __future__ import annotations
@@ -40,8 +41,8 @@ from ringleader.storage.directory import Directory
 from ringleader.storage.snapshot import Received
 from ringleader.storage.wal import Wal
 
-#: More than a cell can write in a second.  So the token times this is above every zxid that any
-#: cell has used until then, even one that was restored from the same backup before.
+#: This is more than a lock service can write in a second. So the token times this is above every
+#: zxid used until then, even by a lock service that was restored from the same backup before.
 ZXIDS_PER_SECOND: Final = 2**20
 
 
@@ -53,7 +54,7 @@ def restore(
     token: int,
     report: ReportProgress,
 ) -> None:
-    """Verify the backup, and write the directory of node `name`.  A failure leaves it empty.
+    """Verify the backup, and write the directory of node `name`. A failure leaves it empty.
 
     Raises:
         SettingError: the cluster file or the token does not fit the backup.
@@ -83,9 +84,9 @@ def restore(
                 snapshot = Snapshot(index, term, members, source, _checksum(source))
                 _install(wal, disk, spec.number, snapshot)
             wal.mark()
-            _settle(wal, disk)
+            _wait_for_log(wal, disk)
         examine.verify(log)
-        # Last, because no node starts on a log without an identity.
+        # The identity is written last, because no node starts on a log without an identity.
         mark = hashlib.sha256(backup.id + " ".join([str(token), *sorted(cell)]).encode()).digest()
         config.identity().claim_restored(directory, name, mark[:16], cell)
     except BaseException:
@@ -95,6 +96,7 @@ def restore(
 
 
 def _check(backup: Backup, config: ClusterConfig, directory: Path, token: int) -> None:
+    """Refuse a restore whose number of shards, token or target directory does not fit."""
     if config.shards != backup.manifest.shards:
         raise SettingError(
             f"{backup.path}: has {backup.manifest.shards} shards, but {config.path} has "
@@ -107,7 +109,9 @@ def _check(backup: Backup, config: ClusterConfig, directory: Path, token: int) -
             "--token.  To add a node to a restored cluster that runs, use `serve --refetch`"
         )
     if token < backup.manifest.began - RESTORE_SKEW_S_MAX:
-        raise SettingError(f"the token {token} is older than the backup: check it, and the clock")
+        raise SettingError(
+            f"check --token and this machine's clock: the token {token} is older than the backup"
+        )
     if directory.exists() and identity.contents(directory):
         raise OutputExists(
             f"{directory}: is not empty, and a restore replaces nothing: stop the node, and move "
@@ -116,7 +120,8 @@ def _check(backup: Backup, config: ClusterConfig, directory: Path, token: int) -
 
 
 def cell_without_sessions(source: SnapshotSource | None, token: int) -> bytes:
-    """A cell's snapshot without sessions, and with a zxid above all earlier fencing tokens.
+    """Return the lock service's snapshot without sessions, and with a zxid above all earlier ones.
+    Clients use zxids as fencing tokens.
 
     A session that stayed could hold a lock that it has given up since the backup.
     """
@@ -124,8 +129,11 @@ def cell_without_sessions(source: SnapshotSource | None, token: int) -> bytes:
     if source is not None:
         machine.restore(source)
     if machine.tree.zxid >= token * ZXIDS_PER_SECOND:
-        raise SettingError(f"the token {token} is not newer than that of the last restore")
-    machine.tree.zxid, machine.term = token * ZXIDS_PER_SECOND, 0  # terms begin anew
+        raise SettingError(
+            f"begin a new restore without --token: the token {token} is not newer than that of "
+            "the last restore"
+        )
+    machine.tree.zxid, machine.term = token * ZXIDS_PER_SECOND, 0  # terms start over
     machine.recorded = RecordedDeadlines()  # the new cluster may begin at a lower level
     for attachment in sorted(machine.attached):
         machine.run(commands.Expire(attachment, machine.term))
@@ -133,6 +141,7 @@ def cell_without_sessions(source: SnapshotSource | None, token: int) -> bytes:
 
 
 def _checksum(source: SnapshotSource) -> int:
+    """Return the checksum by which the log identifies a snapshot."""
     received = Received()
     for piece in pieces(source):
         received.add(piece)
@@ -140,7 +149,7 @@ def _checksum(source: SnapshotSource) -> int:
 
 
 def _install(wal: Wal, disk: Directory, group: int, snapshot: Snapshot) -> None:
-    """Write a snapshot as if a leader had sent it."""
+    """Write a group's snapshot to the log as if a leader had sent it."""
     index, term, size = snapshot.index, snapshot.term, snapshot.source.total_bytes
     for offset, piece in zip(count(0, BACKUP_PIECE_BYTES), pieces(snapshot.source)):
         ready = Ready(1)
@@ -148,10 +157,11 @@ def _install(wal: Wal, disk: Directory, group: int, snapshot: Snapshot) -> None:
         if offset + len(piece) == size:
             ready.hard_state, ready.snapshot = HardState(term, None, index), snapshot
         wal.group(group).write(ready, lambda ready: None)
-        _settle(wal, disk)
+        _wait_for_log(wal, disk)
 
 
-def _settle(wal: Wal, disk: Directory) -> None:
+def _wait_for_log(wal: Wal, disk: Directory) -> None:
+    """Wait until the log has written everything, and raise its error if it failed."""
     while not wal.idle and wal.failed is None:
         disk.wait()
     if wal.failed is not None:

@@ -1,10 +1,10 @@
-"""A backup from the directories of stopped nodes: the last way out when a majority is lost.
+"""Makes a backup from the directories of stopped nodes, as the last resort after losing a majority.
 
-A replica does not know which of its last entries were committed.  So they are all applied, as a new
-leader would if these replicas were a quorum.  If they are one, no acknowledged write is missing.
+A replica does not know which of its last entries were committed. So they are all applied, as a new
+leader would if these replicas were a quorum. If they are one, no acknowledged write is missing.
 
 With a cluster map, the newest one among the survivors says which shards there are, and who counts
-for a quorum.  A former replica does not count, but its log is a part of the same history.
+for a quorum. A former replica does not count, but its log is a part of the same history.
 """
 
 from __future__ import annotations
@@ -39,13 +39,14 @@ from ringleader.storage.recovery import Recovery
 
 
 class KnownLayout(NamedTuple):
-    """What a directory knows of its cluster.
+    """The cluster's layout as one stopped node's data directory records it.
 
     Attributes:
-        epoch, key: of its cluster map; two clusters have different keys.  Without one, 0 and b"".
-        places: of the shards, and of any cell.  Their replicas are member ids.
+        epoch, key: those of its cluster map, or 0 and b"" without a map. Two clusters have
+            different keys.
+        places: the placement of the shards and of any lock service. Their replicas are member ids.
         coming: the members that a group will have after its move.
-        members: the directory's own, where they may have voted.
+        members: the directory's own member id in each group where it may have voted.
     """
 
     epoch: int
@@ -56,7 +57,7 @@ class KnownLayout(NamedTuple):
 
 
 class _Survivor:
-    """The content of a directory.  Its data is only read."""
+    """The identity, logs and layout in one stopped node's directory, whose data is only read."""
 
     def __init__(self, directory: Path, read_map: Callable[[Path], KnownLayout | None]) -> None:
         self.directory = directory
@@ -93,10 +94,11 @@ class _Survivor:
             for n, each in recovery.groups.items()
             if each.log.last and (each.snapshot or n not in children)
         }
-        self.born = self._as_born()
-        self.known = read_map(directory) or self.born
+        self.initial = self._initial_layout()
+        self.known = read_map(directory) or self.initial
 
-    def _as_born(self) -> KnownLayout:
+    def _initial_layout(self) -> KnownLayout:
+        """Return the layout that the cluster began with, from the directory's identity."""
         ends = [(first, last + 1) for first, last in shard_ranges(self.cluster.shards)]
         places = dict(enumerate(map(GroupOutline, self.cluster.sets, ends)))
         if identity.CELL in self.fields:
@@ -105,7 +107,7 @@ class _Survivor:
         return KnownLayout(0, b"", places, {}, dict.fromkeys(whole, self.name))
 
     def is_same_cluster(self, other: _Survivor) -> bool:
-        """Whether both have one history, as far as their identities tell."""
+        """Return whether two directories share one history, as far as their identities tell."""
         mine, theirs = (set(each.fields.get(identity.INITIAL_DISKS, ())) for each in (self, other))
         shares = any({self.name, other.name} <= set(names) for names in self.cluster.sets)
         return (
@@ -126,7 +128,7 @@ def salvage(
     allow_empty: bool,
     read_map: Callable[[Path], KnownLayout | None] = lambda directory: None,
 ) -> str:
-    """Write all groups, and return the cluster's name.
+    """Write a backup of all groups from stopped nodes' directories; return the cluster's name.
 
     A group without any replica here comes from `older`, or else is empty if that is allowed.
 
@@ -139,21 +141,28 @@ def salvage(
         new = _Survivor(directory, read_map)
         for other in survivors:
             if new.name == other.name or not new.is_same_cluster(other):
-                raise IdentityError(f"{other.directory}, {directory}: not two nodes of one cluster")
+                raise IdentityError(
+                    f"{other.directory}, {directory}: not two nodes of one cluster; "
+                    "leave out one of these directories"
+                )
         survivors.append(new)
     cluster = survivors[0].cluster
     known = max((each.known for each in survivors), key=lambda it: it.epoch)
     # A new cell may not be in the map yet.
-    places = {n: it for each in survivors for n, it in each.born.places.items()} | {**known.places}
+    places = {n: it for each in survivors for n, it in each.initial.places.items()}
+    places.update(known.places)
     specs = [it.spec(n) for n, it in sorted(places.items()) if with_locks or n != CELL_GROUP]
     shards = [spec for spec in specs if spec.number != CELL_GROUP]
     if older is not None:
         was = older.manifest
         if was.cluster != cluster.cluster or not cluster.shards <= was.shards <= len(shards):
-            raise SettingError(f"{older.path}: is a backup of another cluster")
+            raise SettingError(
+                f"{older.path}: is a backup of another cluster; "
+                "give --fill-from a backup of this cluster"
+            )
         older.verify(report)
     writer.use(shards)
-    halves, lost = PendingSplits(cluster.shards), []
+    splits, lost = PendingSplits(cluster.shards), []
     for done, spec in enumerate(specs):
         report("copying", done, len(specs))
         group, index, machine = spec.number, 0, machine_of(spec.number)
@@ -166,8 +175,8 @@ def salvage(
             index = replay(machine, [each.groups[group] for each in holders], cluster.consensus)
             if isinstance(machine, Store):
                 is_sure &= machine.generation <= spec.generation
-                machine = halves.own(spec, machine)
-        elif (half := halves.of(spec)) is not None:
+                machine = splits.keys_of_shard(spec, machine)
+        elif (half := splits.keys_from_parent(spec)) is not None:
             source, machine = "(before a split)", half
         elif older is not None and spec.slots:
             source, machine = "(older backup)", from_backup(spec.slots, older)
@@ -194,7 +203,7 @@ def salvage(
 
 
 def holds_data(directory: Path) -> bool:
-    """Whether a stopped node's log has a key or a znode that a client wrote, committed or not.
+    """Return whether a stopped node's log has a key or znode from a client, committed or not.
 
     Raises:
         RingleaderError, OSError: the directory is in use, or damaged.
@@ -213,7 +222,7 @@ def holds_data(directory: Path) -> bool:
 
 
 def replay(machine: Any, replicas: Sequence[Recovered], consensus: str) -> int:
-    """Bring a new machine to the newest state that these replicas hold.  Returns its index."""
+    """Bring an empty machine to the newest state in these replicas' logs; return its last index."""
     if consensus == "raft":  # the log that would win an election
         best = max(replicas, key=lambda each: (each.log.last_term, each.log.last))
         last = best.log.last
@@ -231,11 +240,12 @@ def replay(machine: Any, replicas: Sequence[Recovered], consensus: str) -> int:
 
 
 def _committed(replica: Recovered) -> int:
+    """Return the highest index that a replica knows to be committed."""
     return max(replica.hard_state.commit, replica.snapshot.index if replica.snapshot else 0)
 
 
 def _accepted(replicas: Sequence[Recovered], index: int) -> Iterator[Entries]:
-    """Paxos: from this index on, the value with the highest ballot, up to the first gap."""
+    """Yield the Paxos value with the highest ballot for each index, up to the first gap."""
     logs = [each.log for each in replicas]
     for block in (block for each in replicas for block in each.aside):
         logs.append(Log(block.first - 1, min(1, block.first - 1)))

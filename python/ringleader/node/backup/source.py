@@ -1,12 +1,13 @@
-"""A node's side of `ringleader backup`.
+"""Serves snapshots of a node's replicas to `ringleader backup`, over the Redis port.
 
     CLUSTER BACKUP group [password of "super"]  ->  [cluster, restore, has a cell, index, count,
                                                      generation]
     CLUSTER BACKUP NEXT                         ->  the snapshot's next piece; empty at its end
-    CLUSTER BACKUP LAYOUT                       ->  where the groups are (`cluster.outline`)
+    CLUSTER BACKUP LAYOUT                       ->  where the groups are (`config.outline`)
 
-Any replica serves it.  It waits as for a linearizable read, and then cuts its machine.  From then
-on it needs no leader.  A thread packs each piece when the client asks for it.
+Any replica can serve a backup. It waits as for a linearizable read, and then takes a snapshot of
+its machine. From then on it needs no leader. A thread encodes each piece when the client asks for
+it.
 """
 
 from __future__ import annotations
@@ -31,12 +32,14 @@ from ringleader.services.locks.tree import CONFIG
 
 
 class _Transfer:
-    """One group on its way to one client.
+    """The progress of sending one group's snapshot to one client.
 
-    waiter      of the command that is not answered yet.
-    until_s     when the transfer is given up.
-    rest        packed, but not sent.
-    is_packing  whether a thread owns `cut` and `rest`.
+    Attributes:
+        waiter: the waiter of the command that is not answered yet, or None.
+        until_s: the time at which the transfer is given up.
+        cut: the snapshot, or None until the replica is current.
+        rest: the bytes that are encoded but not sent.
+        is_packing: True while a thread owns `cut` and `rest`.
     """
 
     def __init__(self, waiter: ReplyWaiter, until_s: float) -> None:
@@ -47,11 +50,13 @@ class _Transfer:
         self.is_packing = False
 
     def answer(self, reply: Reply) -> None:
+        """Send the reply to the client's waiting command, if there is one."""
         waiter, self.waiter = self.waiter, None
         if waiter is not None:
             waiter.resolve(reply)
 
     def pack(self, size: int) -> bytes:
+        """Return the snapshot's next `size` bytes, or fewer at its end. A thread runs this."""
         piece = bytearray()
         while room := size - len(piece):
             if not self.rest:
@@ -64,7 +69,10 @@ class _Transfer:
 
 
 class BackupSource:
-    """The transfers of a node.  `restored` is that of `disks.Disks`."""
+    """Answers a node's CLUSTER BACKUP commands, with one transfer per client connection.
+
+    `restored` identifies the restore that the cluster began with, or is empty.
+    """
 
     def __init__(self, groups: Mapping[int, Replica], locks: LockService, restored: bytes) -> None:
         self._groups = groups
@@ -78,10 +86,15 @@ class BackupSource:
         return self._locks.config
 
     def layout(self) -> bytes:
+        """Return the encoded placement of all groups, from which the client chooses its sources."""
         return outline.encode(self._config)
 
     def begin(self, origin: Origin, group: int, password: bytes, waiter: ReplyWaiter) -> Reply:
-        """Cut a group for this client.  Raises `CommandError` to refuse."""
+        """Start a backup of one group for a client, and return PENDING.
+
+        The waiter is answered once the replica is current and its snapshot is taken. A refusal
+        raises `CommandError`.
+        """
         self.poll()
         if origin in self._transfers:
             raise CommandError("ERR this connection has not read its last backup to the end")
@@ -91,13 +104,16 @@ class BackupSource:
             raise CommandError(f"TRYAGAIN this node runs no replica of {name_of(group)}")
         until_s = self._loop.time() + self._config.limits.patience_ms / 1000
         transfer = self._transfers[origin] = _Transfer(waiter, until_s)
-        # Not within this call: a waiter must not be resolved before PENDING is returned.
+        # Ask in the next turn, because a waiter must not be resolved before PENDING is returned.
         cut = partial(self._cut, origin, transfer, replica, password)
         self._loop.call_soon(self._ask, transfer, replica, cut)
         return PENDING
 
     def _ask(self, transfer: _Transfer, replica: Replica, cut: partial[None]) -> None:
-        """Ask until the replica is current: a question is lost if the leader changes."""
+        """Ask the leader to confirm that the replica is current, and repeat until it has.
+
+        A request is lost if the leader changes.
+        """
         if transfer.waiter is not None and not transfer.is_packing and replica.failed is None:
             replica.when_current(cut)
             self._locks.wake()
@@ -106,11 +122,12 @@ class BackupSource:
             )
 
     def _cut(self, origin: Origin, transfer: _Transfer, replica: Replica, password: bytes) -> None:
+        """Take the snapshot of a replica that is current, and describe it to the client."""
         if transfer.waiter is None or transfer.is_packing:
             return  # given up, or an earlier question was answered
         machine: Any = replica.machine
         cell = self._locks.cell
-        if replica.number == CELL_GROUP and not (cell and _may_copy(cell, password)):
+        if replica.number == CELL_GROUP and not (cell and _may_back_up(cell, password)):
             why = "NOPERM a backup of the lock service needs the password in locks.super_file"
             self._end(origin, ReplyError(why))
             return
@@ -130,7 +147,10 @@ class BackupSource:
         transfer.answer([cluster, self._restored, has_cell, index, machine.count, generation])
 
     def next(self, origin: Origin, waiter: ReplyWaiter) -> Reply:
-        """Pack this client's next piece.  Raises `CommandError` to refuse."""
+        """Encode the next piece of a client's snapshot in a thread, and return PENDING.
+
+        A refusal raises `CommandError`.
+        """
         if (transfer := self._transfers.get(origin)) is None:
             raise CommandError("TRYAGAIN this connection has no backup, or it was idle too long")
         if transfer.waiter is not None:
@@ -142,6 +162,7 @@ class BackupSource:
         return PENDING
 
     def _packed(self, origin: Origin, packing: asyncio.Future[bytes]) -> None:
+        """Send the piece that the thread has encoded, or end the transfer."""
         transfer = self._transfers[origin]
         transfer.is_packing, transfer.until_s = False, self._loop.time() + BACKUP_IDLE_S
         if error := packing.exception():
@@ -153,21 +174,29 @@ class BackupSource:
         self._locks.wake()
 
     def poll(self) -> None:
-        """End the transfers that nobody reads, since a cut holds memory, and waits for a leader."""
+        """End the transfers whose clients have left, or that waited too long for a read or leader.
+
+        Each snapshot holds memory.
+        """
         now_s = self._loop.time()
         for origin, transfer in list(self._transfers.items()):
             if not transfer.is_packing and (origin.is_closed or now_s > transfer.until_s):
                 self._end(origin, ReplyError("TRYAGAIN no leader confirms that it is current"))
 
     def _end(self, origin: Origin, reply: Reply) -> None:
+        """Release a transfer's snapshot, and send a last reply if a command is waiting."""
         transfer = self._transfers.pop(origin)
         if transfer.cut is not None:
             transfer.cut.close()
         transfer.answer(reply)
 
 
-def _may_copy(cell: Cell, password: bytes) -> bool:
-    """A snapshot ignores ACLs.  So it is for "super"; without that user, only if no ACL is set."""
+def _may_back_up(cell: Cell, password: bytes) -> bool:
+    """Return whether a client with this password may back up the lock service.
+
+    A snapshot ignores ACLs, so only the user "super" may have one. Without that user, anyone may,
+    but only if no ACL is set.
+    """
     settings = cell.shared.settings
     if not settings.super_password:
         return not any(

@@ -385,7 +385,7 @@ def test_too_many_watched_keys(shard: Shard, monkeypatch: pytest.MonkeyPatch) ->
     assert shard(*exec_args([(b"b", first), (b"d", second)], [])) == []
     assert shard.line("WATCH a b c c") == second + 1
     assert list(shard.store.watched_until) == [b"a", b"b", b"c"]
-    assert shard(*exec_args([(b"a", first)], [])) is NULL_ARRAY, "it was watched anew since"
+    assert shard(*exec_args([(b"a", first)], [])) is NULL_ARRAY, "it was watched again since"
     assert isinstance(shard.line("WATCH a b c d"), ReplyError)
 
 

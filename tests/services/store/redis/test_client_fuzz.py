@@ -192,17 +192,17 @@ class ConnectionMachine(RuleBasedStateMachine):
             assert replies[0] == b"OK"
 
 
-class StrangerMachine(ConnectionMachine):
+class UnauthenticatedMachine(ConnectionMachine):
     """The same where there is a password, which RESET makes it forget."""
 
     password = "p"
 
 
-ConnectionMachine.TestCase.settings = StrangerMachine.TestCase.settings = settings(
+ConnectionMachine.TestCase.settings = UnauthenticatedMachine.TestCase.settings = settings(
     max_examples=150, stateful_step_count=40, deadline=None
 )
 TestConnection = ConnectionMachine.TestCase
-TestStranger = StrangerMachine.TestCase
+TestUnauthenticated = UnauthenticatedMachine.TestCase
 
 
 @given(st.lists(st.binary(min_size=1, max_size=50), max_size=20))

@@ -68,7 +68,7 @@ class TestWhole:
         assert parsed(bytewise(data)) == ([[b"GET", b"key"]] * 2, None, False)
 
     @pytest.mark.parametrize("line", [b"\n", b"\r\n", b"*0\r\n"])
-    @pytest.mark.parametrize("trusted", [False, True], ids=["stranger", "friend"])
+    @pytest.mark.parametrize("trusted", [False, True], ids=["unauthenticated", "authenticated"])
     def test_empty_lines_cost_next_to_nothing(self, line: bytes, trusted: bool) -> None:
         parser = RequestParser(trusted=trusted)
         with counted() as calls:
@@ -351,7 +351,7 @@ class TestFuzz:
             assert told == commands
 
 
-class TestStrangers:
+class TestUnauthenticated:
     def test_one_by_one(self) -> None:
         parser = RequestParser(trusted=False)
         assert parser.feed(GET + SET + b"PING\r\n") == [[b"GET", b"key"]]

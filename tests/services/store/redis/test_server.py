@@ -276,7 +276,7 @@ class TestLimits:
 
         run(main())
 
-    def test_no_evict_is_a_wish(self, run: Callable[[Any], Any]) -> None:
+    def test_no_evict_is_no_guarantee(self, run: Callable[[Any], Any]) -> None:
         """Who asked not to be closed is closed last, and not spared by those who hold nothing."""
 
         async def main() -> None:
@@ -341,7 +341,7 @@ class TestLimits:
                 await until(lambda: not server.connections)
                 await until(lambda: server.state.held_bytes > 2**20)
                 assert not server.connections
-                left = server._memory._left
+                left = server._memory._closed
                 assert len(left) == 4
                 for _ in range(4):  # their time is over
                     left.append((0.0, left.popleft()[1]))
@@ -377,19 +377,19 @@ class TestLimits:
 
         run(main())
 
-    def test_strangers_have_little_time(self) -> None:
+    def test_unauthenticated_clients_have_little_time(self) -> None:
         async def main() -> None:
             settings = {"password": "p", "handshake_s_max": 1.0, "sweep_s": 0.05}
             async with (
                 serving(**settings) as server,
-                wire(server) as stranger,
+                wire(server) as anonymous,
                 wire(server) as friend,
             ):
                 await friend.send(encoded("AUTH", "p"))
                 assert await friend.line() == b"+OK\r\n"
-                await stranger.send(encoded("PING"))
-                assert await stranger.line() == b"-NOAUTH Authentication required.\r\n"
-                assert await stranger.rest() == b""
+                await anonymous.send(encoded("PING"))
+                assert await anonymous.line() == b"-NOAUTH Authentication required.\r\n"
+                assert await anonymous.rest() == b""
                 await friend.send(encoded("PING"))
                 assert await friend.line() == b"+PONG\r\n"
 
@@ -796,7 +796,7 @@ class TestTls:
     def test_few_handshakes_begin_in_a_turn(
         self, run: Callable[[Any], Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """They cost more than anything else that a stranger can ask for."""
+        """They cost more than anything else that an unauthenticated client can ask for."""
         context, trusting = contexts(tmp_path)
         incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         with contextlib.suppress(ssl.SSLWantReadError):

@@ -669,7 +669,7 @@ class TestAuthentication:
         )
         assert talk.read() == ["NOAUTH Authentication required.", b"OK", b"OK", b"OK", b"OK"]
 
-    def test_strangers_have_narrow_limits(self) -> None:
+    def test_unauthenticated_clients_have_narrow_limits(self) -> None:
         talk = Talk(password="secret")
         talk.session.receive(encoded("PING") + encoded("SET", "a", "x" * 30_000))
         assert talk.read() == [

@@ -88,7 +88,9 @@ class TestTurn:
         assert turn.begin()
         assert not turn.is_over()
 
-    def test_strangers_have_few_and_short_ones(self, turn: TurnBudget, clock: Clock) -> None:
+    def test_unauthenticated_clients_have_few_and_short_ones(
+        self, turn: TurnBudget, clock: Clock
+    ) -> None:
         for _ in range(CLIENT_PREAUTH_TURN_SLICES):
             assert turn.begin(is_unauthenticated=True)
             clock.now_s += 1.1 * CLIENT_PREAUTH_SLICE_SECONDS
@@ -202,23 +204,23 @@ class TestFloods:
             assert max(had) - min(had) <= 4 * 12 * CLIENT_STEP_COMMANDS
         assert [client.session.taken_count for client in clients] == [5000] * 30
 
-    def test_strangers_get_little_of_a_turn(self) -> None:
+    def test_unauthenticated_clients_get_little_of_a_turn(self) -> None:
         crowd = Crowd(password="p")
         friend = crowd.client()
         friend.send(encoded("AUTH", "p"))
-        strangers = [crowd.client() for _ in range(50)]
-        for stranger in strangers:
-            stranger.send(b"PING\r\n" * 600)
+        anonymous_clients = [crowd.client() for _ in range(50)]
+        for anonymous in anonymous_clients:
+            anonymous.send(b"PING\r\n" * 600)
         friend.send(encoded("PING"))
-        turns = crowd.turns([*strangers, friend])
+        turns = crowd.turns([*anonymous_clients, friend])
         for _ in range(100):
             *counts, _ = next(turns)
             assert sum(counts) <= 2 * CLIENT_PREAUTH_TURN_SLICES
         assert friend.read() == b"+OK\r\n+PONG\r\n"
-        strangers[-1].send(encoded("AUTH", "p"))
+        anonymous_clients[-1].send(encoded("AUTH", "p"))
         for _ in turns:
             pass
-        assert strangers[-1].read().endswith(b"-NOAUTH Authentication required.\r\n+OK\r\n")
+        assert anonymous_clients[-1].read().endswith(b"-NOAUTH Authentication required.\r\n+OK\r\n")
 
     def test_many_clients_are_looked_at_in_several_turns(self, monkeypatch: Any) -> None:
         crowd = Crowd(idle_s_max=10)

@@ -89,7 +89,7 @@ class TestFlush:
         talk = Talk(FakeRouter(1))
         talk.router.stores[0].set_all([b"%d" % number for number in range(100_000)])
         if not keyspace.held_bytes():
-            pytest.skip("the plain-Python twin frees at once")
+            pytest.skip("the reference implementation frees at once")
         keyspace.sweep(2**40)
         assert talk.line("FLUSHDB") == b"OK"
         assert keyspace.sweep(25_000)

@@ -23,10 +23,10 @@ from ringleader.services.store.machine.store import Store
 from ringleader.sim.cluster import Cluster
 from ringleader.sim.family import family
 from ringleader.sim.profiles import FAULTS, MS, PROFILES, SECOND, Faults, faults
-from ringleader.sim.scenarios.store.mirror import StoreModel
+from ringleader.sim.scenarios.store.model import StoreModel
 from ringleader.sim.scenarios.store.scenario import StoreScenario
 
-SHARD, STORE, INTERNAL, MIRROR = map(file_of, (Replica, Store, internal, StoreModel))
+SHARD, STORE, INTERNAL, MODEL = map(file_of, (Replica, Store, internal, StoreModel))
 MEMBER = file_of(GroupMember)
 
 #: So their seeds mean what they always did.
@@ -97,7 +97,7 @@ _FULL = Setting(config=(("max_uncommitted_bytes", 400),), clients=12, seconds=5.
 _WATCH_MS = Setting(
     changes=(
         (INTERNAL, "store.now + WATCH_MS", "store.now + 30"),
-        (MIRROR, "self.now + WATCH_MS", "self.now + 30"),
+        (MODEL, "self.now + WATCH_MS", "self.now + 30"),
     ),
     clients=12,
 )
@@ -432,7 +432,7 @@ MUTANTS = (
         "a batch waits on",
         {16},
         1,
-        "only the driver ends a batch, after up to twice the patience",
+        "only the driver ends a batch, after up to twice the timeout",
         (SHARD, "        self._arrivals.note(self.sequence, now_s, self.settled)\n", ""),
         setting=_CUT_OFF,
     ),

@@ -23,7 +23,7 @@ from ringleader.sim.linearizability import check as check_history
 from ringleader.sim.profiles import FAULTS, PROFILES, SECOND
 from ringleader.sim.runner import Settings, Total, run_many
 from ringleader.sim.runner import run as run_once
-from ringleader.sim.scenarios.store.mirror import KeyModel, StoreModel
+from ringleader.sim.scenarios.store.model import KeyModel, StoreModel
 from ringleader.sim.scenarios.store.scenario import StoreScenario
 
 #: So many seeds reach all states below.
@@ -149,17 +149,17 @@ def test_the_command_line_says_how_to_see_it_again(monkeypatch: pytest.MonkeyPat
 
 
 def test_the_mirror_lets_keys_expire_when_a_batch_begins() -> None:
-    mirror = StoreModel()
-    mirror.begin(1, 1000)
-    assert mirror.run([b"SET", b"k", b"v", b"PX", b"10"]) == "OK"
-    assert mirror.run([b"PTTL", b"k"]) == 10
-    mirror.begin(2, 1009)
-    assert mirror.run([b"GET", b"k"]) == b"v"
-    mirror.begin(3, 500)
-    assert mirror.now == 1009
-    mirror.begin(4, 1010)
-    assert mirror.expired == [b"k"]
-    assert mirror.run([b"GET", b"k"]) is None
+    model = StoreModel()
+    model.begin(1, 1000)
+    assert model.run([b"SET", b"k", b"v", b"PX", b"10"]) == "OK"
+    assert model.run([b"PTTL", b"k"]) == 10
+    model.begin(2, 1009)
+    assert model.run([b"GET", b"k"]) == b"v"
+    model.begin(3, 500)
+    assert model.now == 1009
+    model.begin(4, 1010)
+    assert model.expired == [b"k"]
+    assert model.run([b"GET", b"k"]) is None
 
 
 @pytest.mark.parametrize(
@@ -174,16 +174,16 @@ def test_the_mirror_lets_keys_expire_when_a_batch_begins() -> None:
     ],
 )
 def test_the_mirror_executes_what_was_watched(between: list[bytes], reply: Any) -> None:
-    mirror = StoreModel()
-    mirror.begin(1, 1000)
-    mirror.at = (1, 0)
-    mirror.run([b"WATCH", b"k"])
-    mirror.begin(2, 1001)
-    mirror.at = (2, 0)
+    model = StoreModel()
+    model.begin(1, 1000)
+    model.at = (1, 0)
+    model.run([b"WATCH", b"k"])
+    model.begin(2, 1001)
+    model.at = (2, 0)
     if between:
-        mirror.run(between)
-    mirror.at = (2, 1)
-    assert mirror.exec([(b"k", (1, 0))], [[b"SET", b"k", b"new"]]) == reply
+        model.run(between)
+    model.at = (2, 1)
+    assert model.exec([(b"k", (1, 0))], [[b"SET", b"k", b"new"]]) == reply
 
 
 def test_an_expired_key_is_not_seen_again() -> None:

@@ -1,1 +1,1 @@
-"""The replicated state machine: keys with their values, and the commands that work on them."""
+"""The store's replicated state machine: keys with their values, and the commands on them."""

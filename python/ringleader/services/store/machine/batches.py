@@ -1,4 +1,4 @@
-"""The payload of a shard's log entry: the leader's clock, and commands, in msgpack."""
+"""Encodes the payload of a shard's log entry: the leader's clock and commands, in MessagePack."""
 
 from __future__ import annotations
 
@@ -14,50 +14,50 @@ Args: TypeAlias = Annotated[list[bytes], msgspec.Meta(min_length=1)]
 Commands: TypeAlias = Annotated[list[Args], msgspec.Meta(max_length=BATCH_COMMANDS_MAX)]
 Now: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=CLOCK_MS_MAX)]
 
-#: The errors that `decoded` raises for an invalid batch.
+#: The errors that `decode_unwrapped` raises for an invalid batch.
 BAD_BATCH: Final = (msgspec.DecodeError, ValueError, RecursionError)
 
 _encode = msgspec.msgpack.Encoder().encode
-#: Like `decode_batch`, but raises `BAD_BATCH`.
-decoded = msgspec.msgpack.Decoder(tuple[Now, Commands]).decode
-#: The time, and the commands for `decoding`.
-opened = msgspec.msgpack.Decoder(tuple[Now, msgspec.Raw]).decode
+#: Decodes a batch like `decode_batch`, but raises `BAD_BATCH`.
+decode_unwrapped = msgspec.msgpack.Decoder(tuple[Now, Commands]).decode
+#: Decodes only the time of a batch, and leaves its commands encoded for `decoding_commands`.
+decode_time = msgspec.msgpack.Decoder(tuple[Now, msgspec.Raw]).decode
 _commands = msgspec.msgpack.Decoder(Commands).decode
 _args = msgspec.msgpack.Decoder(Args).decode
 _Raws: TypeAlias = Annotated[list[msgspec.Raw], msgspec.Meta(max_length=BATCH_COMMANDS_MAX)]
 _raws = msgspec.msgpack.Decoder(_Raws).decode
-#: By MessagePack's first byte: the size of the head of a long array, and of bytes.
+#: The header sizes of long arrays and of byte strings, by their first byte in MessagePack.
 _ARRAY_HEADS: Final = {0xDC: 3, 0xDD: 5}
 _BYTES_HEADS: Final = {0xC4: 2, 0xC5: 3, 0xC6: 5}
 
 
 def encode_batch(now_ms: int, commands: Sequence[Sequence[bytes]]) -> bytes:
-    """The payload of one log entry.
+    """Encode the leader's clock and some commands as the payload of one log entry.
 
     Args:
         now_ms: the leader's clock, in ms since 1970; clamped to 0 ... `CLOCK_MS_MAX`.
-        commands: each with its name and arguments.  An empty batch only advances the time.
+        commands: each with its name and arguments. An empty batch only advances the time.
     """
     return _encode((max(0, min(now_ms, CLOCK_MS_MAX)), commands))
 
 
 def decode_batch(payload: bytes) -> tuple[int, list[list[bytes]]]:
-    """The inverse of `encode_batch`.
+    """Decode the payload of a log entry into the leader's clock and the commands.
 
     Raises:
         FormatError: the payload is not a batch, or exceeds `ringleader.limits`.
     """
     try:
-        return decoded(payload)
+        return decode_unwrapped(payload)
     except BAD_BATCH as error:
         raise FormatError(f"invalid batch of commands: {error}") from None
 
 
-def decoding(data: bytes | msgspec.Raw) -> Generator[None, None, Iterator[list[bytes]]]:
-    """Check all of `Commands` in short steps, and return them.  Raises `BAD_BATCH`.
+def decoding_commands(data: bytes | msgspec.Raw) -> Generator[None, None, Iterator[list[bytes]]]:
+    """Validate an encoded list of commands in short steps, and return an iterator over them.
 
-    Short commands are decoded again when their turn comes.  Keeping them would cost more, in fresh
-    memory and in one long run of the garbage collector.
+    Short commands are decoded again when the iterator reaches them. Keeping them would cost more,
+    in fresh memory and in one long run of the garbage collector. Invalid data raises `BAD_BATCH`.
     """
     if len(data) <= STORE_STEP_BYTES:
         return iter(_commands(data))
@@ -77,7 +77,10 @@ def decoding(data: bytes | msgspec.Raw) -> Generator[None, None, Iterator[list[b
 
 
 def _long_args(data: memoryview) -> Generator[None, None, list[bytes]]:
-    """`data` is one whole item of MessagePack, so no length in it leads outside."""
+    """Decode the arguments of one large command in short steps.
+
+    `data` is one whole item of MessagePack, so no length in it leads outside.
+    """
     args: list[bytes] = []
     if data[0] not in _ARRAY_HEADS:
         args = _args(data)

@@ -1,4 +1,4 @@
-"""The table of data commands: their names, arguments and functions.
+"""The table of Redis commands that read or write keys: their names, arguments and functions.
 
 A session checks a command (`has_arity`, `check_sizes`), a router sends it to the shard of its keys
 (`keys_of`), and the store runs it.
@@ -30,17 +30,19 @@ BUG_ERRORS: Final = (ArithmeticError, AttributeError, LookupError, TypeError, Va
 
 @final
 class DataCommand:
-    """One command.
+    """The description of one Redis command that a shard's store executes.
 
-    name        in upper case.
-    arity       number of arguments, including the name; -n: at least n.
-    flags       "write" or "read"; "fast": O(1) or nearly; "denyoom": may make the store larger, and
-                is refused when there is no memory left; "internal": not for clients.
-    first_key, last_key, step   positions of its keys, as in COMMAND INFO; last_key -1 is the last
-                argument, and 0, 0, 0 is a command without keys.
-    run         executes it and returns the reply, or raises `CommandError` and changes nothing.
-    is_write    whether it may change the store.
-    denyoom     see `flags`; for EXEC, see `may_grow`.
+    Attributes:
+        name: the command's name, in upper case.
+        arity: the number of arguments, including the name; -n means at least n.
+        flags: "write" or "read"; "fast" for O(1) or nearly; "denyoom" if it may make the store
+            larger, and so is refused when no memory is left; "internal" if it is not for clients.
+        first_key, last_key, step: the positions of its keys, as in COMMAND INFO. A `last_key` of
+            -1 is the last argument, and a command without keys has 0, 0, 0.
+        run: executes the command and returns the reply, or raises `CommandError` and changes
+            nothing.
+        is_write: True if the command may change the store.
+        denyoom: True if it has that flag. For EXEC, use `may_grow`.
     """
 
     __slots__ = (
@@ -163,7 +165,7 @@ INTERNAL: Final = _table(
     ("WATCH", -2, "write fast internal", 1, -1, 1, internal.watch),
 )
 
-#: The level of each command that the first release lacks.
+#: The feature level that each command needs, if the first release lacks it.
 _LEVELS: Final = dict.fromkeys(
     b"FLUSHDB HSCAN INCRBY.EXISTING LOCK.OWNED LOCK.SHORTEN MEMORY OBJECT".split(), 3
 )
@@ -175,7 +177,7 @@ _spellings: dict[bytes, DataCommand] = dict(COMMANDS)
 
 
 def lookup(name: bytes) -> DataCommand | None:
-    """The client command of this name, ignoring case; None if there is none."""
+    """Return the client command with this name, ignoring case, or None if there is none."""
     command = _spellings.get(name)
     if command is None:
         command = COMMANDS.get(name.upper())
@@ -185,19 +187,19 @@ def lookup(name: bytes) -> DataCommand | None:
 
 
 def find(name: bytes) -> DataCommand | None:
-    """Like `lookup`, but includes the internal commands."""
+    """Return the client or internal command with this name, ignoring case, or None."""
     return _ALL.get(name.upper())
 
 
 def has_arity(command: DataCommand, args: list[bytes]) -> bool:
-    """Whether the number of arguments is right."""
+    """Return whether `args` has a number of arguments that the command accepts."""
     arity = command.arity
     count = len(args)
     return count == arity if arity > 0 else count >= -arity
 
 
 def check_arity(command: DataCommand, args: list[bytes]) -> None:
-    """Refuse a wrong number of arguments.
+    """Refuse a command that has the wrong number of arguments.
 
     Raises:
         CommandError: with Redis's error text.
@@ -206,20 +208,21 @@ def check_arity(command: DataCommand, args: list[bytes]) -> None:
         raise wrong_arity(args)
 
 
-def check_level(command: DataCommand, in_force: int) -> None:
-    """Refuse a command that another node may not know.
+def check_level(command: DataCommand, active_level: int) -> None:
+    """Refuse a command that the cluster's active feature level does not allow yet. Another node may
+    not know such a command.
 
     Raises:
-        CommandError: its level is not in force.
+        CommandError: the command needs a higher level.
     """
-    if in_force < (needed := _LEVELS.get(command.name, 0)):
+    if active_level < (needed := _LEVELS.get(command.name, 0)):
         raise CommandError(
             f"ERR {command.name.decode()} needs level {needed}: see `ringleader cluster upgrade`"
         )
 
 
 def check_sizes(command: DataCommand, args: list[bytes]) -> None:
-    """Refuse keys, values and commands beyond `ringleader.limits`; O(arguments).
+    """Refuse a key, a value or a whole command that exceeds `ringleader.limits`. O(arguments).
 
     Raises:
         CommandError: one of them is too long.
@@ -236,7 +239,7 @@ def check_sizes(command: DataCommand, args: list[bytes]) -> None:
 
 
 def may_grow(command: DataCommand, args: list[bytes]) -> bool:
-    """Whether a command, or any command of a transaction, may make the store larger."""
+    """Return whether a command, or any command of a transaction, may make the store larger."""
     if command.name != b"EXEC":
         return command.denyoom
     try:
@@ -248,7 +251,8 @@ def may_grow(command: DataCommand, args: list[bytes]) -> bool:
 
 
 def keys_of(command: DataCommand, args: list[bytes]) -> list[bytes]:
-    """The keys among the arguments, in order, with duplicates.  Empty for EXEC: it nests its keys.
+    """Return the keys among a command's arguments, in order and with duplicates. The result is
+    empty for EXEC, whose keys are nested in its commands.
 
     Raises:
         CommandError: the number of arguments is wrong.
@@ -263,23 +267,26 @@ def keys_of(command: DataCommand, args: list[bytes]) -> list[bytes]:
 
 
 def divided(
-    command: DataCommand, args: list[bytes], shard_of_slot: Sequence[int], heirs: Sequence[int]
+    command: DataCommand, args: list[bytes], shard_of_slot: Sequence[int], children: Sequence[int]
 ) -> cross_shard.Parts:
-    """What becomes of a command that was meant for a shard which is now split into `heirs`.
+    """Reroute a command whose shard was split before the command could run.
+
+    `children` are the shards that now have the old shard's slots. The result has the shard and the
+    arguments of each sub-command, and a function that merges their replies.
 
     Raises:
-        CommandError: it must be atomic, and cannot be any more.
+        CommandError: the command must be atomic, but its keys are now in several shards.
     """
     name = command.name
     if name == b"SCAN":
-        numbers = [heirs[0]]  # the others follow it in the scan
+        numbers = [children[0]]  # the others follow it in the scan
     elif name.startswith(b"SLOT."):
         numbers = [shard_of_slot[int(args[1])]]
     elif command.first_key or name == b"EXEC":
         keys = keys_of(command, args) or _keys_inside(args)
         numbers = [shard_of_slot[hashing.redis_slot(key)] for key in keys]
     else:
-        return [(number, args) for number in heirs], cross_shard.merge_of(name, args)
+        return [(number, args) for number in children], cross_shard.merge_of(name, args)
     if len(set(numbers)) == 1:
         return [(numbers[0], args)], itemgetter(0)
     if name not in cross_shard.DIVISIBLE:
@@ -288,6 +295,7 @@ def divided(
 
 
 def _keys_inside(transaction: list[bytes]) -> list[bytes]:
+    """Return the keys that an EXEC watches or uses. Refuse an EXEC with a command on all keys."""
     watches, commands = internal.exec_parts(transaction)
     keys = [key for key, _ in watches]
     for args in commands:

@@ -1,7 +1,7 @@
-"""A command whose keys are in several shards: its parts, and how their replies become one.
+"""Divides a command whose keys are in several shards into parts, and merges their replies.
 
-If a part fails and any part may have taken effect, the reply is `-UNCERTAIN`.  If certainly none
-has, it is the first error.
+If a part fails and any part may have taken effect, the reply is `-UNCERTAIN`. If certainly no part
+has taken effect, the reply is the first error.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from ringleader.runtime.base.replies import OK, Reply, ReplyError
 from ringleader.runtime.base.streams import JoinedStream, room_after
 
 Merge: TypeAlias = Callable[[list[Reply]], Reply]
-#: The shard and the arguments of each part, and the merge of their replies.
+#: The shard and the arguments of each part, and the function that merges their replies.
 Parts: TypeAlias = tuple[list[tuple[int, list[bytes]]], Merge]
 
 CROSSSLOT: Final = "CROSSSLOT Keys in request don't hash to the same slot"
@@ -26,7 +26,7 @@ _PARTLY: Final = "UNCERTAIN parts of this command on other shards took effect, t
 
 
 def error_of(replies: list[Reply], is_write: bool) -> ReplyError | None:
-    """The error for the whole command, if any part failed."""
+    """Return the error for a whole command from its shards' replies, or None if none failed."""
     errors = [reply for reply in replies if reply.__class__ is ReplyError]
     if not errors:
         return None
@@ -50,7 +50,7 @@ def _merge_ok(replies: list[Reply]) -> Reply:
 
 
 def _merge_values(places: list[list[int]], count: int, replies: list[Reply]) -> Reply:
-    """Values back in the order of their keys."""
+    """Merge the replies to MGET, and put the values back into the order of their keys."""
     error = error_of(replies, False)
     if error is not None:
         return error
@@ -62,6 +62,7 @@ def _merge_values(places: list[list[int]], count: int, replies: list[Reply]) -> 
 
 
 def _merge_keys(args: list[bytes], replies: list[Reply]) -> Reply:
+    """Join the replies to KEYS into one list, or into a stream if they are long."""
     if error := error_of(replies, False):
         return error
     if room_after(replies) >= 0:
@@ -80,7 +81,7 @@ def _merge_random(replies: list[Reply]) -> Reply:
 
 
 def merge_of(name: bytes, args: list[bytes]) -> Merge:
-    """For a command whose parts may answer in any order."""
+    """Return the function that merges the shards' replies to a command, in any order."""
     if name == b"KEYS":
         return partial(_merge_keys, args)
     if name == b"RANDOMKEY":
@@ -91,7 +92,10 @@ def merge_of(name: bytes, args: list[bytes]) -> Merge:
 
 
 def by_shard(name: bytes, args: list[bytes], numbers: list[int]) -> Parts:
-    """The parts of a `DIVISIBLE` command, given the shard of each of its keys."""
+    """Divide a `DIVISIBLE` command into one part per shard, and return them with their merge.
+
+    `numbers` has the shard of each of the command's keys.
+    """
     step = (len(args) - 1) // len(numbers)
     places: dict[int, list[int]] = {}
     for position, number in enumerate(numbers):

@@ -1,4 +1,4 @@
-"""Commands on keys of any type, and on all keys."""
+"""The Redis commands on keys of any type, and on all keys of a shard."""
 
 from __future__ import annotations
 
@@ -12,15 +12,17 @@ from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.scan import step, steps
 from ringleader.services.store.machine.strings import SYNTAX, integer
 
-#: Default of SCAN's COUNT.
+#: The default of SCAN's option COUNT.
 SCAN_COUNT: Final = 10
 
 
 def delete(store: Keys, args: list[bytes]) -> Reply:
+    """Run DEL or UNLINK: remove the keys, and return how many of them existed."""
     return store.remove_all(args[1:])
 
 
 def exists(store: Keys, args: list[bytes]) -> Reply:
+    """Run EXISTS or TOUCH: return how many of the keys exist."""
     return store.data.count_of(args[1:], store.hide_ms)
 
 
@@ -29,6 +31,7 @@ def _type_name(store: Keys, key: bytes) -> str:
 
 
 def type_(store: Keys, args: list[bytes]) -> Reply:
+    """Run TYPE: return whether the key holds a "string" or a "hash", or "none"."""
     return _type_name(store, args[1]) if args[1] in store.data else "none"
 
 
@@ -36,7 +39,7 @@ def type_(store: Keys, args: list[bytes]) -> Reply:
 
 
 def _expire(store: Keys, args: list[bytes], absolute: bool, unit_ms: int) -> Reply:
-    """EXPIRE key time [NX | XX] [GT | LT], and its variants."""
+    """Run `EXPIRE key time [NX | XX] [GT | LT]`, or one of its variants."""
     options = set()
     for text in args[3:]:
         option = text.upper()
@@ -70,26 +73,32 @@ def _expire(store: Keys, args: list[bytes], absolute: bool, unit_ms: int) -> Rep
 
 
 def expire(store: Keys, args: list[bytes]) -> Reply:
+    """Run EXPIRE: let a key expire after some seconds."""
     return _expire(store, args, False, 1000)
 
 
 def pexpire(store: Keys, args: list[bytes]) -> Reply:
+    """Run PEXPIRE: let a key expire after some milliseconds."""
     return _expire(store, args, False, 1)
 
 
 def expireat(store: Keys, args: list[bytes]) -> Reply:
+    """Run EXPIREAT: let a key expire at a time in seconds since 1970."""
     return _expire(store, args, True, 1000)
 
 
 def pexpireat(store: Keys, args: list[bytes]) -> Reply:
+    """Run PEXPIREAT: let a key expire at a time in milliseconds since 1970."""
     return _expire(store, args, True, 1)
 
 
 def persist(store: Keys, args: list[bytes]) -> Reply:
+    """Run PERSIST: remove a key's expiry, and return 1 if it had one."""
     return int(store.persist(args[1]))
 
 
 def pexpiretime(store: Keys, args: list[bytes]) -> Reply:
+    """Run PEXPIRETIME: return when a key expires in ms; -1 if never, and -2 if it is missing."""
     moment = store.data.expiry(args[1])
     if moment is not None:
         return moment
@@ -97,16 +106,19 @@ def pexpiretime(store: Keys, args: list[bytes]) -> Reply:
 
 
 def expiretime(store: Keys, args: list[bytes]) -> Reply:
+    """Run EXPIRETIME: return when a key expires in seconds; -1 if never, -2 if it is missing."""
     moment: int = pexpiretime(store, args)
     return (moment + 500) // 1000 if moment >= 0 else moment
 
 
 def pttl(store: Keys, args: list[bytes]) -> Reply:
+    """Run PTTL: return the ms until a key expires; -1 if it never does, and -2 if it is missing."""
     moment: int = pexpiretime(store, args)
     return max(moment - store.clock, 0) if moment >= 0 else moment
 
 
 def ttl(store: Keys, args: list[bytes]) -> Reply:
+    """Run TTL: return the seconds until a key expires; -1 if it never does, -2 if it is missing."""
     left: int = pttl(store, args)
     return (left + 500) // 1000 if left >= 0 else left
 
@@ -115,23 +127,28 @@ def ttl(store: Keys, args: list[bytes]) -> Reply:
 
 
 def dbsize(store: Keys, args: list[bytes]) -> Reply:
+    """Run DBSIZE: return the number of this shard's keys that have not expired."""
     return len(store.data) - store.data.due_count(store.hide_ms)
 
 
 def flushdb(store: Keys, args: list[bytes]) -> Reply:
-    """Remove all keys, and end all watches.  `sweeping` frees the memory later."""
+    """Run FLUSHDB: remove all keys, and end all watches. `sweeping` frees the memory later."""
     store.data.clear()
     store.drop_watches(len(store.watched))
     return OK
 
 
 def keys(store: Keys, args: list[bytes]) -> Reply:
+    """Run KEYS: return all of this shard's keys that match a pattern."""
     matcher(args[1])  # an empty shard refuses a bad pattern too
     return list(chain.from_iterable(steps(store.data, args[1], store.hide_ms, len(store.data))))
 
 
 def randomkey(store: Keys, args: list[bytes]) -> Reply:
-    """A random key.  Only one node answers a read, so replicas cannot diverge."""
+    """Run RANDOMKEY: return a random key of this shard, or None if it has none.
+
+    Only one node answers a read, so the randomness cannot make replicas diverge.
+    """
     data = store.data
     due = data.due_count(store.hide_ms)
     if due == len(data):
@@ -144,7 +161,7 @@ def randomkey(store: Keys, args: list[bytes]) -> Reply:
 
 
 def scan(store: Keys, args: list[bytes]) -> Reply:
-    """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]
+    """Run `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`: return a cursor and some keys.
 
     A cursor is a position in the order of the keys' 48-bit hashes, so it is valid on every replica.
     Every key that exists during the whole scan is returned.
@@ -158,7 +175,11 @@ def scan(store: Keys, args: list[bytes]) -> Reply:
 
 
 def scan_options(args: list[bytes], own: bytes) -> tuple[int, bytes, bytes | None]:
-    """COUNT, MATCH, and the value of the command's `own` option: TYPE, or NOVALUES (empty)."""
+    """Parse the options of SCAN or HSCAN, and return COUNT, MATCH and the value of `own`.
+
+    `own` is the option that only this command has: TYPE, or NOVALUES, whose value is empty. If that
+    option is not given, its value is None.
+    """
     count, pattern, given = SCAN_COUNT, b"*", None
     rest = iter(args)
     for option in map(bytes.upper, rest):
@@ -175,6 +196,7 @@ def scan_options(args: list[bytes], own: bytes) -> tuple[int, bytes, bytes | Non
 
 
 def parse_cursor(text: bytes) -> int:
+    """Parse the cursor of a scan as an unsigned 64-bit number, or raise `CommandError`."""
     if not text.isdigit() or len(text) > 20 or int(text) >= 2**64:
         raise CommandError("ERR invalid cursor")
     return int(text)

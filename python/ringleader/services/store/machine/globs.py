@@ -1,4 +1,4 @@
-"""The patterns of KEYS and SCAN: * ? [a-z] [^a-z], and \\ to escape a character."""
+r"""Matches keys against the patterns of KEYS and SCAN: * ? [a-z] [^a-z], and \ as an escape."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ _ANY: Final = 2**256 - 1
 
 @lru_cache(PATTERNS_CACHED_MAX)
 def matcher(pattern: bytes) -> Callable[[bytes], object]:
-    """A function that tests whether a key matches the whole of `pattern`.
+    """Return a function that tests whether a key matches the whole of a Redis glob pattern.
 
-    It never backtracks.  The cost is O(key * pattern / 64).
+    The function never backtracks. The cost is O(key * pattern / 64).
 
     Raises:
         CommandError: the pattern is longer than `PATTERN_BYTES_MAX`.
@@ -48,7 +48,10 @@ def matcher(pattern: bytes) -> Callable[[bytes], object]:
 
 
 def _masks(places: dict[int, int]) -> list[int]:
-    """For each byte, the places that accept it.  Only the ends of a range cost time."""
+    """Return, for each byte, the places of the pattern that accept it.
+
+    Only the ends of a range of bytes cost time.
+    """
     changes = [0] * 257
     for members, where in places.items():
         ends = members ^ members << 1
@@ -60,7 +63,10 @@ def _masks(places: dict[int, int]) -> list[int]:
 
 
 def _one_of(pattern: bytes, at: int) -> tuple[int, int]:
-    """The bytes of a class, and where it ends; a class left open ends the pattern."""
+    """Parse a class such as [a-z], and return its set of bytes and the position after it.
+
+    A class that is not closed ends with the pattern.
+    """
     end = len(pattern)
     inverted = pattern[at : at + 1] == b"^"
     at += inverted

@@ -1,4 +1,4 @@
-"""Commands on hashes.  An empty hash is deleted."""
+"""The Redis commands on hashes. A hash whose last field is removed is deleted."""
 
 from __future__ import annotations
 
@@ -20,50 +20,58 @@ from ringleader.services.store.machine.strings import (
 
 NOT_INTEGER: Final = "ERR hash value is not an integer"
 NOT_FLOAT: Final = "ERR hash value is not a float"
-#: Redis scans a hash of this many fields in one call, whatever the COUNT.  Programs rely on it.
+#: Redis scans a hash of this many fields in one call, whatever the COUNT. Programs rely on it.
 _SMALL_FIELDS: Final = 128
 
 
 def _set_pairs(store: Keys, args: list[bytes]) -> int:
-    """Set the fields of HSET and HMSET.  Returns the number of new ones."""
+    """Set the fields of HSET and HMSET, and return the number of new ones."""
     if len(args) % 2:
         raise wrong_arity(args)
     return store.put_fields(args[1], args[2:])
 
 
 def _field(store: Keys, args: list[bytes]) -> bytes | None:
+    """Return the value of the field `args[2]` in the hash `args[1]`, or None."""
     fields = store.hash(args[1])
     return None if fields is None else fields.get(args[2])
 
 
 def _listed(store: Keys, key: bytes, *, keys: bool, values: bool) -> list[bytes]:
+    """Return a hash's field names, its values, or both in alternation."""
     fields = store.hash(key)
     return [] if fields is None else fields.listed(0, len(fields), INT64_MAX, keys, values)[1]
 
 
 def hset(store: Keys, args: list[bytes]) -> Reply:
+    """Run HSET: set fields of a hash, and return how many are new."""
     return _set_pairs(store, args)
 
 
 def hmset(store: Keys, args: list[bytes]) -> Reply:
+    """Run HMSET: set fields of a hash, and return OK."""
     _set_pairs(store, args)
     return OK
 
 
 def hsetnx(store: Keys, args: list[bytes]) -> Reply:
+    """Run HSETNX: set a field of a hash unless it exists, and return 1 if it was set."""
     return 0 if hexists(store, args) else store.put_fields(args[1], args[2:])
 
 
 def hget(store: Keys, args: list[bytes]) -> Reply:
+    """Run HGET: return the value of one field of a hash, or None."""
     return _field(store, args)
 
 
 def hmget(store: Keys, args: list[bytes]) -> Reply:
+    """Run HMGET: return the values of several fields of a hash, with None for missing ones."""
     fields = store.hash(args[1])
     return [None] * (len(args) - 2) if fields is None else fields.strings(args[2:])
 
 
 def hdel(store: Keys, args: list[bytes]) -> Reply:
+    """Run HDEL: remove fields from a hash, and return how many of them existed."""
     if store.hash(args[1]) is None:
         return 0
     removed = store.data.remove_fields(args[1], args[2:])
@@ -73,20 +81,26 @@ def hdel(store: Keys, args: list[bytes]) -> Reply:
 
 
 def hgetall(store: Keys, args: list[bytes]) -> Reply:
+    """Run HGETALL: return all fields of a hash with their values."""
     parts = iter(_listed(store, args[1], keys=True, values=True))
     return dict(zip(parts, parts, strict=True))
 
 
 def hkeys(store: Keys, args: list[bytes]) -> Reply:
+    """Run HKEYS: return the names of all fields of a hash."""
     return _listed(store, args[1], keys=True, values=False)
 
 
 def hvals(store: Keys, args: list[bytes]) -> Reply:
+    """Run HVALS: return the values of all fields of a hash."""
     return _listed(store, args[1], keys=False, values=True)
 
 
 def hscan(store: Keys, args: list[bytes]) -> Reply:
-    """HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES], with the promises of SCAN."""
+    """Run `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]` on the fields of a hash.
+
+    Every field that exists during the whole scan is returned.
+    """
     cursor = parse_cursor(args[2])
     fields = store.hash(args[1])
     if fields is None:
@@ -108,18 +122,22 @@ def hscan(store: Keys, args: list[bytes]) -> Reply:
 
 
 def hlen(store: Keys, args: list[bytes]) -> Reply:
+    """Run HLEN: return the number of fields of a hash."""
     return len(store.hash(args[1]) or ())
 
 
 def hexists(store: Keys, args: list[bytes]) -> Reply:
+    """Run HEXISTS: return 1 if a hash has the field, or else 0."""
     return int(args[2] in (store.hash(args[1]) or ()))
 
 
 def hstrlen(store: Keys, args: list[bytes]) -> Reply:
+    """Run HSTRLEN: return the length of a field's value, or 0 if the field is missing."""
     return len(_field(store, args) or b"")
 
 
 def hincrby(store: Keys, args: list[bytes]) -> Reply:
+    """Run HINCRBY: add an integer to a field of a hash, and return the sum."""
     amount = integer(args[3])
     old = _field(store, args)
     start = parse_int(old) if old is not None else 0
@@ -133,6 +151,7 @@ def hincrby(store: Keys, args: list[bytes]) -> Reply:
 
 
 def hincrbyfloat(store: Keys, args: list[bytes]) -> Reply:
+    """Run HINCRBYFLOAT: add a float to a field of a hash, and return the sum as text."""
     amount = long_double(args[3], strings.NOT_FLOAT)
     if amount is None:
         raise CommandError("ERR value is NaN or Infinity")

@@ -1,4 +1,4 @@
-"""Commands that only nodes can send.
+"""The store's commands that only nodes can send, as translations of what their clients ask.
 
     WATCH key [key ...]             a version, to be given to EXEC
     EXEC watches commands           a list of replies, or NULL_ARRAY: a watched key was modified
@@ -15,11 +15,11 @@
     OBJECT subcommand key
     HSCAN key cursor ...
 
-An optimistic transaction survives a leader change, because its marks are replicated.  WATCH *arms*
-keys.  When an armed key or its expiry is modified, the key gets a new *mark*.  EXEC fails if a
-key's mark is later than the version, or if the key is no longer armed.  Keys stay armed for
-`WATCH_MS`, even if the client disconnects.  At the limit the oldest are disarmed, so that no client
-can keep others from watching.
+An optimistic transaction survives a leader change, because watched keys are replicated. When a
+watched key or its expiry is modified, the key gets a new version. EXEC fails if a key's version is
+later than the one that WATCH returned, or if the key is no longer watched. Keys stay watched for
+`WATCH_MS`, even if the client disconnects. At the limit the oldest watches are dropped, so that no
+client can keep others from watching.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ _decode_commands = msgspec.msgpack.Decoder(Commands).decode
 def exec_args(
     watches: Iterable[tuple[bytes, int]], commands: Sequence[Sequence[bytes]]
 ) -> list[bytes]:
-    """The arguments of an EXEC.
+    """Encode a transaction as the arguments of one internal EXEC command.
 
     Args:
         watches: each key with the version that its WATCH answered.
@@ -64,7 +64,7 @@ def exec_args(
 
 
 def exec_parts(args: Sequence[bytes]) -> tuple[list[tuple[bytes, int]], list[list[bytes]]]:
-    """The inverse of `exec_args`.
+    """Decode the arguments of an internal EXEC into its watched keys and its commands.
 
     Raises:
         FormatError: the arguments are invalid.
@@ -77,6 +77,7 @@ def exec_parts(args: Sequence[bytes]) -> tuple[list[tuple[bytes, int]], list[lis
 
 
 def watch(store: Keys, args: list[bytes]) -> Reply:
+    """Run WATCH: track changes of the keys for `WATCH_MS`, and return the current version."""
     watched, until = store.watched, store.watched_until
     keys = set(args[1:])
     if len(keys) > WATCHED_KEYS_MAX:
@@ -98,6 +99,7 @@ def watch(store: Keys, args: list[bytes]) -> Reply:
 
 
 def exec_(store: Keys, args: list[bytes]) -> Reply:
+    """Run EXEC: return the replies to a transaction, or NULL_ARRAY if a watched key changed."""
     try:
         watches, commands = exec_parts(args)
     except FormatError as error:
@@ -106,6 +108,10 @@ def exec_(store: Keys, args: list[bytes]) -> Reply:
 
 
 def is_unchanged(store: Keys, watches: list[tuple[bytes, int]]) -> bool:
+    """Return whether every key is still watched, and was not modified after its version.
+
+    A watched key that has expired is removed here, which counts as a modification.
+    """
     for key, version in watches:
         store.drop_due(key)
         if store.watched.get(key, version + 1) > version:
@@ -117,10 +123,12 @@ def is_unchanged(store: Keys, watches: list[tuple[bytes, int]]) -> bool:
 
 
 def _owns(store: Keys, args: list[bytes]) -> bool:
+    """Return whether the key `args[1]` holds the lock token `args[2]`."""
     return store.string(args[1]) == args[2]
 
 
 def lock_release(store: Keys, args: list[bytes]) -> Reply:
+    """Run LOCK.RELEASE: delete a lock's key if it holds the token, and return 1 if so."""
     if not _owns(store, args):
         return 0
     store.remove(args[1])
@@ -128,7 +136,7 @@ def lock_release(store: Keys, args: list[bytes]) -> Reply:
 
 
 def _expire_in(store: Keys, args: list[bytes], more_ms: int) -> Reply:
-    """PEXPIRE by the third argument plus `more_ms`."""
+    """Let a lock's key expire after `args[3]` plus `more_ms` milliseconds."""
     moment = store.now + integer(args[3]) + more_ms
     if not INT64_MIN <= moment <= INT64_MAX:
         raise CommandError("ERR invalid expire time in 'pexpire' command")
@@ -137,6 +145,10 @@ def _expire_in(store: Keys, args: list[bytes], more_ms: int) -> Reply:
 
 
 def lock_extend(store: Keys, args: list[bytes]) -> Reply:
+    """Run LOCK.EXTEND: add to a lock's time to live, or replace it if `args[4]` is not "0".
+
+    The reply is 0 if the key does not hold the token or has no expiry, or else 1.
+    """
     if not _owns(store, args):
         return 0
     left: int = pttl(store, args)
@@ -146,20 +158,24 @@ def lock_extend(store: Keys, args: list[bytes]) -> Reply:
 
 
 def lock_reacquire(store: Keys, args: list[bytes]) -> Reply:
+    """Run LOCK.REACQUIRE: reset a lock's time to live if it holds the token; return 1 if so."""
     return _expire_in(store, args, 0) if _owns(store, args) else 0
 
 
 def lock_shorten(store: Keys, args: list[bytes]) -> Reply:
+    """Run LOCK.SHORTEN: add a negative time to a lock's time to live, unless that ends it."""
     if _owns(store, args) and 0 <= pttl(store, args) <= -integer(args[3]):
         return 1
     return lock_extend(store, [*args, b"0"])
 
 
 def lock_owned(store: Keys, args: list[bytes]) -> Reply:
+    """Run LOCK.OWNED: return 1 if a lock's key holds the token, or else 0."""
     return int(_owns(store, args))
 
 
 def incrby_existing(store: Keys, args: list[bytes]) -> Reply:
+    """Run INCRBY.EXISTING: add to a counter like INCRBY, or return None if it is missing."""
     return incrby(store, args) if args[1] in store.data else None
 
 
@@ -167,20 +183,23 @@ def incrby_existing(store: Keys, args: list[bytes]) -> Reply:
 
 
 def slot_count(store: Keys, args: list[bytes]) -> Reply:
+    """Run SLOT.COUNT: return the number of keys in a hash slot."""
     return count_in_slot(store.data, integer(args[1]), store.hide_ms)
 
 
 def slot_keys(store: Keys, args: list[bytes]) -> Reply:
+    """Run SLOT.KEYS: return up to a given number of the keys in a hash slot."""
     slot = integer(args[1])
     count = min(integer(args[2]), count_in_slot(store.data, slot))
     return list(chain.from_iterable(steps(store.data, b"*", store.hide_ms, count, slot)))
 
 
-RUN_ALL_ONLY: Final = frozenset((b"WATCH", b"EXEC"))
+#: The commands that a transaction cannot contain.
+NOT_IN_TRANSACTION: Final = frozenset((b"WATCH", b"EXEC"))
 
 
 def memory(store: Keys, args: list[bytes]) -> Reply:
-    """What a key adds to `Keys.size`.  It needs no samples."""
+    """Run MEMORY USAGE: return the bytes that a key adds to `Keys.size`. SAMPLES is ignored."""
     has_samples = len(args) == 5 and args[3].upper() == b"SAMPLES"
     samples = integer(args[4]) if has_samples else 0
     if args[1].upper() != b"USAGE" or samples < 0 or not (has_samples or len(args) == 3):
@@ -196,6 +215,7 @@ def memory(store: Keys, args: list[bytes]) -> Reply:
 
 
 def object_(store: Keys, args: list[bytes]) -> Reply:
+    """Run OBJECT ENCODING or OBJECT REFCOUNT for a key, and refuse the other subcommands."""
     asked = args[1].upper()
     if asked not in (b"ENCODING", b"REFCOUNT"):
         raise CommandError("ERR OBJECT has only ENCODING and REFCOUNT: accesses are not tracked")

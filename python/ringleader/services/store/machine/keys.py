@@ -1,7 +1,7 @@
-"""Keys, values and expiries: the operations that commands are built from.
+"""The operations on keys, values and expiries that the store's commands are built from.
 
-They are all in C trees (`kernels.keyspace`), where no change takes more than O(log keys) and a copy
-takes O(1).  A value is bytes, or `Fields` for a hash.
+The data is in C trees (`kernels.keyspace`), where no change takes more than O(log keys) and a copy
+takes O(1). A value is bytes, or `Fields` for a hash.
 """
 
 from __future__ import annotations
@@ -19,33 +19,39 @@ from ringleader.runtime.base.replies import INT64_MAX, CommandError, Reply
 WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
 SLOTS: Final = 2**14
 NEVER: Final = 2**63
-#: As `hide_ms`: before every expiry.
+#: The value of `hide_ms` that hides no key, because it is before every expiry.
 HIDE_NONE: Final = -1
 
-# Measured memory overhead of a key, a field and a hash.
+# The measured memory overhead of a key, a field and a hash.
 KEY_OVERHEAD_BYTES: Final = 48
 FIELD_OVERHEAD_BYTES: Final = 66
 HASH_OVERHEAD_BYTES: Final = 100
-#: In a snapshot: the two lengths of a key or field, and an expiry without its key's bytes.
+#: The snapshot bytes for the two lengths of a key or field, and for an expiry without its key.
 PACKED_OVERHEAD_BYTES: Final = 4
 PACKED_EXPIRY_BYTES: Final = 11
 
 
 def sweeping() -> Iterator[None]:
-    """Free, in short steps, what the stores of this process have let go.  Writes do some too."""
+    """Free, in short steps, the memory of keys that this process's stores have dropped.
+
+    Writes free some of it too.
+    """
     while keyspace.sweep(STORE_STEP_ITEMS) or keyspace.trim(STORE_STEP_PAGES):
         yield
 
 
 def count_in_slot(data: keyspace.Keyspace, slot: int, hide_ms: int = HIDE_NONE) -> int:
-    """The keys of a slot.  Of the shard's due keys, `SLOT_DUE_KEYS_MAX` at most are left out."""
+    """Return the number of keys in a hash slot, without those that expire by `hide_ms`.
+
+    At most `SLOT_DUE_KEYS_MAX` of the shard's expired keys are left out.
+    """
     if not 0 <= slot < SLOTS:
         return 0
     return data.count_in_slot(slot, min(data.due_count(hide_ms), SLOT_DUE_KEYS_MAX))
 
 
 class Expiries(Mapping[bytes, int]):
-    """A view of when keys expire, in ms; earliest first."""
+    """A read-only mapping from keys to their expiry times in ms, earliest first."""
 
     __slots__ = ("_data",)
 
@@ -69,16 +75,19 @@ class Expiries(Mapping[bytes, int]):
 
 
 class Keys(ABC):
-    """The keys of one shard.
+    """The keys of one shard, with their expiries and watches. Commands operate on this class.
 
-    now         the latest time of any entry, in ms since 1970.  Invariant: never goes back.
-    clock       the current reader's time, for TTL: `now`, or its own clock if that is ahead.
-    data        the keys.  Invariant: no empty hash.
-    expires     the expiries in `data`.
-    mark        grows when a watched key is modified, and when new keys are watched.
-    armed       watched keys, and the mark of their last modification.  Invariant: <= mark.
-    armed_until when each watch ends, in ms; earliest first.
-    hide_ms     keys with an expiry <= this are hidden.  Set only in `Store.apply` and `read`.
+    Attributes:
+        now: the latest time of any entry, in ms since 1970. Invariant: it never goes back.
+        clock: the current reader's time, for TTL: `now`, or its own clock if that is ahead.
+        data: the keys with their values. Invariant: no hash is empty.
+        expires: the expiries in `data`.
+        watch_version: grows when a watched key is modified, and when new keys are watched.
+        watched: the watched keys, each with the version of its last modification.
+            Invariant: no version exceeds `watch_version`.
+        watched_until: when each watch ends, in ms, earliest first.
+        hide_ms: keys that expire at or before this time are hidden. It is set only while `Store`
+            applies an entry or serves a read.
     """
 
     __slots__ = (
@@ -104,45 +113,45 @@ class Keys(ABC):
 
     @abstractmethod
     def run_all(self, commands: list[list[bytes]]) -> list[Reply]:
-        """Run the commands of a transaction.  Only `Store` knows the table of commands."""
+        """Run the commands of a transaction. Only `Store` knows the table of commands."""
 
     @abstractmethod
     def internal_error(self, error: Exception) -> Reply:
-        """Answer a command that hit a bug."""
+        """Return the error reply for a command that raised because of a bug."""
 
     # --- all keys --------------------------------------------------------------------------------
 
     @property
     def count(self) -> int:
-        """The number of keys."""
+        """Return the number of keys, including expired ones that are not removed yet."""
         return len(self.data)
 
     @property
     def size(self) -> int:
-        """Approximate memory of keys and values, in bytes."""
+        """Return the approximate memory of all keys and values, in bytes."""
         data = self.data
         hashes = HASH_OVERHEAD_BYTES * data.hash_count + FIELD_OVERHEAD_BYTES * data.field_count
         return data.key_bytes + data.value_bytes + KEY_OVERHEAD_BYTES * len(data) + hashes
 
     @property
     def snapshot_size(self) -> int:
-        """Approximate bytes of a snapshot."""
+        """Return the approximate size of a snapshot of the keys, in bytes."""
         data = self.data
         items = PACKED_OVERHEAD_BYTES * (len(data) + data.field_count)
         expiry = data.key_bytes // (len(data) or 1) + PACKED_EXPIRY_BYTES
         return data.key_bytes + data.value_bytes + items + expiry * data.expiry_count
 
-    #: When the next key expires; None if no key has an expiry.  Every read asks, so this runs no
-    #: Python code.
+    #: The time at which the next key expires, or None if no key has an expiry. Every read asks for
+    #: it, so the property runs no Python code.
     next_due_ms: Any = property(attrgetter("data.next_due"))
 
     # --- single keys -----------------------------------------------------------------------------
 
     def string(self, key: bytes) -> bytes | None:
-        """The string under a key.
+        """Return the string stored under a key, or None if the key is missing.
 
         Raises:
-            CommandError: it holds a hash.
+            CommandError: the key holds a hash.
         """
         value = self.data.get(key)
         if value.__class__ is keyspace.Fields:
@@ -150,10 +159,11 @@ class Keys(ABC):
         return value  # type: ignore[return-value]
 
     def hash(self, key: bytes) -> keyspace.Fields | None:
-        """The hash under a key, as it is now.  Writes to it cost more while this is held.
+        """Return the hash stored under a key as it is now, or None if the key is missing. Writes to
+        the hash cost more while the caller holds the result.
 
         Raises:
-            CommandError: it holds a string.
+            CommandError: the key holds a string.
         """
         value = self.data.get(key)
         if value.__class__ is bytes:
@@ -161,10 +171,10 @@ class Keys(ABC):
         return value  # type: ignore[return-value]
 
     def put_fields(self, key: bytes, pairs: list[bytes]) -> int:
-        """Set [field, value, ...] in a hash, created if missing.  Returns how many are new.
+        """Set [field, value, ...] in a hash, create it if needed, and count the new fields.
 
         Raises:
-            CommandError: it holds a string.
+            CommandError: the key holds a string.
         """
         self.hash(key)
         count = self.data.set_fields(key, pairs)
@@ -172,7 +182,7 @@ class Keys(ABC):
         return count
 
     def put(self, key: bytes, value: bytes) -> None:
-        """Set a key to a string; its expiry stays."""
+        """Set a key to a string, and keep its expiry."""
         self.data.put(key, value, True)
         if key in self.watched:
             self.touched(key)
@@ -184,24 +194,24 @@ class Keys(ABC):
             self.touched(key)
 
     def set_all(self, pairs: list[bytes]) -> None:
-        """`set` for [key, value, ...]."""
+        """Set the keys in [key, value, ...] to strings that do not expire."""
         self.data.set_all(pairs)
         if self.watched:
             self._touched_all(pairs[::2])
 
     def remove(self, key: bytes) -> bool:
-        """Remove a key.  Returns whether it existed."""
+        """Remove a key, and return whether it existed."""
         return self.remove_all([key]) == 1
 
     def remove_all(self, keys: list[bytes], due_ms: int | None = None) -> int:
-        """Remove these keys, or those of them that expire by `due_ms`.  Returns how many."""
+        """Remove these keys, or only those that expire by `due_ms`, and return how many."""
         removed = self.data.remove_all(keys, due_ms)
         if self.watched:
             self._touched_all(removed)
         return len(removed)
 
     def expire_at(self, key: bytes, moment: int) -> None:
-        """Set the expiry of an existing key, in ms.  If `moment` <= `now`, remove the key.
+        """Set the expiry of an existing key, in ms. If `moment` <= `now`, remove the key.
 
         `moment` is clamped to `INT64_MAX`: commands refuse more, and a snapshot cannot hold more.
         """
@@ -214,7 +224,7 @@ class Keys(ABC):
             self.touched(key)
 
     def persist(self, key: bytes) -> bool:
-        """Remove a key's expiry.  Returns whether it had one."""
+        """Remove a key's expiry, and return whether it had one."""
         if self.data.expiry(key) is None:
             return False
         self.data.expire(key, None)
@@ -223,7 +233,10 @@ class Keys(ABC):
         return True
 
     def touched(self, key: bytes) -> None:
-        """Record a modification for WATCH.  Every write calls this, or a method above that does."""
+        """Record that a key was modified, so that transactions which watch it fail.
+
+        Every write calls this, directly or through another method of this class.
+        """
         if key in self.watched:
             self.watch_version += 1
             self.watched[key] = self.watch_version

@@ -1,4 +1,4 @@
-"""Reads that take too long for one turn of the loop.  They go through a copy, step by step."""
+"""Serves reads that are too long for one turn of the event loop, in steps on a copy of the keys."""
 
 from __future__ import annotations
 
@@ -11,17 +11,19 @@ from ringleader.services.store.machine import scan
 from ringleader.services.store.machine.keys import count_in_slot
 from ringleader.services.store.machine.numbers import parse_int
 
-#: Whether a command lists fields, and values.
-_OF_HASHES: Final = {b"HGETALL": (True, True), b"HKEYS": (True, False), b"HVALS": (False, True)}
+#: For each command that lists a hash: whether it returns the field names, and the values.
+_HASH_LISTINGS: Final = {b"HGETALL": (True, True), b"HKEYS": (True, False), b"HVALS": (False, True)}
 
 
 @final
 class LongRead:
-    """The strings of a reply, in lists that may be empty.  Later writes do not show.
+    """An iterator over the strings of a long reply, in lists that may be empty. It reads a copy of
+    the data, so later writes do not show.
 
-    count       how many strings there are in all; None if that is not known beforehand.
-    size        their bytes, or None.
-    is_map      whether fields and values alternate.
+    Attributes:
+        count: the number of strings in all, or None if that is not known beforehand.
+        size: their bytes, or None if that is not known.
+        is_map: True if field names and values alternate.
     """
 
     __slots__ = ("_steps", "count", "is_map", "size")
@@ -46,18 +48,18 @@ class LongRead:
         return next(self._steps)
 
     def close(self) -> None:
-        """Let go of the copy.  Dropping this object does the same."""
+        """Release the copy of the data. Dropping this object does the same."""
         self._steps = iter(())
 
 
 def begin(data: keyspace.Keyspace, args: list[bytes], hide_ms: int) -> LongRead | None:
-    """None if the command is short, or invalid."""
+    """Start a stepwise read of a hash or a list of keys; return None for a short or invalid one."""
     name = args[0].upper()
-    if name in _OF_HASHES and len(args) == 2:
+    if name in _HASH_LISTINGS and len(args) == 2:
         fields = data[args[1]] if data.count_of(args[1:], hide_ms) else b""
-        return None if isinstance(fields, bytes) else _of_hash(fields, *_OF_HASHES[name])
+        return None if isinstance(fields, bytes) else _list_hash(fields, *_HASH_LISTINGS[name])
     if name == b"KEYS" and len(args) == 2:
-        return _of_pattern(data, args[1], hide_ms)
+        return _list_keys(data, args[1], hide_ms)
     if name == b"SLOT.KEYS" and len(args) == 3 and not _is_short(data, b"*"):
         slot, count = parse_int(args[1]), parse_int(args[2])
         if slot is not None and count is not None:
@@ -68,10 +70,12 @@ def begin(data: keyspace.Keyspace, args: list[bytes], hide_ms: int) -> LongRead 
 
 
 def _is_short(data: keyspace.Keyspace, pattern: bytes) -> bool:
+    """Return whether one step can compare all keys with this pattern."""
     return len(data) <= STORE_STEP_ITEMS and data.key_bytes <= scan.step_bytes(pattern)
 
 
-def _of_pattern(data: keyspace.Keyspace, pattern: bytes, hide_ms: int) -> LongRead | None:
+def _list_keys(data: keyspace.Keyspace, pattern: bytes, hide_ms: int) -> LongRead | None:
+    """Start a stepwise KEYS, or return None if it is short or its pattern is too long."""
     if len(pattern) > PATTERN_BYTES_MAX or _is_short(data, pattern):
         return None
     due = data.due_count(hide_ms)
@@ -81,12 +85,14 @@ def _of_pattern(data: keyspace.Keyspace, pattern: bytes, hide_ms: int) -> LongRe
     return LongRead(steps, len(data) - due, None if due else data.key_bytes)
 
 
-def _of_hash(fields: keyspace.Fields, keys: bool, values: bool) -> LongRead | None:
+def _list_hash(fields: keyspace.Fields, keys: bool, values: bool) -> LongRead | None:
+    """Start a stepwise listing of a hash, or return None if one step suffices."""
     size = keys * fields.key_bytes + values * fields.value_bytes
     if len(fields) <= STORE_STEP_ITEMS and size <= STORE_STEP_BYTES:
         return None
 
     def steps() -> Iterator[list[bytes]]:
+        """Yield the hash's field names or values, one short list per step."""
         at = 0
         while at < len(fields):
             at, found = fields.listed(at, STORE_STEP_ITEMS, STORE_STEP_BYTES, keys, values)

@@ -1,10 +1,10 @@
-"""Numbers as Redis parses and prints them, with the same results on every machine.
+"""Parses and prints numbers as Redis does, with the same results on every machine.
 
 Integers have 64 bits and one spelling: no sign "+", no leading zeros, no blanks.
 
 The floats of INCRBYFLOAT are C's `long double` as Redis has it on x86-64: a sign, 64 bits of
-mantissa, 15 of exponent.  Other machines have other long doubles, but replicas must agree to the
-last digit.  So this module computes with integers.  A `LongDouble` is mantissa * 2**exponent.
+mantissa, 15 of exponent. Other machines have other long doubles, but replicas must agree to the
+last digit. So this module computes with integers. A `LongDouble` is mantissa * 2**exponent.
 Every result is rounded to nearest, ties to even, as on the x87.
 """
 
@@ -19,7 +19,7 @@ INT_TEXT_BYTES_MAX: Final = 20
 
 
 def parse_int(text: bytes) -> int | None:
-    """The 64-bit integer that `text` spells, or None."""
+    """Return the 64-bit integer that `text` spells in Redis's strict form, or None."""
     if len(text) > INT_TEXT_BYTES_MAX:
         return None
     try:
@@ -59,10 +59,10 @@ class _OutOfRangeError(ValueError):
 
 
 def _rounded(numerator: int, denominator: int) -> tuple[int, int]:
-    """The long double nearest to a fraction (denominator > 0).
+    """Return the long double nearest to a fraction whose denominator is positive.
 
     Raises:
-        _OutOfRangeError: it is infinite.
+        _OutOfRangeError: the result is infinite.
     """
     if numerator == 0:
         return 0, 0
@@ -82,7 +82,7 @@ def _rounded(numerator: int, denominator: int) -> tuple[int, int]:
 
 
 def _nearest(numerator: int, denominator: int, exponent: int) -> int:
-    """numerator / denominator / 2**exponent, to the nearest integer, ties to even."""
+    """Round numerator / denominator / 2**exponent to the nearest integer, ties to even."""
     if exponent >= 0:
         denominator <<= exponent
     else:
@@ -94,7 +94,7 @@ def _nearest(numerator: int, denominator: int, exponent: int) -> int:
 
 
 def parse_long_double(text: bytes) -> LongDouble:
-    """Parse all of `text`, as strtold() does.
+    """Parse all of `text` as a float like C's strtold(), and return None for infinity.
 
     Raises:
         ValueError: `text` is invalid, NaN, or out of range.
@@ -132,7 +132,7 @@ def parse_long_double(text: bytes) -> LongDouble:
 
 
 def _whole(digits: bytes, base: int) -> int:
-    """Parse hexadecimal (base 2) or decimal digits.  int() refuses over 4300 decimal ones."""
+    """Parse hexadecimal (base 2) or decimal digits. int() refuses over 4300 decimal ones."""
     if base == 2:
         return int(digits, 16)
     if len(digits) <= 4000:
@@ -144,7 +144,7 @@ def _whole(digits: bytes, base: int) -> int:
 
 
 def _clamped(power: bytes | None) -> int:
-    """Parse an exponent.  Huge ones are clamped, which does not change the result."""
+    """Parse an exponent. Huge ones are clamped, which does not change the result."""
     if power is None:
         return 0
     if len(power) > 8:
@@ -155,7 +155,7 @@ def _clamped(power: bytes | None) -> int:
 
 
 def add_long_doubles(a: LongDouble, b: LongDouble) -> LongDouble:
-    """The sum; None if it is infinite or NaN."""
+    """Return the sum of two long doubles, or None if it is infinite or NaN."""
     if a is None or b is None:
         return None
     low = min(a[1], b[1])
@@ -167,7 +167,7 @@ def add_long_doubles(a: LongDouble, b: LongDouble) -> LongDouble:
 
 
 def format_long_double(value: tuple[int, int]) -> bytes:
-    """Like printf("%.17Lf"), without trailing zeros: 17 places, ties to even."""
+    """Format a long double like printf("%.17Lf"), ties to even, without trailing zeros."""
     mantissa, exponent = value
     magnitude = abs(mantissa)
     scaled = _nearest(magnitude * 10**17 << max(exponent, 0), 1 << max(-exponent, 0), 0)
@@ -179,7 +179,7 @@ def format_long_double(value: tuple[int, int]) -> bytes:
 
 
 def _decimal(number: int) -> bytes:
-    """Like str(), but without its limit of 4300 digits."""
+    """Format an integer in decimal, without the limit of 4300 digits that str() has."""
     parts = []
     while number.bit_length() > 13_000:
         number, rest = divmod(number, 10**3900)

@@ -1,8 +1,8 @@
-"""The two halves of a store's keys, made ahead of a split while writes go on.
+"""Divides a store's keys into two halves ahead of a shard split, while writes go on.
 
 A copy of a keyspace costs nothing, and two copies are compared in time proportional to what has
-changed.  So the first round divides all keys, and each later one only those written since.  The
-result does not depend on when rounds ran, or whether any did before the last.
+changed. So the first round divides all keys, and each later round only those written since. The
+result does not depend on when rounds ran, or on whether any ran before the last.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from ringleader.services.store.machine.keys import Keys
 def changed(
     data: keyspace.Keyspace, since: keyspace.Keyspace
 ) -> Generator[None, None, keyspace.Keyspace]:
-    """The keys of `data` that another copy lacks, or has in another version."""
+    """Collect, in short steps, the keys of `data` that the copy `since` lacks or has otherwise."""
     if not since:
         return data
     found = keyspace.Keyspace()
@@ -26,7 +26,7 @@ def changed(
 
 
 def keys_of(data: keyspace.Keyspace) -> Iterator[list[bytes]]:
-    """All keys, a step's worth at a time."""
+    """Yield all keys of a keyspace, in lists that are short enough for one step."""
     at = 0
     while at < len(data):
         at, keys = data.walk(at, STORE_STEP_ITEMS, STORE_STEP_BYTES)
@@ -40,6 +40,10 @@ def _dividing(
     upper: keyspace.Keyspace,
     without: keyspace.Keyspace | None = None,
 ) -> Iterator[None]:
+    """Copy the keys below `slot` to `lower` and the others to `upper`, in short steps.
+
+    Keys that the copy `without` has in the same version are left out.
+    """
     at = 0
     while at < len(data):
         at = data.divide(at, STORE_STEP_ITEMS, STORE_STEP_BYTES, slot, lower, upper, without)
@@ -47,18 +51,24 @@ def _dividing(
 
 
 class PreparedSplit:
-    """`lower` has the keys of the slots below `middle`, and `upper` the others."""
+    """The two halves of a store's keys, which are kept nearly current until the shard splits.
+
+    `lower` has the keys of the slots below `middle`, and `upper` has the others.
+    """
 
     def __init__(self, middle: int) -> None:
         self.middle = middle
         self.lower, self.upper = keyspace.Keyspace(), keyspace.Keyspace()
-        #: What the halves add up to.  None unless a round has come to its end.
+        #: The copy of the keys that the halves add up to, or None if no round has completed.
         self._seen: keyspace.Keyspace | None = None
         self._round: Iterator[None] = iter(())
         self._is_over = False
 
     def catch_up(self, store: Keys, *, is_last: bool = False) -> Iterator[None]:
-        """One round, in short steps.  After the last, the halves are the caller's."""
+        """Bring both halves up to date with the store's keys, in short steps.
+
+        After the round with `is_last`, the halves belong to the caller, and later calls do nothing.
+        """
         self._is_over |= is_last
         for _ in self._round:  # not `yield from`: another caller may be inside it, too
             yield
@@ -68,6 +78,7 @@ class PreparedSplit:
                 yield
 
     def _updating(self, new: keyspace.Keyspace) -> Iterator[None]:
+        """Apply the changes between the last round's copy of the keys and `new` to the halves."""
         old, self._seen = self._seen, None
         if old:
             for keys in keys_of((yield from changed(old, new))):

@@ -1,4 +1,4 @@
-"""Walks through keys in steps of bounded work, in the order of their 48-bit hashes."""
+"""Iterates over keys in steps of bounded work, in the order of their 48-bit hashes."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ CURSOR_GRAIN: Final = 2**24
 
 
 def step_bytes(pattern: bytes) -> int:
-    """How many bytes of keys one step may compare with this pattern."""
+    """Return how many bytes of keys one step may compare with this pattern."""
     return STORE_STEP_BYTES // (1 + len(pattern) // 64)
 
 
@@ -28,9 +28,10 @@ def _matching(pattern: bytes, keys: list[bytes]) -> list[bytes]:
 def step(
     table: keyspace.Table[Any], cursor: int, count: int, pattern: bytes, hide_ms: int
 ) -> tuple[int, list[bytes]]:
-    """Visit up to `count` keys from `cursor` on.  Returns the next cursor (0: done), and matches.
+    """Visit up to `count` keys from a cursor on, and return the next cursor and the matching keys.
 
-    Keys of one `CURSOR_GRAIN` are visited together, even beyond `count`: no cursor parts them.
+    The next cursor is 0 at the end. Keys of one `CURSOR_GRAIN` are visited together, even beyond
+    `count`, because no cursor can separate them.
     """
     count = min(count, SCAN_COUNT_MAX)
     end, found = table.walk(table.position_of(cursor), count, step_bytes(pattern), hide_ms)
@@ -44,7 +45,10 @@ def step(
 def steps(
     table: keyspace.Table[Any], pattern: bytes, hide_ms: int, count: int, slot: int = -1
 ) -> Iterator[list[bytes]]:
-    """The first `count` keys that match.  The table must not change meanwhile."""
+    """Yield the first `count` keys that match a pattern, one short list per step.
+
+    If `slot` is not -1, only keys of that slot count. The table must not change meanwhile.
+    """
     at = 0
     while count > 0 and at < len(table):
         at, found = table.walk(at, STORE_STEP_ITEMS, step_bytes(pattern), hide_ms, slot)

@@ -1,8 +1,8 @@
-"""A store's snapshot, written and read in pieces.  docs/formats/log.md has the bytes.
+"""Writes and reads a store's snapshot in pieces. docs/formats/log.md describes the bytes.
 
-Version 1 has its checksum before the body, so writing it takes two passes.  Version 2 has it after.
-The flag `_HALF` beside the version marks a store that came of a split:
-see `halves` and `LayeredSnapshot`.
+Version 1 has its checksum before the body, so writing it takes two passes. Version 2 has the
+checksum after the body. The flag `_HALF` beside the version marks a store that resulted from a
+split; see `split_entries` and `LayeredSnapshot`.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ SNAPSHOT_MAGIC: Final = b"RLSTORE"
 SNAPSHOT_VERSION: Final = 2
 _HALF: Final = 0x80
 GENERATION_MAX: Final = 255
-#: The level from which version 2 is written.
+#: The feature level from which version 2 is written.
 _LEVEL: Final = 3
 _READ_BYTES: Final = 2**18
 
 _encode = msgspec.msgpack.Encoder().encode
-# First bytes in msgpack: how many bytes of a number follow each, or else the number it stands for.
+# For each first byte in MessagePack: how many bytes of a number follow, or else the number itself.
 _Marks = dict[int, tuple[int, int]]
 _BYTES: Final[_Marks] = {0xC4 + n: (1 << n, 0) for n in range(3)}
 _MAP: Final[_Marks] = {0x80 + n: (0, n) for n in range(16)} | {0xDE: (2, 0), 0xDF: (4, 0)}
@@ -46,7 +46,10 @@ _LAYER: Final = b"\x93"
 
 @dataclass(slots=True)
 class StoreState:
-    """What a snapshot holds.  See `Keys` and `Store`."""
+    """The replicated state of a store, as a snapshot holds it.
+
+    `Keys` and `Store` describe the fields.
+    """
 
     now: int = 0
     applied: int = 0
@@ -59,7 +62,7 @@ class StoreState:
     child_state: StoreState | None = None
 
     def copy(self) -> StoreState:
-        """O(watched)."""
+        """Return an independent copy of the state, in time proportional to the watched keys."""
         watched, until = self.watched.copy(), self.watched_until.copy()
         child_state = self.child_state and self.child_state.copy()
         return replace(
@@ -76,7 +79,7 @@ class StoreState:
 
 @final
 class StoreCut:
-    """The pieces of a snapshot, of a state that nobody changes any more."""
+    """A point-in-time snapshot of a store, which is encoded piece by piece as it is read."""
 
     __slots__ = ("_pieces",)
 
@@ -84,7 +87,8 @@ class StoreCut:
         self._pieces: Iterator[bytes] | None = pieces
 
     def read(self) -> bytes:
-        """The next piece; b"" at the end.  For one thread, which need not be the store's.
+        """Return the snapshot's next piece, or b"" at its end. Only one thread may call this, but
+        it need not be the store's thread.
 
         Raises:
             ValueError: the cut is closed.
@@ -95,20 +99,26 @@ class StoreCut:
         return next(pieces, b"")
 
     def close(self) -> None:
-        """Let go of the state.  A `read` may be under way."""
+        """Release the snapshot's state. Another thread may still be in `read`."""
         self._pieces = None
 
 
 def writing(state: StoreState, level: int) -> Iterator[bytes]:
+    """Return the pieces of a state's snapshot, in the newest version that `level` allows.
+
+    A store that was split always gets version 2.
+    """
     return _version_2(state) if level >= _LEVEL or state.generation else _version_1(state)
 
 
 def _keys(data: keyspace.Keyspace) -> Iterator[bytes]:
+    """Return the encoded keys, values and expiries in pieces."""
     about = 64 + data.key_bytes + data.value_bytes + 32 * (len(data) + data.field_count)
     return data.pieces(min(about, STORE_PIECE_BYTES))
 
 
 def _body(state: StoreState) -> Iterator[bytes]:
+    """Yield the encoded state, followed by that of its child, if it has one."""
     yield bytes([_ARRAY_OF_7]) + b"".join(
         map(_encode, (state.now, state.applied, state.watch_version))
     )
@@ -116,8 +126,8 @@ def _body(state: StoreState) -> Iterator[bytes]:
     yield _encode(state.watched)
     yield _encode(state.watched_until)
     if state.generation:
-        slots, seeds = state.slots, int(state.child_state is not None)
-        yield b"".join(map(_encode, (state.generation, slots.start, slots.stop, seeds)))
+        slots, child_count = state.slots, int(state.child_state is not None)
+        yield b"".join(map(_encode, (state.generation, slots.start, slots.stop, child_count)))
     if state.child_state is not None:
         yield from _body(state.child_state)
 
@@ -140,17 +150,20 @@ def _version_2(state: StoreState) -> Iterator[bytes]:
 
 
 def _trailer(checksum: int) -> bytes:
-    """Bytes that end with their own plain CRC all have the same CRC.  A resumed transfer, which
-    knows a snapshot by its CRC, could then join the halves of two."""
+    """Return the last four bytes of a snapshot of version 2, which are its scrambled checksum.
+
+    All byte strings that end with their own plain CRC have the same CRC. A resumed transfer
+    identifies a snapshot by its CRC, and could then join the halves of two snapshots.
+    """
     return (checksum * 0x9E3779B1 % 2**32).to_bytes(4, "little")
 
 
 @final
 class LayeredSnapshot:
-    """The snapshot of a half, begun while its keys still change.  Read each cut to its end.
+    """Writes the first snapshot of a new shard in layers, while its keys still change.
 
-    A layer has what changed since the one before.  So the last one, for which clients wait, is
-    small.  `sizes` are the bytes of the layers so far.
+    A layer has what changed since the one before. So the last layer, for which clients wait, is
+    small. The caller must read each layer to its end. `sizes` has the bytes of each layer so far.
     """
 
     def __init__(self) -> None:
@@ -161,12 +174,17 @@ class LayeredSnapshot:
     def next_layer(
         self, data: keyspace.Keyspace, state: StoreState | None = None
     ) -> Generator[None, None, StoreCut]:
-        """The next layer, in short steps.  With the `state` of these keys, the snapshot ends."""
+        """Compute the changes to `data` since the last layer in short steps, and return them.
+
+        If the `state` of these keys is given, the result also ends the snapshot.
+        """
         old, new = self._written, data.copy()
         self._written = new
-        gone, came = (yield from changed(old, new)), (yield from changed(new, old))
+        removed, added = (yield from changed(old, new)), (yield from changed(new, old))
         rest = state and replace(state, data=keyspace.Keyspace())
-        return StoreCut(self._pieces(_layer(gone, came) if gone or came else iter(()), rest))
+        return StoreCut(
+            self._pieces(_layer(removed, added) if removed or added else iter(()), rest)
+        )
 
     def _pieces(self, layer: Iterator[bytes], rest: StoreState | None) -> Iterator[bytes]:
         if not self.sizes:
@@ -181,11 +199,12 @@ class LayeredSnapshot:
             yield _trailer(self._checksum)
 
 
-def _layer(gone: keyspace.Keyspace, came: keyspace.Keyspace) -> Iterator[bytes]:
-    yield _LAYER + b"\xdd" + len(gone).to_bytes(4)
-    for keys in keys_of(gone):
+def _layer(removed: keyspace.Keyspace, added: keyspace.Keyspace) -> Iterator[bytes]:
+    """Yield the bytes of one layer: the removed keys, and then the added ones."""
+    yield _LAYER + b"\xdd" + len(removed).to_bytes(4)
+    for keys in keys_of(removed):
         yield b"".join(map(_encode, keys))
-    yield from _keys(came)
+    yield from _keys(added)
 
 
 # --- reading -----------------------------------------------------------------------------------
@@ -196,7 +215,7 @@ def _invalid(why: str) -> FormatError:
 
 
 class _Reader:
-    """Takes items from the body of a snapshot.  Its generators yield between steps of work."""
+    """Takes items from the body of a snapshot. Its generators yield between steps of work."""
 
     def __init__(self, source: SnapshotSource, start: int, end: int) -> None:
         self._source, self._offset, self._end = source, start, end
@@ -205,9 +224,11 @@ class _Reader:
 
     @property
     def left(self) -> int:
+        """Return the number of bytes that are not consumed yet."""
         return self._end - self._offset + len(self._data) - self._at
 
     def peek(self, size: int) -> bytes:
+        """Return the next `size` bytes, or fewer at the end, without consuming them."""
         while len(self._data) - self._at < size and self._offset < self._end:
             count = min(_READ_BYTES - self._offset % _READ_BYTES, self._end - self._offset)
             more = self._source.read(self._offset, count)
@@ -219,6 +240,7 @@ class _Reader:
         return self._data[self._at : self._at + size]
 
     def take(self, size: int) -> bytes:
+        """Consume and return exactly `size` bytes, or raise `FormatError`."""
         data = self.peek(size)
         if len(data) < size:
             raise _invalid("it is cut off")
@@ -226,17 +248,18 @@ class _Reader:
         return data
 
     def number(self, marks: _Marks, most: int = 2**64) -> int:
-        """A number, or the length of bytes or of a map."""
-        watch_version = self.take(1)[0]
-        if watch_version not in marks:
+        """Read a number, or the length of a string, array or map, which must not exceed `most`."""
+        first_byte = self.take(1)[0]
+        if first_byte not in marks:
             raise _invalid("an item has the wrong type")
-        width, number = marks[watch_version]
+        width, number = marks[first_byte]
         number += int.from_bytes(self.take(width), "big")
         if number > most:
             raise _invalid("a number is too large")
         return number
 
     def string(self) -> Generator[None, None, bytes]:
+        """Read a byte string, in several steps if it is long."""
         size = self.number(_BYTES, self.left)
         parts = []
         for at in range(0, size, _READ_BYTES):
@@ -250,8 +273,11 @@ class _Reader:
         many: Callable[[bytes, int], tuple[int, int]],
         one: Callable[[bytes], Iterator[None]],
     ) -> Generator[None, None, int]:
-        """Read a map; returns its length.  The kernel takes `many` pairs at a time.  Where it
-        takes none, `one` gets the key and reads the value."""
+        """Read a map in steps, and return its length.
+
+        The kernel function `many` loads many pairs at a time. Where it loads none, `one` gets the
+        key and reads the value.
+        """
         count = left = self.number(_MAP)
         while left:
             used, done = many(self.peek(STORE_RESTORE_BYTES), left)
@@ -264,7 +290,7 @@ class _Reader:
 
 
 def reading(source: SnapshotSource, state: StoreState) -> Iterator[None]:
-    """Fill an empty state, in short steps.  It is valid only after the last.
+    """Load a snapshot into an empty state, in short steps. The state is valid only after the last.
 
     Raises:
         FormatError: the snapshot is invalid or damaged.
@@ -281,7 +307,7 @@ def reading(source: SnapshotSource, state: StoreState) -> Iterator[None]:
     reader = _Reader(source, 12, end) if version == 1 else _Reader(source, 8, end - 4)
     while is_half and reader.peek(1) == _LAYER:
         yield from _read_layer(reader, state.data)
-    yield from _read_body(reader, state, is_half, seeds_max=1)
+    yield from _read_body(reader, state, is_half, children_max=1)
     if reader.left:
         raise _invalid("extra bytes follow it")
     if version == 1:
@@ -293,6 +319,7 @@ def reading(source: SnapshotSource, state: StoreState) -> Iterator[None]:
 
 
 def _read_layer(reader: _Reader, data: keyspace.Keyspace) -> Iterator[None]:
+    """Apply one layer of a `LayeredSnapshot` to the keys."""
     reader.take(1)
     for at in range(1, reader.number(_ARRAY) + 1):
         if not data.remove_all([(yield from reader.string())]):
@@ -302,7 +329,10 @@ def _read_layer(reader: _Reader, data: keyspace.Keyspace) -> Iterator[None]:
     yield from _read_keys(reader, data)
 
 
-def _read_body(reader: _Reader, state: StoreState, is_half: bool, seeds_max: int) -> Iterator[None]:
+def _read_body(
+    reader: _Reader, state: StoreState, is_half: bool, children_max: int
+) -> Iterator[None]:
+    """Read one store's state, and that of up to `children_max` nested children."""
     reader.number({_ARRAY_OF_7: (0, 7)})
     state.now = reader.number(_NUMBER, CLOCK_MS_MAX)
     state.applied = reader.number(_NUMBER)
@@ -315,16 +345,18 @@ def _read_body(reader: _Reader, state: StoreState, is_half: bool, seeds_max: int
     state.slots = range(reader.number(_NUMBER, SLOTS), reader.number(_NUMBER, SLOTS))
     if not state.generation or not state.slots:
         raise _invalid("a half without a generation or without slots")
-    if reader.number(_NUMBER, seeds_max):
+    if reader.number(_NUMBER, children_max):
         state.child_state = StoreState()
-        yield from _read_body(reader, state.child_state, is_half, seeds_max=0)
+        yield from _read_body(reader, state.child_state, is_half, children_max=0)
 
 
 def _read_keys(reader: _Reader, data: keyspace.Keyspace) -> Iterator[None]:
     def read_field(key: bytes, name: bytes) -> Iterator[None]:
+        """Read the value of one field that the kernel could not load, and store it."""
         data.set_fields(key, [name, (yield from reader.string())])
 
     def read_value(key: bytes) -> Iterator[None]:
+        """Read the string or hash of one key that the kernel could not load, and store it."""
         if key in data:
             raise _invalid("a key occurs twice")
         if int.from_bytes(reader.peek(1), "big") in _BYTES:
@@ -337,6 +369,7 @@ def _read_keys(reader: _Reader, data: keyspace.Keyspace) -> Iterator[None]:
             raise _invalid("an empty hash")
 
     def read_expiry(key: bytes) -> Iterator[None]:
+        """Read the expiry of one key that the kernel could not load, and store it."""
         if not data.expire(key, reader.number(_NUMBER, INT64_MAX)):
             raise _invalid("a missing key has an expiry")
         yield
@@ -352,7 +385,7 @@ def _read_watches(reader: _Reader, state: StoreState) -> Iterator[None]:
         key = yield from reader.string()
         state.watched[key] = reader.number(_NUMBER)
         if state.watched[key] > state.watch_version:
-            raise _invalid("a key's mark is above the store's")
+            raise _invalid("a watched key has a version above the store's")
         if at % 128 == 0:
             yield
     last = 0

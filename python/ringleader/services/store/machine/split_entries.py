@@ -1,14 +1,14 @@
-"""A split as a store sees it: its log entries, and how one state becomes two.
+"""Encodes the log entries of a shard split, and divides one store's state into two.
 
-Each split raises the store's *generation*.  The upper half stays in the state as its *seed*, until
-the new shard is safe on a majority.  So whoever has the store, from a log or from a snapshot, can
-begin that shard.
+Each split raises the store's *generation*. The upper half stays in the store as its `child_state`,
+until the new shard is safe on a majority. So any node that has the store, from a log or from a
+snapshot, can start that shard.
 
 These entries begin with 0xC1, which MessagePack never uses, a letter, and a generation:
 
-    B   a batch follows.  A batch without this head is of generation 0
+    B   a batch follows. A batch without this header is of generation 0
     S   split: the first slot, the first slot of the upper half, and the end, as u16; then padding
-    R   release the seed
+    R   release the child's state
 
 An entry of another generation than the store's changes nothing.
 """
@@ -32,15 +32,20 @@ _SLOTS: Final = struct.Struct("<3H")
 
 
 def head(kind: bytes, generation: int) -> bytes:
+    """Return the three bytes that begin a log entry of this kind and generation."""
     return kind + bytes([generation])
 
 
 def generation_of(entry: bytes) -> int:
+    """Return the generation in a log entry's header, or 0 if the entry has no header."""
     return int.from_bytes(entry[2:HEAD_BYTES]) if entry[:1] == MARK else 0
 
 
 def split_entry(store: Keys, generation: int, lower: range, upper: range) -> bytes:
-    """A driver applies only long entries in steps, so that of a large store is padded."""
+    """Encode the log entry that splits a store into two ranges of slots.
+
+    A driver applies only long entries in steps, so the entry for a large store is padded.
+    """
     entry = head(SPLIT, generation) + _SLOTS.pack(lower.start, upper.start, upper.stop)
     is_large = store.size > STORE_STEP_BYTES or len(store.watched) > STORE_STEP_ITEMS
     return entry + bytes(APPLY_SLICE_BYTES * is_large)
@@ -49,9 +54,11 @@ def split_entry(store: Keys, generation: int, lower: range, upper: range) -> byt
 def splitting(
     store: Keys, index: int, entry: bytes, ahead: PreparedSplit | None
 ) -> Generator[None, None, StoreState | None]:
-    """The state after a split entry, in short steps; None if the entry is invalid.
+    """Compute a store's state after a split entry in short steps; return None if it is invalid.
 
-    No key or value is copied.  Both halves keep the marks, so a WATCH outlives the split.
+    The result is the lower half, with the upper half as its `child_state`. No key or value is
+    copied. Both halves keep the versions of their watched keys, so a WATCH outlives the split.
+    `ahead` has halves that were prepared earlier, if any.
     """
     if entry[:2] != SPLIT or len(entry) < HEAD_BYTES + _SLOTS.size:
         return None

@@ -1,8 +1,8 @@
-"""Runs the commands of an entry in short steps, however few bytes the entry has.
+"""Runs the commands of a log entry in short steps, however few bytes the entry has.
 
-The state is exactly that of running them at once, down to the marks of watched keys.  So replicas
-agree wherever each of them pauses, and the clock may decide where a step ends.  Between two steps,
-nobody may look at the store.
+The resulting state is exactly that of running them at once, down to the versions of watched keys.
+So replicas agree wherever each of them pauses, and the clock may decide where a step ends. Nothing
+may read the store between two steps.
 """
 
 from __future__ import annotations
@@ -20,17 +20,21 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base.replies import NULL_ARRAY, OK, CommandError, Reply
 from ringleader.runtime.base.streams import PackedStream, held_bytes, too_large
-from ringleader.services.store.machine.batches import BAD_BATCH, decoding
+from ringleader.services.store.machine.batches import BAD_BATCH, decoding_commands
 from ringleader.services.store.machine.commands import BUG_ERRORS, KNOWN, find, has_arity
 from ringleader.services.store.machine.commands import Run as Function
-from ringleader.services.store.machine.internal import RUN_ALL_ONLY, decode_watches, is_unchanged
+from ringleader.services.store.machine.internal import (
+    NOT_IN_TRANSACTION,
+    decode_watches,
+    is_unchanged,
+)
 from ringleader.services.store.machine.keys import HIDE_NONE, Keys
 from ringleader.services.store.machine.strings import set_plain
 
-#: Runs one command at once.  It also gets the invalid ones, and words their errors.
+#: Runs one command at once. It also gets the invalid commands, and returns their errors.
 Run: TypeAlias = Callable[[list[bytes]], Reply]
 Steps: TypeAlias = Generator[None, None, Reply]
-#: By name and number of arguments: a command's function, and whether it is in `_QUICK`.
+#: Maps a name and a number of arguments to the command's function, and whether it is in `_QUICK`.
 Direct: TypeAlias = Mapping[tuple[bytes, int], tuple[Function, bool]]
 #: With more arguments, the commands below have passed the check of their arity.
 _FEW_ARGS: Final = 16
@@ -38,7 +42,7 @@ _LISTS: Final = frozenset((list, dict))
 #: The commands whose short request can return many strings, without and with a cursor.
 _LISTINGS: Final = frozenset((b"HGETALL", b"HKEYS", b"HVALS", b"KEYS", b"SLOT.KEYS"))
 _SCANS: Final = frozenset((b"HSCAN", b"SCAN"))
-#: These commands copy no stored value, unless they fail or return it.  So after a reply that is
+#: These commands copy no stored value, unless they fail or return it. So after a reply that is
 #: neither an error nor a string of `_SHORT` bytes or more, nobody needs to look at the clock.
 _QUICK: Final = frozenset(
     b"DECR DECRBY INCR INCRBY INCRBY.EXISTING GET GETSET PSETEX SETEX SETNX EXISTS TYPE "
@@ -50,12 +54,12 @@ _DIRECT_ITEMS: Final = 2 * STORE_COMMAND_ITEMS
 
 
 def _skip(store: Keys, args: list[bytes]) -> None:
-    """Stands for a read whose reply nobody wants."""
+    """Do nothing, in place of a read whose reply nobody needs."""
 
 
 def _direct(*, skips_reads: bool) -> Direct:
-    """Return the short commands that give no list."""
-    others = RUN_ALL_ONLY | _LISTINGS | _SCANS | {b"MGET", b"HMGET"}
+    """Build the table of short commands that return no list, and so can be called directly."""
+    others = NOT_IN_TRANSACTION | _LISTINGS | _SCANS | {b"MGET", b"HMGET"}
     table: dict[tuple[bytes, int], tuple[Function, bool]] = {}
     for name, command in KNOWN.items():
         is_skipped = skips_reads and not command.is_write
@@ -67,14 +71,14 @@ def _direct(*, skips_reads: bool) -> Direct:
     return table
 
 
-#: For a replica that answers, and for one that does not.
+#: The direct commands of a replica that returns replies, and of one that skips reads.
 DIRECT: Final = _direct(skips_reads=False)
 DIRECT_WRITES: Final = _direct(skips_reads=True)
 
 
 @final
-class Runner:
-    """Runs the commands of one entry.
+class EntryRunner:
+    """Runs the commands of one log entry, and yields whenever a step has done enough work.
 
     Args:
         direct: the commands that need none of the store's checks.
@@ -128,9 +132,9 @@ class Runner:
                 elif count == 3 and args[0] == b"EXEC" and not is_transaction:
                     reply = yield from self._transaction(args, run)
                 elif type(reply := run(args)) in _LISTS:
-                    reply = self._kept(args, reply)
+                    reply = self._held_form(args, reply)
                 work += STORE_COMMAND_ITEMS + count + self._listed - listed
-            # The arguments give only a lower bound of the cost.  The rest depends on the data, such
+            # The arguments give only a lower bound of the cost. The rest depends on the data, such
             # as the keys that a SCAN visits or the value that APPEND copies, and shows in the time.
             if not has_time():
                 work = STORE_STEP_ITEMS
@@ -148,9 +152,9 @@ class Runner:
         return too_large(size, self._reply_bytes_max)
 
     def _long(self, args: list[bytes], run: Run) -> Steps:
-        """Run a command with many arguments.  Empty it too, because freeing them takes time."""
+        """Run a command with many arguments in steps. Empty `args` too, as freeing takes time."""
         if (long := _LONG.get(args[0].upper())) is None:
-            return self._kept(args, run(args))
+            return self._held_form(args, run(args))
         reply = yield from long(self._store, args, run)
         while len(args) > STORE_STEP_ITEMS:
             del args[-8 * STORE_STEP_ITEMS :]
@@ -158,10 +162,10 @@ class Runner:
         return reply
 
     def _transaction(self, args: list[bytes], run: Run) -> Steps:
-        """Run an EXEC."""
+        """Run an EXEC in steps, unless one of its watched keys was modified."""
         try:
             watches = decode_watches(args[1])
-            commands = yield from decoding(args[2])
+            commands = yield from decoding_commands(args[2])
         except BAD_BATCH:
             return run(args)
         if not is_unchanged(self._store, watches):
@@ -171,8 +175,8 @@ class Runner:
     def _run_inside(self, args: list[bytes]) -> Reply:
         return self._store.run_all([args])[0]
 
-    def _kept(self, args: list[bytes], reply: Reply) -> Reply:
-        """Return the form in which a reply waits for the end of the entry."""
+    def _held_form(self, args: list[bytes], reply: Reply) -> Reply:
+        """Return a reply in the form in which it is held until the end of the entry."""
         if reply.__class__ not in _LISTS or not self._reply_bytes_max:
             return reply
         name = args[0].upper()
@@ -181,13 +185,14 @@ class Runner:
         return self._packed(reply) if name in _LISTINGS else reply
 
     def _packed(self, strings: list[bytes] | dict[bytes, bytes]) -> Reply:
+        """Pack a listing into one object if this entry has already returned many strings."""
         self._listed += len(strings)
         is_long = self._listed > STORE_UNPACKED_ITEMS_MAX and len(strings) > STORE_PACKED_ITEMS_MIN
         return PackedStream(strings) if is_long else strings
 
 
 def _parts(args: list[bytes], first: int) -> Iterator[list[bytes]]:
-    """No part divides a pair."""
+    """Yield the arguments from `first` on in lists for one step each, and never divide a pair."""
     while part := args[first : first + STORE_STEP_ITEMS]:
         while len(part) >= 4 and sum(map(len, part)) > STORE_STEP_BYTES:
             del part[len(part) // 4 * 2 :]
@@ -196,6 +201,7 @@ def _parts(args: list[bytes], first: int) -> Iterator[list[bytes]]:
 
 
 def _drop_due(store: Keys, args: list[bytes], step: int) -> Iterator[None]:
+    """Remove those of a command's keys that have expired, in steps."""
     if store.hide_ms != HIDE_NONE:
         for part in _parts(args, 1):
             store.remove_all(part[::step], store.now)
@@ -203,6 +209,7 @@ def _drop_due(store: Keys, args: list[bytes], step: int) -> Iterator[None]:
 
 
 def _mset(store: Keys, args: list[bytes], run: Run) -> Steps:
+    """Run a long MSET or MSETNX in steps."""
     if len(args) % 2 == 0:
         return run(args)
     yield from _drop_due(store, args, 2)
@@ -218,6 +225,7 @@ def _mset(store: Keys, args: list[bytes], run: Run) -> Steps:
 
 
 def _delete(store: Keys, args: list[bytes], run: Run) -> Steps:
+    """Run a long DEL or UNLINK in steps."""
     yield from _drop_due(store, args, 1)
     count = 0
     for part in _parts(args, 1):
@@ -227,6 +235,7 @@ def _delete(store: Keys, args: list[bytes], run: Run) -> Steps:
 
 
 def _exists(store: Keys, args: list[bytes], run: Run) -> Steps:
+    """Run a long EXISTS or TOUCH in steps."""
     count = 0
     for part in _parts(args, 1):
         found = run([args[0], *part])
@@ -238,6 +247,7 @@ def _exists(store: Keys, args: list[bytes], run: Run) -> Steps:
 
 
 def _change_hash(store: Keys, args: list[bytes], run: Run) -> Steps:
+    """Run a long HSET, HMSET or HDEL in steps."""
     name, key, data = args[0].upper(), args[1], store.data
     sets = name != b"HDEL"
     yield from _drop_due(store, args[:2], 1)

@@ -1,18 +1,18 @@
-"""The state machine that a shard replicates: keys, their values, their expiry.
+"""The state machine that a shard replicates: keys, their values, and their expiries.
 
 Rules:
 
-    S1  `apply` is deterministic: it uses no clock and no randomness.  The same entries give the
-        same state and replies.  Time is `now`, which comes from the entries and never goes back.
-    S2  An entry is a batch: the leader's clock, and commands.  It is applied whole, before anything
+    S1  `apply` is deterministic: it uses no clock and no randomness. The same entries give the
+        same state and replies. Time is `now`, which comes from the entries and never goes back.
+    S2  An entry is a batch: the leader's clock, and commands. It is applied whole, before anything
         is read.
-    S3  A key with an expiry <= now is invisible.  Each batch first removes up to `EXPIRED_KEYS_MAX`
-        such keys.  The others are hidden until a later batch removes them, or a command that would
-        change them.  If a reader's clock is ahead of `now`, keys that are due by that clock are
+    S3  A key with an expiry <= now is invisible. Each batch first removes up to `EXPIRED_KEYS_MAX`
+        such keys. The others are hidden until a later batch removes them, or a command that would
+        change them. If a reader's clock is ahead of `now`, keys that are due by that clock are
         hidden too (`read`).
     S4  A command that answers an error has changed nothing.
     S5  An invalid batch changes nothing and gets the same error on every replica.
-    S6  A batch from before a split changes nothing, and has no replies (`halves`).
+    S6  A batch from before a split changes nothing, and has no replies (`split_entries`).
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ from ringleader.services.store.machine import long_reads, split_entries, stepwis
 from ringleader.services.store.machine.batches import (
     BAD_BATCH,
     decode_batch,
-    decoded,
-    decoding,
+    decode_time,
+    decode_unwrapped,
+    decoding_commands,
     encode_batch,
-    opened,
 )
 from ringleader.services.store.machine.commands import BUG_ERRORS, KNOWN, DataCommand, find, keys_of
-from ringleader.services.store.machine.internal import RUN_ALL_ONLY
+from ringleader.services.store.machine.internal import NOT_IN_TRANSACTION
 from ringleader.services.store.machine.keys import HIDE_NONE, WRONG_TYPE, Expiries, Keys, sweeping
 from ringleader.services.store.machine.prepared_splits import PreparedSplit
 from ringleader.services.store.machine.snapshots import (
@@ -68,27 +68,31 @@ _MAY_BE_LONG: Final = {
     KNOWN[name]
     for name in (b"HGETALL", b"HKEYS", b"HVALS", b"KEYS", b"SLOT.KEYS", b"MGET", b"HMGET")
 }
-#: MGET copies so many values between two looks at their size.
+#: The number of values that MGET copies between two checks of their size.
 _VALUES_TOGETHER: Final = 32
 _known = KNOWN.get
 
 
 @final
 class Store(Keys, ReplicaMachine):
-    """The keys of one shard as a state machine: log entries, reads and snapshots.
+    """The key-value state machine of one shard, which applies log entries and serves reads.
 
-    applied     the index of the last entry applied.
-    answering   whether `apply` returns replies.  If not, it skips reads.
-    faults      number of invalid entries, and of commands that hit a bug.
-    level       returns the level in force, which decides the version of snapshots.
-    reply_bytes_max     if set, long reads give a `ReplyStream`, and larger replies become errors.
-    has_time    tells whether `applying` may run another command in this step.
-    generation, seed    see `halves`.
-    division    its halves, if somebody prepares a split.  It saves time, and changes no result.
-    slots       those of its keys; empty in generation 0, which does not know them.
-    released    the index of the last release applied here.
-    on_split    called when a split entry has made a seed.
-    saved_as    a snapshot of exactly this state, which the next `restoring` need not read.
+    Attributes:
+        applied: the index of the last entry applied.
+        answering: True if `apply` returns replies. Otherwise it skips reads.
+        faults: the number of invalid entries, and of commands that hit a bug.
+        level: returns the active feature level, which decides the version of snapshots.
+        reply_bytes_max: if it is not 0, long reads return a `ReplyStream`, and larger replies
+            become errors.
+        has_time: returns whether `applying` may run another command in this step.
+        generation: the number of splits that led to this store.
+        child_state: the upper half of the last split, until a log entry releases it.
+        prepared_split: the halves for a coming split, or None. They save time, and change no
+            result.
+        slots: the slots of its keys. It is empty in generation 0, which does not know them.
+        released: the index of the last entry applied here that released a `child_state`.
+        on_split: is called when a split entry has made a `child_state`.
+        saved_as: a snapshot of exactly this state, which the next `restoring` need not read.
     """
 
     __slots__ = (
@@ -107,7 +111,7 @@ class Store(Keys, ReplicaMachine):
         "slots",
     )
 
-    #: See `consensus.pacing`.
+    #: Even a short entry may take long, so the driver applies each in steps (`consensus.pacing`).
     has_costly_entries: Final = True
 
     def __init__(
@@ -134,10 +138,11 @@ class Store(Keys, ReplicaMachine):
     # --- applying ------------------------------------------------------------------------------
 
     def apply(self, entries: Iterable[tuple[int, bytes]]) -> list[list[Reply] | None]:
-        """Apply committed entries, (index, payload).
+        """Apply committed log entries, each given as (index, payload), and return their replies.
 
         Returns:
-            For each entry the replies to its commands, or None when not `answering`, and by S6.
+            For each entry, the replies to its commands. None stands in their place if `answering`
+            is False, or if the entry is no batch of the store's generation (rule S6).
         """
         return [self._apply_entry(index, payload) for index, payload in entries]
 
@@ -156,7 +161,7 @@ class Store(Keys, ReplicaMachine):
             if replies is not None:
                 return replies if self.answering else None
         try:
-            now, commands = decoded(payload)
+            now, commands = decode_unwrapped(payload)
         except BAD_BATCH:
             return self._bad_batch()
         self._begin_batch(now)
@@ -168,7 +173,10 @@ class Store(Keys, ReplicaMachine):
         return replies if self.answering else None
 
     def applying(self, index: int, payload: bytes) -> stepwise.Steps:
-        """`apply` of one entry, in short steps.  Do not read the store between them."""
+        """Apply one log entry in short steps, and return its replies as `apply` would.
+
+        Do not read the store between the steps.
+        """
         self.applied = index
         if self.generation or payload[:1] == split_entries.MARK:
             if payload[: split_entries.HEAD_BYTES] != split_entries.head(
@@ -182,10 +190,10 @@ class Store(Keys, ReplicaMachine):
             commands: Iterable[list[bytes]]
             try:
                 if is_short := len(payload) <= STORE_STEP_BYTES:
-                    now, commands = decoded(payload)
+                    now, commands = decode_unwrapped(payload)
                 else:
-                    now, packed = opened(payload)
-                    commands = yield from decoding(packed)
+                    now, packed = decode_time(payload)
+                    commands = yield from decoding_commands(packed)
             except BAD_BATCH:
                 return self._bad_batch()
             try:
@@ -193,14 +201,14 @@ class Store(Keys, ReplicaMachine):
                 direct = stepwise.DIRECT if self.answering else stepwise.DIRECT_WRITES
                 if not is_short or self.hide_ms != HIDE_NONE:
                     direct = {}  # arguments may be long, or keys may be due
-                runner = stepwise.Runner(self, direct, self.has_time, self.reply_bytes_max)
-                replies = yield from runner.all(commands, self._one)
+                runner = stepwise.EntryRunner(self, direct, self.has_time, self.reply_bytes_max)
+                replies = yield from runner.all(commands, self._run_one)
             finally:
                 self.hide_ms = HIDE_NONE
         return replies if self.answering else None
 
     def _splitting(self, entry: bytes) -> Iterator[None]:
-        """Apply an entry that is no batch of this generation."""
+        """Apply a split or a release, and ignore any entry of another generation."""
         if split_entries.generation_of(entry) != self.generation:
             return
         if entry[:2] == split_entries.RELEASE:
@@ -208,7 +216,7 @@ class Store(Keys, ReplicaMachine):
         elif state := (
             yield from split_entries.splitting(self, self.applied, entry, self.prepared_split)
         ):
-            self._become(state)
+            self._set_state(state)
             self.on_split()
         else:
             self.faults += 1
@@ -218,6 +226,7 @@ class Store(Keys, ReplicaMachine):
         return [ReplyError("ERR the log entry is not a batch of commands")]
 
     def _begin_batch(self, now: int) -> None:
+        """Advance the time to that of a batch, and remove expired keys and watches."""
         self._advance(now)
         due = self.data.next_due
         if due is not None and due <= self.now:
@@ -226,8 +235,10 @@ class Store(Keys, ReplicaMachine):
             self._end_watches()
 
     def _set_batch(self, payload: bytes) -> list[Reply] | None:
-        """Fast path for a batch of only `SET key value`, if no key is due.  Returns the replies, or
-        None if nothing was done."""
+        """Apply a batch of only `SET key value` in the kernel, provided that no key is due.
+
+        Return the replies, or None if nothing was done.
+        """
         due = self.data.next_due
         latest = CLOCK_MS_MAX if due is None else min(due - 1, CLOCK_MS_MAX)
         if latest < self.now:
@@ -244,10 +255,11 @@ class Store(Keys, ReplicaMachine):
             self.now = now
         self.clock = self.now
 
-    def _one(self, args: list[bytes]) -> Reply:
+    def _run_one(self, args: list[bytes]) -> Reply:
         return set_plain(self, args) if len(args) == 3 and args[0] in _SET else self._run(args)
 
     def _run(self, args: list[bytes]) -> Reply:
+        """Check and run one command of a log entry, and turn its errors into replies."""
         command = _known(args[0]) or find(args[0])
         if command is None:
             return ReplyError("ERR unknown command")
@@ -273,7 +285,7 @@ class Store(Keys, ReplicaMachine):
         """Run the commands of a transaction; transactions cannot be nested."""
         return [
             ReplyError("ERR command not allowed in a transaction")
-            if args[0].upper() in RUN_ALL_ONLY
+            if args[0].upper() in NOT_IN_TRANSACTION
             else self._run(args)
             for args in commands
         ]
@@ -281,12 +293,12 @@ class Store(Keys, ReplicaMachine):
     # --- reading -------------------------------------------------------------------------------
 
     def read(self, args: list[bytes], *, hide_due_ms: int | None = None) -> Reply:
-        """The reply to a command that changes nothing.
+        """Execute a read-only command on the current state, and return its reply.
 
         Args:
             args: the command, whose number of arguments has been checked.
             hide_due_ms: the reader's clock: keys that expire then or before are hidden, and TTL
-                counts from then.  Without it the clock is `now`.
+                counts from then. Without it the clock is `now`.
         """
         due = self.data.next_due
         if due is not None and (due <= self.now or due <= (hide_due_ms or 0)):
@@ -301,10 +313,11 @@ class Store(Keys, ReplicaMachine):
     def long_read(
         self, args: list[bytes], hide_due_ms: int | None = None
     ) -> long_reads.LongRead | None:
-        """`read` in steps, of the state as it is now.  None if `read` will not take long."""
+        """Start a stepwise read of the current state, or return None if `read` will be quick."""
         return long_reads.begin(self.data, args, max(self.now, hide_due_ms or 0))
 
     def _read(self, args: list[bytes]) -> Reply:
+        """Check and run a read-only command, and turn its errors into replies."""
         command = _known(args[0]) or find(args[0])
         if command is None or command.is_write:
             return ReplyError("ERR this command is not read-only")
@@ -321,7 +334,10 @@ class Store(Keys, ReplicaMachine):
             return self.internal_error(error)
 
     def _values(self, command: DataCommand, args: list[bytes], first: int) -> Reply:
-        """MGET or HMGET.  A short command can ask for gigabytes, so stop copying at the limit."""
+        """Run a long MGET or HMGET, and stop copying values at the limit of a reply.
+
+        A short command can ask for gigabytes.
+        """
         values, size, most = [], 0, self.reply_bytes_max
         for at in range(first, len(args), _VALUES_TOGETHER):
             some = command.run(self, args[:first] + args[at : at + _VALUES_TOGETHER])
@@ -334,6 +350,7 @@ class Store(Keys, ReplicaMachine):
         return values
 
     def _long(self, command: DataCommand, args: list[bytes]) -> Reply:
+        """Run a read whose reply may be long, and return a stream if it is a long listing."""
         if command.arity < 0:
             if len(args) <= _VALUES_TOGETHER:
                 return command.run(self, args)
@@ -346,19 +363,22 @@ class Store(Keys, ReplicaMachine):
         return stream
 
     def internal_error(self, error: Exception) -> ReplyError:
-        """Answer a command that hit a bug.  Raising would stop every replica at this entry."""
+        """Count a command that hit a bug, and return its error reply.
+
+        Raising would stop every replica at this entry.
+        """
         self.faults += 1
         return ReplyError(f"ERR internal error: {type(error).__name__}")
 
     def _read_hiding(self, args: list[bytes], clock: int) -> Reply:
-        """`read`, when a key may be due."""
+        """Run a read-only command while hiding the keys that have expired by `clock`."""
         self.clock = clock
         command = find(args[0])
         if command is None or command.is_write:
             return self._read(args)
         before = self.data, self.hide_ms
         self.hide_ms = clock
-        # Commands on several keys, or on all, heed `hide_ms`.  Those on one key need not.
+        # Commands on several keys, or on all, heed `hide_ms`. Those on one key need not.
         if 0 < command.first_key == command.last_key and self.is_due(command, args, clock):
             self.data = keyspace.Keyspace()
         try:
@@ -367,8 +387,10 @@ class Store(Keys, ReplicaMachine):
             self.data, self.hide_ms = before
 
     def is_due(self, command: DataCommand, args: list[bytes], wall_ms: int) -> bool:
-        """Whether a key that the command reads has an expiry <= wall_ms.  The leader must then
-        remove it through the log before it answers.  A command without keys reads all keys.
+        """Return whether a key that the command reads expires at or before `wall_ms`.
+
+        The leader must then remove that key through the log before it answers. A command without
+        keys reads all keys.
         """
         due = self.data.next_due
         if due is None or due > wall_ms:
@@ -380,7 +402,7 @@ class Store(Keys, ReplicaMachine):
         return visible < len(keys) and visible < self.data.count_of(keys)
 
     def encode(self, now_ms: int, commands: list[list[bytes]]) -> bytes:
-        """The entry that executes these commands, unless a split comes before it."""
+        """Return the log entry that executes these commands, unless a split comes before it."""
         batch = encode_batch(now_ms, commands)
         return (
             split_entries.head(split_entries.BATCH, self.generation) + batch
@@ -391,7 +413,7 @@ class Store(Keys, ReplicaMachine):
     # --- time ----------------------------------------------------------------------------------
 
     def _expire(self) -> None:
-        """Remove up to `EXPIRED_KEYS_MAX` expired keys, earliest first.  Hide the others."""
+        """Remove up to `EXPIRED_KEYS_MAX` expired keys, earliest first. Hide the others."""
         count = self.data.due_count(self.now)
         _, expired = self.data.listed(0, min(count, EXPIRED_KEYS_MAX), INT64_MAX)
         self.remove_all(expired)
@@ -399,7 +421,7 @@ class Store(Keys, ReplicaMachine):
             self.hide_ms = self.now
 
     def _end_watches(self) -> None:
-        """Forget the keys whose watches have ended.  They are first in the dict."""
+        """Forget the keys whose watches have ended. They are first in the dict."""
         moments = self.watched_until.values()
         if next(iter(moments)) <= self.now:
             self.drop_watches(len(list(takewhile(self.now.__ge__, moments))))
@@ -407,7 +429,7 @@ class Store(Keys, ReplicaMachine):
     # --- snapshots -----------------------------------------------------------------------------
 
     def cut(self) -> StoreCut:
-        """The state as it is now, for another thread to read while writes go on.  O(watched)."""
+        """Take a snapshot that another thread can read while writes go on. O(watched keys)."""
         state = StoreState(
             self.now, self.applied, self.watch_version, self.data, self.watched, self.watched_until
         )
@@ -419,38 +441,41 @@ class Store(Keys, ReplicaMachine):
         return StoreCut(writing(state.copy(), self.level()))
 
     def adopt(self, child_state: StoreState) -> None:
-        """Begin as a copy of a seed."""
+        """Replace this store's state by a copy of the state that a split made for a new shard."""
         state = child_state.copy()
         state.data, child_state.data = (
             child_state.data,
             state.data,
         )  # a copy lacks the counts of the slots
-        self._become(state)
+        self._set_state(state)
 
     def snapshot(self) -> bytes:
-        """The whole state in one piece, for `restore`."""
+        """Return a snapshot of the whole state as one byte string, for `restore`."""
         return b"".join(iter(self.cut().read, b""))
 
     def restore(self, source: SnapshotSource) -> None:
         """Replace the state by that of a snapshot.
 
         Raises:
-            FormatError: the snapshot is invalid or damaged.  The state is unchanged.
+            FormatError: the snapshot is invalid or damaged. The state is unchanged.
             VersionError: a newer version of ringleader made it.
         """
         state = StoreState()
         for _ in reading(source, state):
             pass
-        self._become(state)
+        self._set_state(state)
 
     def restoring(self, source: SnapshotSource) -> Iterator[None]:
-        """`restore` in short steps.  The old state goes first, so that the new one can use its
-        memory.  The store is empty until the last step, and after an error."""
+        """Replace the state by that of a snapshot, in short steps.
+
+        The old state is freed first, so that the new one can use its memory. The store is empty
+        until the last step, and after an error.
+        """
         saved_as, self.saved_as = self.saved_as, None
         if source is saved_as:
             return
         steps = self.size // (8 * STORE_STEP_ITEMS)  # so that others' garbage cannot hold it up
-        self._become(StoreState())
+        self._set_state(StoreState())
         yield from islice(sweeping(), steps)
         state = StoreState()
         try:
@@ -460,9 +485,9 @@ class Store(Keys, ReplicaMachine):
             if state.child_state is not None:
                 state.child_state.data.clear()
             raise
-        self._become(state)
+        self._set_state(state)
 
-    def _become(self, state: StoreState) -> None:
+    def _set_state(self, state: StoreState) -> None:
         self.now = self.clock = state.now
         self.applied = state.applied
         self.watch_version = state.watch_version

@@ -1,4 +1,4 @@
-"""Commands on strings.  Each takes the store and all arguments, including the command's name."""
+"""The Redis commands on strings. Each takes the store, and all arguments including its name."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ TOO_LONG: Final = "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
 
 
 def integer(text: bytes) -> int:
-    """A 64-bit integer argument."""
+    """Parse an argument as a 64-bit integer, or raise `CommandError`."""
     number = parse_int(text)
     if number is None:
         raise CommandError(NOT_INTEGER)
@@ -32,6 +32,7 @@ def integer(text: bytes) -> int:
 
 
 def wrong_arity(args: list[bytes]) -> CommandError:
+    """Return Redis's error for a command with the wrong number of arguments."""
     name = args[0].decode(errors="replace").lower()
     return CommandError(f"ERR wrong number of arguments for '{name}' command")
 
@@ -40,6 +41,7 @@ def wrong_arity(args: list[bytes]) -> CommandError:
 
 
 def get(store: Keys, args: list[bytes]) -> Reply:
+    """Run GET: return the string under a key, or None."""
     return store.string(args[1])
 
 
@@ -53,7 +55,7 @@ _TIMES: Final = {
 
 
 def expiry(store: Keys, args: list[bytes], text: bytes, absolute: bool, unit_ms: int) -> int:
-    """When a key is to expire, in ms.  The time in `text` must be positive."""
+    """Convert the time argument `text` into an expiry in ms since 1970. It must be positive."""
     number = integer(text)
     if number > 0:
         moment = number * unit_ms
@@ -67,7 +69,10 @@ def expiry(store: Keys, args: list[bytes], text: bytes, absolute: bool, unit_ms:
 
 
 def set_plain(store: Keys, args: list[bytes]) -> Reply:
-    """The most common command: SET key value.  It does what `Keys.set` does, without the call."""
+    """Run `SET key value` without options, which is the most common command.
+
+    It does what `Keys.set` does, and saves that call.
+    """
     store.data.put(args[1], args[2], False)
     if store.watched:
         store.touched(args[1])
@@ -75,7 +80,10 @@ def set_plain(store: Keys, args: list[bytes]) -> Reply:
 
 
 def set_(store: Keys, args: list[bytes]) -> Reply:
-    """SET key value [NX | XX | IFEQ match] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]"""
+    """Run SET with its options, which set conditions and an expiry, or return the old value.
+
+    SET key value [NX | XX | IFEQ match] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]
+    """
     key, value = args[1], args[2]
     condition = time = None
     match = text = b""
@@ -117,6 +125,7 @@ def set_(store: Keys, args: list[bytes]) -> Reply:
 
 
 def setnx(store: Keys, args: list[bytes]) -> Reply:
+    """Run SETNX: set a key unless it exists, and return 1 if it was set."""
     if args[1] in store.data:
         return 0
     store.set(args[1], args[2])
@@ -124,6 +133,7 @@ def setnx(store: Keys, args: list[bytes]) -> Reply:
 
 
 def _set_for(store: Keys, args: list[bytes], unit_ms: int) -> Reply:
+    """Set a key that expires after `args[2]` units of `unit_ms`."""
     moment = expiry(store, args, args[2], False, unit_ms)
     store.put(args[1], args[3])
     store.expire_at(args[1], moment)
@@ -131,20 +141,24 @@ def _set_for(store: Keys, args: list[bytes], unit_ms: int) -> Reply:
 
 
 def setex(store: Keys, args: list[bytes]) -> Reply:
+    """Run SETEX: set a key that expires after some seconds."""
     return _set_for(store, args, 1000)
 
 
 def psetex(store: Keys, args: list[bytes]) -> Reply:
+    """Run PSETEX: set a key that expires after some milliseconds."""
     return _set_for(store, args, 1)
 
 
 def getset(store: Keys, args: list[bytes]) -> Reply:
+    """Run GETSET: set a key, and return its old string or None."""
     old = store.string(args[1])
     store.set(args[1], args[2])
     return old
 
 
 def getdel(store: Keys, args: list[bytes]) -> Reply:
+    """Run GETDEL: remove a key, and return its string or None."""
     old = store.string(args[1])
     if old is not None:
         store.remove(args[1])
@@ -152,7 +166,10 @@ def getdel(store: Keys, args: list[bytes]) -> Reply:
 
 
 def getex(store: Keys, args: list[bytes]) -> Reply:
-    """GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]"""
+    """Run GETEX: return a key's string, and set or remove its expiry.
+
+    GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]
+    """
     key = args[1]
     time = None
     text = b""
@@ -179,10 +196,12 @@ def getex(store: Keys, args: list[bytes]) -> Reply:
 
 
 def mget(store: Keys, args: list[bytes]) -> Reply:
+    """Run MGET: return the strings under several keys, with None where there is none."""
     return store.data.strings(args[1:], store.hide_ms)
 
 
 def mset(store: Keys, args: list[bytes]) -> Reply:
+    """Run MSET: set several keys at once."""
     if len(args) % 2 == 0:
         raise wrong_arity(args)
     store.set_all(args[1:])
@@ -190,6 +209,7 @@ def mset(store: Keys, args: list[bytes]) -> Reply:
 
 
 def msetnx(store: Keys, args: list[bytes]) -> Reply:
+    """Run MSETNX: set several keys if none of them exists, and return 1 if they were set."""
     if len(args) % 2 == 0:
         raise wrong_arity(args)
     if store.data.count_of(args[1::2]):
@@ -199,7 +219,7 @@ def msetnx(store: Keys, args: list[bytes]) -> Reply:
 
 
 def delifeq(store: Keys, args: list[bytes]) -> Reply:
-    """DELIFEQ key value: deletes a string that equals the value."""
+    """Run `DELIFEQ key value`: remove a key that holds this value, and return 1 if it did."""
     if store.string(args[1]) != args[2]:
         return 0
     store.remove(args[1])
@@ -210,6 +230,7 @@ def delifeq(store: Keys, args: list[bytes]) -> Reply:
 
 
 def _add(store: Keys, key: bytes, amount: int) -> Reply:
+    """Add to the integer under a key, which is 0 if the key is missing, and return the sum."""
     old = store.data.get(key)
     if old is None:
         total = amount
@@ -226,18 +247,22 @@ def _add(store: Keys, key: bytes, amount: int) -> Reply:
 
 
 def incr(store: Keys, args: list[bytes]) -> Reply:
+    """Run INCR: add 1 to the integer under a key, and return the result."""
     return _add(store, args[1], 1)
 
 
 def decr(store: Keys, args: list[bytes]) -> Reply:
+    """Run DECR: subtract 1 from the integer under a key, and return the result."""
     return _add(store, args[1], -1)
 
 
 def incrby(store: Keys, args: list[bytes]) -> Reply:
+    """Run INCRBY: add an amount to the integer under a key, and return the result."""
     return _add(store, args[1], integer(args[2]))
 
 
 def decrby(store: Keys, args: list[bytes]) -> Reply:
+    """Run DECRBY: subtract an amount from the integer under a key, and return the result."""
     amount = integer(args[2])
     if amount == INT64_MIN:
         raise CommandError("ERR decrement would overflow")
@@ -245,6 +270,7 @@ def decrby(store: Keys, args: list[bytes]) -> Reply:
 
 
 def incrbyfloat(store: Keys, args: list[bytes]) -> Reply:
+    """Run INCRBYFLOAT: add a float to the number under a key, and return the sum as text."""
     old = store.string(args[1])
     start = long_double(old, NOT_FLOAT) if old is not None else (0, 0)
     total = sum_of_floats(start, long_double(args[2], NOT_FLOAT))
@@ -253,7 +279,7 @@ def incrbyfloat(store: Keys, args: list[bytes]) -> Reply:
 
 
 def long_double(text: bytes, not_float: str) -> LongDouble:
-    """Parse a float.  `not_float` is the error text if that fails."""
+    """Parse an argument as a float, or raise `CommandError` with the text `not_float`."""
     try:
         return parse_long_double(text)
     except ValueError:
@@ -261,7 +287,7 @@ def long_double(text: bytes, not_float: str) -> LongDouble:
 
 
 def sum_of_floats(start: LongDouble, amount: LongDouble) -> bytes:
-    """The sum of two floats, as text."""
+    """Return the sum of two floats as text, or raise `CommandError` if it is not finite."""
     total = add_long_doubles(start, amount)
     if total is None:
         raise CommandError(INFINITE)
@@ -272,6 +298,7 @@ def sum_of_floats(start: LongDouble, amount: LongDouble) -> bytes:
 
 
 def append(store: Keys, args: list[bytes]) -> Reply:
+    """Run APPEND: add bytes to the end of a key's string, and return the new length."""
     value = (store.string(args[1]) or b"") + args[2]
     if len(value) > STORE_VALUE_BYTES_MAX:
         raise CommandError(TOO_LONG)
@@ -280,10 +307,12 @@ def append(store: Keys, args: list[bytes]) -> Reply:
 
 
 def strlen(store: Keys, args: list[bytes]) -> Reply:
+    """Run STRLEN: return the length of a key's string, or 0 if the key is missing."""
     return len(store.string(args[1]) or b"")
 
 
 def getrange(store: Keys, args: list[bytes]) -> Reply:
+    """Run GETRANGE or SUBSTR: return the bytes of a string between two inclusive offsets."""
     first, last = integer(args[2]), integer(args[3])
     value = store.string(args[1])
     if value is None or (first < 0 and last < 0 and first > last):
@@ -297,6 +326,7 @@ def getrange(store: Keys, args: list[bytes]) -> Reply:
 
 
 def setrange(store: Keys, args: list[bytes]) -> Reply:
+    """Run SETRANGE: overwrite a string from an offset on, and return the new length."""
     offset, part = integer(args[2]), args[3]
     if offset < 0:
         raise CommandError("ERR offset is out of range")

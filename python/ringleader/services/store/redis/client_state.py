@@ -50,7 +50,7 @@ class ClientState:
         protocol: the version of RESP, 2 or 3.
         origin: the router's record of this connection, which has its READONLY settings.
         is_authenticated: True if the client has given the password, or needs none.
-        is_plain: True if commands may take the fast path; see `settle_plain`.
+        is_plain: True if commands may take the fast path; see `update_is_plain`.
         transaction: the open MULTI, or None.
         watched: the watched keys, each with the version that its WATCH returned.
         watches_in_flight: the number of WATCH commands that are not answered yet.
@@ -105,23 +105,27 @@ class ClientState:
         self.library_version = b""
         self.evictable = True
         self.touches = True
-        self._forget_user()
+        self._require_password()
 
     def authenticated(self) -> None:
-        """The client has given the password."""
+        """Record that the client has given the password, and lift the parser's low limits."""
         self.is_authenticated = self._parser.trusted = True
         self.state.unauthenticated.pop(self.id, None)
-        self.settle_plain()
+        self.update_is_plain()
 
-    def _forget_user(self) -> None:
-        """The client has to authenticate, if there is a password."""
+    def _require_password(self) -> None:
+        """Require the client to authenticate, if there is a password."""
         self.is_authenticated = self._parser.trusted = not self.state.has_password
         if not self.is_authenticated:
             self.state.unauthenticated.setdefault(self.id, self)
-        self.settle_plain()
+        self.update_is_plain()
 
-    def settle_plain(self) -> None:
-        """Recompute `is_plain`.  Call it after changing any of its inputs."""
+    def update_is_plain(self) -> None:
+        """Recompute whether this connection's commands may take the fast path.
+
+        They may if it is authenticated, outside a transaction, and has replies on. Call this after
+        changing any of these.
+        """
         self.is_plain = (
             self.is_authenticated
             and self.transaction is None
@@ -130,7 +134,7 @@ class ClientState:
         )
 
     def reset(self) -> None:
-        """Back to the state of a new connection (RESET)."""
+        """Return the connection's settings to those of a new connection, for RESET."""
         self.transaction = None
         self.watched = {}
         self.replying = True
@@ -140,22 +144,22 @@ class ClientState:
         self.origin.lag_max_s = self.state.lag_max_s
         self.name = b""
         self.evictable = self.touches = True
-        self._forget_user()
+        self._require_password()
 
-    def speak(self) -> None:
-        """CLIENT REPLY ON."""
+    def enable_replies(self) -> None:
+        """Send replies again, for CLIENT REPLY ON."""
         self.replying = True
         self.skips_next = False
-        self.settle_plain()
+        self.update_is_plain()
 
-    def mute(self) -> Reply:
-        """CLIENT REPLY OFF: no reply to this command, nor to any later one."""
+    def disable_replies(self) -> Reply:
+        """Send no reply to this command or any later one, for CLIENT REPLY OFF."""
         self.replying = False
-        self.settle_plain()
+        self.update_is_plain()
         return NO_REPLY
 
     def skip_next(self) -> Reply:
-        """CLIENT REPLY SKIP: no reply to this command, nor to the next."""
+        """Send no reply to this command or the next one, for CLIENT REPLY SKIP."""
         self.skips_next = self.replying
-        self.settle_plain()
+        self.update_is_plain()
         return NO_REPLY

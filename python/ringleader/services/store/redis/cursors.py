@@ -1,13 +1,14 @@
-"""SCAN's cursors.  Each names a shard and a 48-bit position in it, and covers all that follows.
+"""Encodes SCAN's cursors. Each names a shard and a 48-bit position, and covers all that follows.
 
     below level 3   position * number of shards + shard
     from level 3    2^53 - 2^48 + position + 2^23 + the shard's first slot
 
-JavaScript rounds numbers above 2^53, which the first form exceeds with more than 32 shards.  The
-second also outlives a split: the lower half goes on at the position, and the upper begins anew.
+JavaScript rounds numbers above 2^53, which the first form exceeds with more than 32 shards. The
+second form also outlives a split: the lower half goes on at the position, and the upper half starts
+from its beginning.
 
-Both forms are read.  A position is a multiple of 2^24, so bit 23 tells them apart.  Older releases
-gave out any position.  From 32 shards their cursors take all numbers below 2^53, so no form can
+Both forms are read. A position is a multiple of 2^24, so bit 23 tells them apart. Older releases
+gave out any position. From 32 shards their cursors take all numbers below 2^53, so no form can
 avoid them: one in 2^24 is misread.
 """
 
@@ -21,19 +22,19 @@ from ringleader.runtime.config.slots import SLOTS
 from ringleader.services.store.machine.scan import CURSOR_GRAIN
 
 _LEVEL: Final = 3
-#: From this level on, shards can be split.
+#: From this feature level on, shards can be split.
 _SPLIT_LEVEL: Final = 4
 _BASE: Final = 2**53 - 2**48 + CURSOR_GRAIN // 2
 
 
 def _first_slot(shard: int, shard_of_slot: Sequence[int]) -> int:
-    """Until a split, shards are numbered in the order of their slots."""
+    """Return a shard's first slot. Until a split, shards are numbered in the order of slots."""
     slot = bisect_left(shard_of_slot, shard, hi=SLOTS - 1)
     return slot if shard_of_slot[slot] == shard else shard_of_slot.index(shard)
 
 
 def decode(cursor: int, shard_of_slot: Sequence[int], level: int = _LEVEL) -> tuple[int, int]:
-    """The shard, and the position in it."""
+    """Return the shard that a client's SCAN cursor names, and the position in that shard."""
     grains, slot = divmod(cursor - _BASE, CURSOR_GRAIN)
     if _BASE <= cursor < 2**53 and slot < SLOTS:
         shard = shard_of_slot[slot]
@@ -46,7 +47,10 @@ def decode(cursor: int, shard_of_slot: Sequence[int], level: int = _LEVEL) -> tu
 
 
 def following(shard: int, position: int, shard_of_slot: Sequence[int], level: int) -> int:
-    """The cursor after a shard has answered with this position.  For both, 0 is the end."""
+    """Return the cursor for the client after a shard has answered SCAN with `position`.
+
+    A position of 0 ends the shard, and a cursor of 0 ends the whole scan.
+    """
     slot = _first_slot(shard, shard_of_slot)
     if not position:
         slot = bisect_left(shard_of_slot, True, slot, key=shard.__ne__)

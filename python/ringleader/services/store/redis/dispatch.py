@@ -1,7 +1,8 @@
-"""The table of all client commands: data commands and local ones.
+"""The types of the table in which a session finds a client's command.
 
-The session itself handles a `LocalCommand`. Either it touches no data (PING, CLIENT), or it must
-be split or translated first (MGET over several shards, EXEC).
+A data command goes straight to the shard of its keys. The session itself handles a `LocalCommand`.
+Either that touches no data (PING, CLIENT), or it must be divided or translated first (MGET over
+several shards, EXEC).
 """
 
 from __future__ import annotations
@@ -24,13 +25,18 @@ class ShardExecutor(Protocol):
     """The part of a `RedisSession` that sends data commands to shards."""
 
     def execute(
-        self, command: DataCommand, args: list[bytes], shard: int, waiter: ReplyWaiter, among: int
+        self,
+        command: DataCommand,
+        args: list[bytes],
+        shard: int,
+        waiter: ReplyWaiter,
+        old_count: int,
     ) -> Reply:
         """Execute a data command on a shard, and return the reply or PENDING."""
 
 
 class FanOut(NamedTuple):
-    """A data command without keys, the shards that execute it, and how their replies become one."""
+    """A data command without keys, the shards that execute it, and how their replies are merged."""
 
     command: DataCommand
     args: list[bytes]
@@ -42,36 +48,41 @@ class FanOut(NamedTuple):
         session: ShardExecutor,
         waiter: ReplyWaiter,
         known: tuple[int, Reply] = (-1, None),
-        among: int = 0,
+        old_count: int = 0,
     ) -> Reply:
-        """The reply, or PENDING.  `known` is a shard that has answered already, and its reply.
-        `among` is for `RedisSession.execute`."""
+        """Send the command to each shard, and return the merged reply or PENDING.
+
+        Args:
+            known: a shard that has answered already, and its reply.
+            old_count: the number of shards when they were chosen, if that was in an earlier turn.
+        """
         gather = Gather(waiter, len(self.shards), self.merge)
         for at, number in enumerate(self.shards):
             if number == known[0]:
                 gather.put(at, known[1])
             else:
                 part = gather.part(at)
-                gather.put(at, session.execute(self.command, self.args, number, part, among))
+                gather.put(at, session.execute(self.command, self.args, number, part, old_count))
         return gather.answer()
 
 
 @final
 class LocalCommand(Generic[S]):
-    """A command that a session answers.
+    """A Redis command that the session handles itself, instead of routing it to one shard.
 
     Attributes:
-        name: in upper case.
-        arity: number of arguments, including the name; -n: at least n.
-        run: returns a reply, or PENDING; may raise `CommandError`.
-        flags: as in COMMAND INFO, plus these hidden ones:
-            "barrier": begins when all earlier commands are answered.
-            "open": allowed before authentication.
+        name: the command's name, in upper case.
+        arity: the number of arguments, including the name; -n means at least n.
+        run: returns a reply or PENDING, or raises `CommandError`.
+        flags: those of COMMAND INFO. The constructor also takes these hidden ones:
+            "barrier": it begins when all earlier commands are answered.
+            "open": it is allowed before authentication.
             "immediate": within a transaction it is run at once, not queued.
             "alone": a transaction with it runs alone among its connection's commands.
-        is_slow: may take long: it lacks the flag "fast".
+        is_slow: True if it lacks the flag "fast", and so may take long.
         command: the data command that does its work on one shard, or None.
-        translate: turns arguments and level into a data command and its arguments; or None.
+        translate: turns the arguments and the feature level into a data command with its
+            arguments; or None.
         plan: tells a transaction what `run` would ask of the shards; or None.
     """
 
@@ -118,7 +129,7 @@ class LocalCommand(Generic[S]):
         return f"Local({self.name.decode()})"
 
     def check_arity(self, args: list[bytes]) -> None:
-        """Refuse a wrong number of arguments.
+        """Refuse a call of this command with the wrong number of arguments.
 
         Raises:
             CommandError: with Redis's error text.
@@ -128,7 +139,7 @@ class LocalCommand(Generic[S]):
             raise wrong_arity(args[0])
 
     def translated(self, args: list[bytes], level: int) -> tuple[DataCommand, list[bytes]] | None:
-        """The data command that a transaction executes for it, or None.
+        """Return the data command and arguments that a transaction runs in its place, or None.
 
         Raises:
             CommandError: the arguments are wrong.
@@ -138,19 +149,20 @@ class LocalCommand(Generic[S]):
         return None if self.command is None else (self.command, args)
 
 
-#: (The data command or None; the number of arguments for the single-key fast path, or -1; the
-#: `LocalCommand` for all other cases, or None to route by the keys.)
+#: A row of the command table has three items: the data command, or None; the number of arguments
+#: for the single-key fast path, or -1; and the `LocalCommand` for all other cases, or None to route
+#: by the keys.
 Entry: TypeAlias = tuple[Any, int, LocalCommand[Any] | None]
 
 
 def wrong_arity(name: bytes) -> CommandError:
-    """The error for a wrong number of arguments; `name` may be "client|setname"."""
+    """Return Redis's error for a wrong number of arguments. `name` may be "client|setname"."""
     text = name.decode(errors="surrogateescape").lower()
     return CommandError(f"ERR wrong number of arguments for '{text}' command")
 
 
 def unknown_command(args: list[bytes]) -> ReplyError:
-    """Redis's error for an unknown command, with its first arguments; or why it was skipped."""
+    """Return Redis's error for an unknown command, or the reason why it was too large."""
     if isinstance(args, Oversized):
         return ReplyError(args.error)
     shown = ""
@@ -163,14 +175,14 @@ def unknown_command(args: list[bytes]) -> ReplyError:
 
 
 def unknown_subcommand(args: list[bytes]) -> CommandError:
-    """The error for an unknown subcommand."""
+    """Return Redis's error for a command whose second argument is no known subcommand."""
     name = args[0].decode(errors="surrogateescape").upper()
     given = args[1][:128].decode(errors="surrogateescape")
     return CommandError(f"ERR unknown subcommand '{given}'. Try {name} HELP.")
 
 
 def build_table(local_commands: Iterable[LocalCommand[Any]]) -> dict[bytes, Entry]:
-    """All commands by their names, in upper and in lower case."""
+    """Return the table of all data commands and these local ones, by upper and lower case name."""
     table: dict[bytes, Entry] = {}
     for command in COMMANDS.values():
         count = abs(command.arity) if command.first_key == 1 else -1
@@ -187,7 +199,7 @@ def build_table(local_commands: Iterable[LocalCommand[Any]]) -> dict[bytes, Entr
 
 
 class Subcommands(Generic[S]):
-    """A command such as CLIENT or CLUSTER, whose second argument names a subcommand.
+    """Dispatches a command such as CLIENT or CLUSTER, whose second argument names a subcommand.
 
     Args:
         name: the command's name.

@@ -40,7 +40,7 @@ class LimitedServer(Protocol):
     def connections(self) -> Mapping[int, LimitedConnection]:
         """Return the open connections by their ids."""
 
-    def say(self, event: str, **fields: Any) -> None:
+    def log_info(self, event: str, **fields: Any) -> None:
         """Write a line to the node's log."""
 
 
@@ -48,10 +48,10 @@ class LimitedServer(Protocol):
 class ClientMemoryLimiter:
     """Bounds the memory that a server holds for all its clients.
 
-    *Working* bytes are freed when commands are answered.  So above the limit, clients that hold
-    more than their share are paused.  *Waiting* bytes depend on the client: incomplete commands and
-    transactions, and unread replies.  If these then exceed half of the limit, the clients with the
-    most are closed, as with Redis's maxmemory-clients.  CLIENT NO-EVICT ON puts a client last.  The
+    *Working* bytes are freed when commands are answered. So above the limit, clients that hold
+    more than their share are paused. *Waiting* bytes depend on the client: incomplete commands and
+    transactions, and unread replies. If these then exceed half of the limit, the clients with the
+    most are closed, as with Redis's maxmemory-clients. CLIENT NO-EVICT ON puts a client last. The
     commands of a closed client count for `command_timeout_s`.
     """
 
@@ -59,43 +59,44 @@ class ClientMemoryLimiter:
         self._server = server
         self._limit_bytes = limit_bytes
         self._command_timeout_s = command_timeout_s
-        #: Total traffic at the last check.
+        #: The total traffic at the last check.
         self._seen_bytes = 0
-        self._is_crowded = False
+        self._is_over_limit = False
         self._timer: asyncio.TimerHandle | None = None
-        #: Connections still to be checked; None: no check is in progress.
+        #: The connections still to be checked, or None if no check is in progress.
         self._rest: deque[LimitedConnection] | None = None
         #: Clients that hold memory: (evictable, waiting bytes, working bytes, connection).
         self._held: list[tuple[bool, int, int, LimitedConnection]] = []
-        #: Commands of closed clients: (when they stop counting, bytes); and their total.
-        self._left: deque[tuple[float, int]] = deque()
-        self._left_bytes = 0
+        #: The commands of closed clients as (when they stop counting, bytes), and their total.
+        self._closed: deque[tuple[float, int]] = deque()
+        self._closed_bytes = 0
 
-    def leave(self, unanswered_bytes: int) -> None:
-        """Count the unanswered commands of a closed client."""
+    def count_closed(self, unanswered_bytes: int) -> None:
+        """Keep counting a closed client's unanswered commands until they have timed out."""
         if unanswered_bytes:
             until_s = self._server.loop.time() + self._command_timeout_s
-            self._left.append((until_s, unanswered_bytes))
-            self._left_bytes += unanswered_bytes
+            self._closed.append((until_s, unanswered_bytes))
+            self._closed_bytes += unanswered_bytes
 
     @property
     def is_due(self) -> bool:
-        """Whether there was much traffic since the last check, or the counters were reset."""
+        """Return whether a check is due, after much traffic or a reset of the counters."""
         state = self._server.state
         bytes_since = state.bytes_in + state.bytes_out - self._seen_bytes
         return not 0 <= bytes_since < self._limit_bytes // 16
 
-    def look(self) -> None:
-        """Check all clients, some in each turn, then enforce the limit."""
+    def check_all(self) -> None:
+        """Start to measure the memory of all clients, some in each turn, and enforce the limit."""
         self._stop_timer()
         if self._rest is None:
             server = self._server
             self._seen_bytes = server.state.bytes_in + server.state.bytes_out
             self._rest = deque(server.connections.values())
             self._held.clear()
-            self._go_on()
+            self._check_some()
 
-    def _go_on(self) -> None:
+    def _check_some(self) -> None:
+        """Measure this turn's share of the clients, and enforce the limit after the last one."""
         if self._rest is None:
             return
         for connection in pop_for_turn(self._rest):
@@ -105,25 +106,29 @@ class ClientMemoryLimiter:
                 if waiting_bytes or working_bytes or session.is_throttled:
                     self._held.append((session.evictable, waiting_bytes, working_bytes, connection))
         if self._rest:
-            self._server.loop.call_soon(self._go_on)
+            self._server.loop.call_soon(self._check_some)
             return
         self._rest = None
-        self._judge()
+        self._enforce()
 
-    def _judge(self) -> None:
-        """Pause, resume or close clients after a check.  O(clients that hold memory)."""
+    def _enforce(self) -> None:
+        """Pause, resume or close clients after a check. O(clients that hold memory)."""
         server, limit_bytes, held = self._server, self._limit_bytes, self._held
         now_s = server.loop.time()
-        while self._left and self._left[0][0] <= now_s:
-            self._left_bytes -= self._left.popleft()[1]
+        while self._closed and self._closed[0][0] <= now_s:
+            self._closed_bytes -= self._closed.popleft()[1]
         waiting_sum = sum(each[1] for each in held)
-        held_bytes = self._left_bytes + waiting_sum + sum(each[2] for each in held)
+        held_bytes = self._closed_bytes + waiting_sum + sum(each[2] for each in held)
         server.state.held_bytes = held_bytes
-        was_crowded = self._is_crowded
-        self._is_crowded = held_bytes > (limit_bytes * 3 // 4 if was_crowded else limit_bytes)
-        if self._is_crowded:
-            if not was_crowded:
-                server.say("clients use too much memory", held_bytes=held_bytes)
+        was_over_limit = self._is_over_limit
+        self._is_over_limit = held_bytes > (limit_bytes * 3 // 4 if was_over_limit else limit_bytes)
+        if self._is_over_limit:
+            if not was_over_limit:
+                server.log_info(
+                    "clients use too much memory, so the largest are paused or closed; "
+                    "raise limits.clients_bytes_max if this is normal load",
+                    held_bytes=held_bytes,
+                )
             held.sort(key=_most_first)
             for _, waiting_bytes, _, connection in held:
                 if waiting_sum <= limit_bytes // 2:
@@ -132,18 +137,18 @@ class ClientMemoryLimiter:
                     continue  # NO-EVICT clients may follow
                 waiting_sum -= waiting_bytes
                 connection.evict_for_memory()
-            share_bytes = max(0, limit_bytes - self._left_bytes) // (len(server.connections) or 1)
+            share_bytes = max(0, limit_bytes - self._closed_bytes) // (len(server.connections) or 1)
             for _, waiting_bytes, working_bytes, connection in held:
                 connection.set_throttled(working_bytes + waiting_bytes > share_bytes)
-            self._timer = server.loop.call_later(CLIENTS_OVER_LIMIT_CHECK_SECONDS, self.look)
-        elif was_crowded:
-            server.say("client memory is below the limit again", held_bytes=held_bytes)
+            self._timer = server.loop.call_later(CLIENTS_OVER_LIMIT_CHECK_SECONDS, self.check_all)
+        elif was_over_limit:
+            server.log_info("client memory is below the limit again", held_bytes=held_bytes)
             for *_, connection in held:
                 connection.set_throttled(False)
         held.clear()
 
     def stop(self) -> None:
-        """Cancel the current and the scheduled check."""
+        """Cancel the memory check in progress, and the scheduled one."""
         self._rest = None
         self._stop_timer()
 
@@ -154,10 +159,11 @@ class ClientMemoryLimiter:
 
 
 def _most_first(held: tuple[bool, int, int, LimitedConnection]) -> tuple[bool, int]:
+    """Return the key that sorts evictable clients first, by descending waiting bytes."""
     return not held[0], -held[1]
 
 
 def pop_for_turn(rest: deque[_T]) -> Iterator[_T]:
-    """Pop the connections to check in one turn."""
+    """Pop and yield as many connections from the queue as one turn may check."""
     for _ in range(min(len(rest), CLIENTS_CHECKED_PER_TURN)):
         yield rest.popleft()

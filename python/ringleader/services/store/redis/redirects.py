@@ -1,6 +1,6 @@
-"""-MOVED: how cluster clients learn that a shard has gone to another node.
+"""Sends -MOVED, by which Redis Cluster clients learn that a shard has gone to another node.
 
-Any node answers for any key, so without it they would never use a new node.  The cluster's `moved`
+Any node answers for any key, so without -MOVED they would never use a new node. The setting `moved`
 says who is redirected:
 
     auto     connections to the second port, for `MOVED_SECONDS` after a shard got another preferred
@@ -9,8 +9,8 @@ says who is redirected:
     never    nobody
 
 As in Redis, all commands with a key of that shard are redirected, not only the first: the later
-ones of a pipeline would overtake it.  READONLY reads are not.  A client stays on its kind of port,
-so that it gains no second address that lists keys (`cluster_commands`).
+ones of a pipeline would overtake it. READONLY reads are not. A client stays on its kind of port,
+so that it gains no second address that lists keys (`commands.cluster`).
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from ringleader.services.store.machine.commands import DataCommand
 
 
 class PortRedirects:
-    """The redirects of one port.
+    """Decides which commands on one of the node's ports are answered with -MOVED.
 
     Attributes:
-        shards: those that are redirected, each with the node that must lead it; "": any other.
-        addresses: of the other nodes, by name.
+        shards: the redirected shards, each with the node that must lead it; "" is any other node.
+        addresses: the addresses of the other nodes, by name.
     """
 
     def __init__(self, router: CommandRouter) -> None:
@@ -46,13 +46,16 @@ class PortRedirects:
         number: int,
         waiter: ReplyWaiter,
     ) -> Reply:
-        """`CommandRouter.execute`, or a redirect."""
+        """Return -MOVED if shard `number` is redirected, or else pass the command to the router."""
         if number in self.shards and (moved := self.reply(origin, command, args)):
             return ReplyError(moved)
         return self._router.execute(origin, command, args, number, waiter)
 
     def reply(self, origin: Origin, command: DataCommand | None, args: list[bytes]) -> str | None:
-        """The redirect for a command with a valid number of arguments, or None."""
+        """Return the text of -MOVED for a command, or None if this node should execute it.
+
+        The command's number of arguments must be valid.
+        """
         if command is None:
             at = 3 if len(args) > 3 and args[0].upper() in (b"EVAL", b"EVALSHA") else 0
         else:
@@ -62,7 +65,7 @@ class PortRedirects:
         number = self._router.shard_of_slot[slot := slot_of(args[at])]
         if number not in self.shards:
             return None
-        # Asked each time: two nodes with different maps must not send a client back and forth.
+        # Look up the leader each time, or nodes with different maps could bounce a client.
         leader = self._router.known_leader(number)
         if leader not in self.addresses or self.shards[number] not in (leader, ""):
             return None
@@ -70,7 +73,7 @@ class PortRedirects:
 
 
 class Redirects:
-    """Keeps the gates of a node's `first` and `second` port up to date."""
+    """Keeps the redirects of a node's `first` and `second` port current as shards move."""
 
     def __init__(self, name: str, router: CommandRouter, clock_s: Callable[[], float]) -> None:
         self.first, self.second = PortRedirects(router), PortRedirects(router)
@@ -82,7 +85,7 @@ class Redirects:
         self._until_s: dict[int, float] = {}
 
     def use(self, config: ClusterConfig) -> None:
-        """Follow the cluster as it is now."""
+        """Update the redirects from a new cluster configuration, and note which shards moved."""
         before, self._preferred = self._preferred, [it.replicas[0] for it in config.layout.shards]
         until_s = self._clock_s() + MOVED_SECONDS
         for number, name in enumerate(self._preferred if before else ()):
@@ -92,16 +95,17 @@ class Redirects:
         self.first.addresses = {it.name: f"{it.host}:{it.port}" for it in others}
         self.second.addresses = {it.name: f"{it.host}:{it.second_port or it.port}" for it in others}
         self._mode = config.moved
-        self._settle()
+        self._update_ports()
 
     def poll(self) -> None:
-        """Forget old moves, so that commands no longer pay for the check."""
+        """Stop redirecting shards that moved long ago, so that commands skip the check."""
         now_s = self._clock_s()
         if min(self._until_s.values(), default=now_s) < now_s:
             self._until_s = {number: at for number, at in self._until_s.items() if at >= now_s}
-            self._settle()
+            self._update_ports()
 
-    def _settle(self) -> None:
+    def _update_ports(self) -> None:
+        """Recompute which shards each port redirects."""
         count = len(self._preferred) if self._mode == "always" else 0
         self.first.shards = self.second.shards = dict.fromkeys(range(count), "")
         if self._mode == "auto":

@@ -35,7 +35,7 @@ class ReplyQueue(ClientState, ABC):
         wake: is called with the session when deferred replies are ready, once until `drain`.
         is_awake: True if `wake` has been called, or need not be.
         blocked_output: True while the socket's write buffer is full.
-        flow_bytes: the memory of the long reply that is partly sent.
+        long_reply_bytes: the memory of the long reply that is partly sent.
     """
 
     __slots__ = (
@@ -46,8 +46,8 @@ class ReplyQueue(ClientState, ABC):
         "_reads_left",
         "_reads_max",
         "blocked_output",
-        "flow_bytes",
         "is_awake",
+        "long_reply_bytes",
         "wake",
     )
 
@@ -62,7 +62,7 @@ class ReplyQueue(ClientState, ABC):
         self._pending: deque[ReplySlot] = deque()
         #: The encoded replies that `take` will return, and the bytes of the long ones among them.
         self._out: list[bytes] = []
-        self._out_bytes = self.flow_bytes = 0
+        self._out_bytes = self.long_reply_bytes = 0
         self._answered_count = 0
         #: The limit of reads in flight, and how many more may begin now.
         self._reads_max = self._reads_left = CLIENT_READS_FIRST
@@ -72,7 +72,7 @@ class ReplyQueue(ClientState, ABC):
         """Begin no more commands, answer those in flight, and then close the connection."""
 
     def take(self) -> bytes:
-        """Remove and return the encoded replies."""
+        """Remove and return the encoded replies, which the caller writes to the socket."""
         data = b"".join(self._out)
         self._out.clear()
         self._out_bytes = 0
@@ -80,6 +80,7 @@ class ReplyQueue(ClientState, ABC):
 
     @property
     def has_output(self) -> bool:
+        """Return whether encoded replies are waiting for `take`."""
         return bool(self._out)
 
     def _answer(self) -> None:
@@ -103,17 +104,17 @@ class ReplyQueue(ClientState, ABC):
         answered = count - len(pending)
         if answered:
             self._answered_count += answered
-            self._pace(answered, self._out_bytes - bytes_before)
+            self._adjust_read_limit(answered, self._out_bytes - bytes_before)
 
-    def _pace(self, answered: int, size: int) -> None:
+    def _adjust_read_limit(self, answered: int, size: int) -> None:
         """Adjust the limit of reads in flight, after `answered` replies of `size` bytes."""
         if not size and self._reads_left == CLIENT_READS_MAX:
             return  # the limit is at its highest, and stays there
         if self.origin.is_paused and self._pending:
             return
         self.origin.is_paused = False
-        aim = CLIENT_READS_BYTES_TARGET * answered // (size + 1)
-        widest = min(self._reads_max + answered, aim, CLIENT_READS_MAX)
+        target = CLIENT_READS_BYTES_TARGET * answered // (size + 1)
+        widest = min(self._reads_max + answered, target, CLIENT_READS_MAX)
         self._reads_max = max(widest, CLIENT_READS_MIN)
         left = self._reads_left + answered if self._pending else self._reads_max
         self._reads_left = min(left, self._reads_max)
@@ -128,7 +129,10 @@ class ReplyQueue(ClientState, ABC):
             self._encode(reply, self.protocol)
 
     def _encode(self, reply: Reply, protocol: int) -> bool:
-        """Append the next reply's bytes, counting long ones.  False: enough for this turn."""
+        """Append a reply's bytes to the output, and return whether more may follow in this turn.
+
+        If the reply is long, its rest goes back to the front of the queue.
+        """
         out = self._out
         kind = reply.__class__
         if reply is None or kind is str or kind is int:
@@ -144,7 +148,9 @@ class ReplyQueue(ClientState, ABC):
                 return self._out_bytes <= CLIENT_OUTPUT_TURN_BYTES and not is_over
             del out[start:]
         try:
-            if rest := (reply if kind is LongReply else LongReply(self, reply, protocol)).pour(out):
+            if rest := (reply if kind is LongReply else LongReply(self, reply, protocol)).write_to(
+                out
+            ):
                 self._pending.appendleft(rest)
                 self._reads_left = 0
         except CommandError:  # RESP cannot take back half a reply

@@ -1,16 +1,16 @@
 """Parses a client's bytes into commands.
 
 `RequestParser.feed` takes received bytes and returns the first complete commands, each a non-empty
-list of `bytes`.  `take` returns the next ones.  A command is an array of bulk strings, or an inline
-line.  Two parsers share the work:
+list of `bytes`. `take` returns the next ones. A command is an array of bulk strings, or an inline
+line. Two parsers share the work:
 
     kernels.requests    complete arrays of bulk strings within the limits: nearly all input
     strict              the rest: commands that arrive in pieces, lines, and protocol errors
 
-Neither allocates memory for bytes that have not arrived.  Both have the limits and error texts of
+Neither allocates memory for bytes that have not arrived. Both have the limits and error texts of
 Redis (networking.c: processInlineBuffer, processMultibulkBuffer).
 
-A command above a limit becomes `Oversized`, and its bytes are skipped as they arrive.  Redis closes
+A command above a limit becomes `Oversized`, and its bytes are skipped as they arrive. Redis closes
 the connection instead, so a client that is still sending never reads why.
 """
 
@@ -39,8 +39,8 @@ _DOLLAR: Final = 0x24
 _NUMBER: Final = re.compile(rb"(?:0|-?[1-9][0-9]{0,18})\Z")
 _cut = kernels.requests.cut
 _cut_arguments = kernels.requests.cut_arguments
-#: Limits before authentication: commands, arguments, bytes of an argument, bytes of a command.
-_STRANGERS_PORTION: Final = (
+#: The limits before authentication: commands, arguments, bytes of an argument and of a command.
+_PREAUTH_LIMITS: Final = (
     1,
     CLIENT_PREAUTH_ARGUMENTS_MAX,
     CLIENT_PREAUTH_BULK_BYTES_MAX,
@@ -49,11 +49,14 @@ _STRANGERS_PORTION: Final = (
 
 
 class ProtocolError(RingleaderError, ValueError):
-    """A client has broken the protocol.  It gets this text, and is closed."""
+    """A client has violated the Redis protocol. It is sent this text, and then closed."""
 
 
 class Oversized(list[bytes]):
-    """Stands for a command above a limit.  No command has its name; `error` is its reply."""
+    """A placeholder for a command that exceeds a limit.
+
+    Its name is empty, so it is in no table, and `error` is its reply.
+    """
 
     def __init__(self, error: str) -> None:
         super().__init__([b""])
@@ -62,7 +65,7 @@ class Oversized(list[bytes]):
 
 @dataclass(frozen=True, slots=True)
 class RequestLimits:
-    """The limits of one command.
+    """The size limits of one client command.
 
     Attributes:
         arguments_max: number of arguments, including the name.
@@ -76,14 +79,14 @@ class RequestLimits:
 
 
 class RequestParser:
-    """Parses the input of one connection.
+    """Parses the bytes that one Redis connection receives into commands.
 
     Attributes:
-        large: the commands last returned may have an argument too long for a key.
-        more: the buffer has unparsed bytes: call `take`.
-        error: why no more commands will come ("Protocol error: ..."), or None.
-        trusted: the client has authenticated, or need not.  Until then, commands are returned one
-            at a time, and the limits are low.
+        large: True if the commands last returned may have an argument too long for a key.
+        more: True if the buffer has unparsed bytes, for which the caller must call `take`.
+        error: the reason why no more commands will come ("Protocol error: ..."), or None.
+        trusted: True if the client has authenticated, or need not. Until then, commands are
+            returned one at a time, and the limits are low.
     """
 
     __slots__ = (
@@ -92,8 +95,8 @@ class RequestParser:
         "_bulk",
         "_consumed",
         "_missing",
-        "_portion",
         "_skips",
+        "_step_limits",
         "error",
         "large",
         "limits",
@@ -103,7 +106,7 @@ class RequestParser:
 
     def __init__(self, limits: RequestLimits | None = None, trusted: bool = True) -> None:
         self.limits = limits if limits is not None else RequestLimits()
-        self._portion = (
+        self._step_limits = (
             CLIENT_STEP_COMMANDS,
             self.limits.arguments_max,
             self.limits.bulk_bytes_max,
@@ -118,25 +121,25 @@ class RequestParser:
         #: The current array: its arguments so far, and how many are missing.
         self._args: list[bytes] = []
         self._missing = 0
-        #: Size of the current argument; -1: its header has not been read.
+        #: The size of the current argument, or -1 if its header has not been read.
         self._bulk = -1
         #: Bytes of the current array that have left the buffer.
         self._consumed = 0
-        #: The rest of the current array is dropped.  `_bulk` counts down then.
+        #: True if the rest of the current array is dropped. `_bulk` then counts down.
         self._skips = False
 
     @property
     def partial(self) -> bool:
-        """Whether the parser is waiting for the rest of a command."""
+        """Return whether the parser is waiting for the rest of a command."""
         return not self.more and (self._missing > 0 or len(self._buffer) > 0)
 
     @property
     def buffered_bytes(self) -> int:
-        """Bytes of commands that have not been returned yet."""
+        """Return the received bytes of commands that have not been returned yet."""
         return self._consumed + len(self._buffer)
 
     def hold(self, data: bytes) -> None:
-        """Buffer received bytes for `take`."""
+        """Buffer received bytes without parsing them, until `take` is called."""
         if self.error is None:
             self._buffer += data
             self.more = True
@@ -154,7 +157,7 @@ class RequestParser:
         if self._buffer or self._missing or not self.trusted or self.error is not None:
             self.hold(data)
             return self.take()
-        commands, end, longest = _cut(data, *self._portion)
+        commands, end, longest = _cut(data, *self._step_limits)
         self.large = longest > STORE_KEY_BYTES_MAX
         if end < len(data):
             self._buffer += memoryview(data)[end:]
@@ -164,15 +167,15 @@ class RequestParser:
         return commands
 
     def take(self) -> list[list[bytes]]:
-        """The next commands from the buffer; none after an `error`.
+        """Parse and return the next commands from the buffer; there are none after an `error`.
 
         Parses at most `limits.CLIENT_STEP_COMMANDS` at a time, so `more` may be true even if the
-        result is empty.  Arguments are copied once.
+        result is empty. Arguments are copied once.
         """
         self.large = False
         if self._missing == 0:
-            portion = self._portion if self.trusted else _STRANGERS_PORTION
-            commands, end, longest = _cut(self._buffer, *portion)
+            step_limits = self._step_limits if self.trusted else _PREAUTH_LIMITS
+            commands, end, longest = _cut(self._buffer, *step_limits)
             if end:
                 del self._buffer[:end]
             if commands:
@@ -182,8 +185,10 @@ class RequestParser:
         return self._strict()
 
     def _strict(self) -> list[list[bytes]]:
-        """Parse the buffer in steps of a line, a header, or some arguments.  After the first
-        command it stops at an array, which the kernel may be able to parse."""
+        """Parse the buffer in Python, in steps of a line, a header, or some arguments.
+
+        After the first command, stop at an array, which the kernel may be able to parse.
+        """
         commands: list[list[bytes]] = []
         buffer = self._buffer
         size = len(buffer)
@@ -262,8 +267,8 @@ class RequestParser:
         return commands
 
     def _take_arguments(self, position: int) -> int:
-        """Consume the complete arguments at `position`.  Returns where they end."""
-        _, _, bulk_max, _ = self._portion if self.trusted else _STRANGERS_PORTION
+        """Consume the complete arguments at `position`, and return where they end."""
+        _, _, bulk_max, _ = self._step_limits if self.trusted else _PREAUTH_LIMITS
         room = self.limits.command_bytes_max - self._consumed
         known = len(self._args)
         count = min(self._missing, CLIENT_STEP_COMMANDS)
@@ -281,7 +286,7 @@ class RequestParser:
         return args
 
     def _check_size(self) -> Oversized | None:
-        """Refuse the command, if the argument that begins now is too much."""
+        """Refuse the current command if the argument that begins now exceeds a limit."""
         if self._bulk > (most := self.limits.bulk_bytes_max):
             return self._refuse("a value is too large", "value_bytes_max", most)
         if self._consumed + self._bulk > (most := self.limits.command_bytes_max):
@@ -289,6 +294,7 @@ class RequestParser:
         return None
 
     def _refuse(self, why: str, limit: str, most: int) -> Oversized:
+        """Skip the rest of the current command, and return a placeholder with its error."""
         self._skips = True
         self._args = []
         self._consumed = 0
@@ -316,7 +322,7 @@ def _number(digits: bytes) -> int | None:
 
 
 def _line(buffer: bytearray, position: int, end: bytes, too_long: str) -> tuple[int, bytes]:
-    """The position after the line at `position`, and the line; -1 if it is incomplete.
+    """Return the position after the line at `position` and the line, or -1 if it is incomplete.
 
     Raises:
         ProtocolError: with the text `too_long`.
@@ -330,7 +336,7 @@ def _line(buffer: bytearray, position: int, end: bytes, too_long: str) -> tuple[
 
 
 def split_inline(line: bytes) -> list[bytes]:
-    r"""The arguments of an inline command, quoted as in Redis: `SET "a b" 'it\'s' "\x00\n"`.
+    r"""Split an inline command into arguments, quoted as in Redis: `SET "a b" 'it\'s' "\x00\n"`.
 
     Raises:
         ProtocolError: a quote is not closed, or text follows the closing quote.

@@ -1,22 +1,17 @@
-"""The sockets of clients: asyncio Protocols around sessions, with limits and backpressure.
+"""Serves Redis clients on sockets: asyncio protocols around sessions, with limits and backpressure.
 
-The event loop may deliver a connection's bytes many times in one turn.  The session executes them
-while the turn has time for this client (`turn.py`).  Then they are buffered, reading pauses, and
-the client queues for the next turn.  `RedisServer.flush` writes the deferred replies of all
-connections
+The event loop may deliver a connection's bytes many times in one turn. The session executes them
+while the turn has time for this client (`turn.py`). Then they are buffered, reading pauses, and the
+client queues for the next turn. `RedisServer.flush` writes the deferred replies of all connections
 together.
 
-    reading pauses          while the client waits for its turn, has too many unanswered commands,
-                                        or its socket is full
-    a connection is closed  if unread replies wait too long; if a command or the
-                                        password does not arrive in time; after the reply to a
-                                        protocol error
+Reading pauses while the client waits for its turn, has too many unanswered commands, or has a full
+socket. A connection is closed if its unread replies wait too long, if a command or the password
+does not arrive in time, and after the reply to a protocol error.
 
-The memory of all connections together is bounded too (`ClientMemoryLimiter`).
-Clients that have not
-authenticated are *strangers*, and are read in small pieces (`_PreAuthReader`).
-At the limit of strangers or
-of all clients, the oldest stranger is closed.
+The memory of all connections together is bounded too (`memory_limiter.py`). Clients that have not
+authenticated are read in small pieces (`_PreAuthReader`). At the limit of such clients or of all
+clients, the oldest unauthenticated one is closed.
 """
 
 from __future__ import annotations
@@ -66,8 +61,8 @@ _DENIED: Final = (
     b"write everything, set protected_mode = false there instead.\r\n"
 )
 _STOPPING: Final = b"-ERR this node is being stopped\r\n"
-#: Traffic triggers checks of client memory.  For monitoring, every Nth sweep does so too.
-_SWEEPS_A_LOOK: Final = 5
+#: Traffic triggers checks of client memory. For monitoring, every Nth sweep does so too.
+_SWEEPS_PER_MEMORY_CHECK: Final = 5
 #: The fixed cost of one `data_received`, counted as bytes.
 _RECEIPT_BYTES: Final = 128
 _SLOW: Final = b"-ERR Protocol error: the command was not completed in time\r\n"
@@ -76,14 +71,19 @@ _SLOW: Final = b"-ERR Protocol error: the command was not completed in time\r\n"
 class Logger(Protocol):
     """The part of a structlog logger that a server uses."""
 
-    def info(self, event: str, **fields: Any) -> Any: ...
-    def warning(self, event: str, **fields: Any) -> Any: ...
-    def error(self, event: str, **fields: Any) -> Any: ...
+    def info(self, event: str, **fields: Any) -> Any:
+        """Log a normal event with its fields."""
+
+    def warning(self, event: str, **fields: Any) -> Any:
+        """Log an event that may need an operator's attention."""
+
+    def error(self, event: str, **fields: Any) -> Any:
+        """Log a failure with its fields."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class ClientSettings:
-    """How a node serves clients.
+    """The address, passwords, limits and timeouts with which a node serves Redis clients.
 
     Attributes:
         host, port: the address to listen on; port 0: any free one.
@@ -92,12 +92,12 @@ class ClientSettings:
         tls: the server's TLS context, or None.
         readonly_lag_s: how old READONLY reads may be, unless a client sets another bound.
         clients_max: open connections.
-        strangers_max: open connections that have not authenticated.
+        unauthenticated_max: open connections that have not authenticated.
         clients_bytes_max: memory held for all clients together.
-        unanswered_max: commands in flight on one connection.  At the limit, reading pauses.
-        output_bytes_max: size of one reply.  No command begins while a large one is unread.
+        unanswered_max: commands in flight on one connection. At the limit, reading pauses.
+        output_bytes_max: size of one reply. No command begins while a large one is unread.
         idle_s_max: a client that sends nothing for this long is closed; 0: never.
-        partial_s_max: time to finish sending a command.  Large commands get more.
+        partial_s_max: time to finish sending a command. Large commands get more.
         stalled_s_max: a client that reads none of its replies for this long is closed.
         handshake_s_max: time to authenticate, if there is a password.
         command_timeout_s: how long a command may stay in flight after its client is gone.
@@ -130,7 +130,7 @@ class ClientSettings:
 
 @final
 class RedisConnection(asyncio.Protocol):
-    """One client's socket."""
+    """Connects one client's socket to its `RedisSession`, and enforces the client's timeouts."""
 
     __slots__ = (
         "_is_paused",
@@ -151,9 +151,9 @@ class RedisConnection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._is_paused = False
         self._turn = server.state.turn
-        #: Whether it is queued for the next turn.
+        #: True if the connection is queued for the next turn.
         self._waits = False
-        #: When it was accepted, or last seen authenticated.
+        #: When the client was accepted, or last seen authenticated.
         self._since_s = 0.0
         #: When the incomplete command was first seen, and how many commands came before it.
         self._partial_s = 0.0
@@ -166,6 +166,7 @@ class RedisConnection(asyncio.Protocol):
     # --- called by the event loop ---------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Open a session for a new client, or send it an error if the server refuses it."""
         sock = cast(asyncio.Transport, transport)
         server = self._server
         state = server.state
@@ -194,6 +195,7 @@ class RedisConnection(asyncio.Protocol):
         server.connections[session.id] = self
 
     def data_received(self, data: bytes) -> None:
+        """Execute the received bytes if this turn has time left, or else buffer them."""
         session = self.session
         if session is None:
             return
@@ -207,35 +209,39 @@ class RedisConnection(asyncio.Protocol):
                 session.hold(data)
             else:
                 session.receive(data)
-            self._settle(session)
+            self._update_transport(session)
         except Exception as error:
             self._fail(error)
 
     def eof_received(self) -> bool:
+        """End the session's input, and return whether the socket stays open for replies."""
         session = self.session
         if session is None:
             return False
         session.end()
-        self._settle(session)
+        self._update_transport(session)
         # Commands in flight are still answered, but TLS has no half-open connections.
         return not session.is_finished and self._server.settings.tls is None
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Close the session, and remove the connection from the server."""
         session, self.session = self.session, None
         self._transport = None
         if session is not None:
             session.close()
             state = self._server.state
-            state.gone_commands_count += session.taken_count
+            state.closed_commands_count += session.taken_count
             del state.sessions[session.id]
             del self._server.connections[session.id]
-            self._server.on_gone(session.unanswered_bytes)
+            self._server.on_closed(session.unanswered_bytes)
 
     def pause_writing(self) -> None:
+        """Stop the session's output and new commands, because the socket's buffer is full."""
         if self.session is not None:
             self.session.set_blocked_output(True)
 
     def resume_writing(self) -> None:
+        """Continue the session, because the socket's buffer has drained."""
         if self.session is not None:
             self.session.set_blocked_output(False)
             self._resume()
@@ -243,22 +249,22 @@ class RedisConnection(asyncio.Protocol):
     # --- called by the session and the server ---------------------------------------------------
 
     def _wake(self, session: RedisSession) -> None:
-        self._server.woken(self)
+        self._server.schedule_flush(self)
 
     def flush(self) -> None:
-        """Write the replies that are ready."""
+        """Write the replies that are ready, and begin the commands that waited for them."""
         session = self.session
         if session is None:
             return
         try:
             if not session.closing or session.unanswered_count:
                 session.drain(not session.is_full or self._turn.begin(not session.is_authenticated))
-            self._settle(session)
+            self._update_transport(session)
         except Exception as error:
             self._fail(error)
 
-    def go_on(self) -> None:
-        """Continue in a new turn."""
+    def resume_in_turn(self) -> None:
+        """Continue this client's work, for which the last turn had no time."""
         self._waits = False
         self._resume()
 
@@ -268,11 +274,11 @@ class RedisConnection(asyncio.Protocol):
             return
         try:
             session.resume()
-            self._settle(session)
+            self._update_transport(session)
         except Exception as error:
             self._fail(error)
 
-    def _settle(self, session: RedisSession) -> None:
+    def _update_transport(self, session: RedisSession) -> None:
         """Write, pause, resume or close, as the session's state demands."""
         transport = self._transport
         if transport is None:
@@ -288,12 +294,12 @@ class RedisConnection(asyncio.Protocol):
             if session.is_finished:
                 transport.close()
             elif not self._is_paused:
-                self._pause(transport)
+                self._toggle_reading(transport)
             return
         if session.is_full is not self._is_paused:
-            self._pause(transport)
+            self._toggle_reading(transport)
 
-    def _pause(self, transport: asyncio.Transport) -> None:
+    def _toggle_reading(self, transport: asyncio.Transport) -> None:
         """Toggle between paused and reading."""
         if transport.is_closing():
             return
@@ -304,24 +310,32 @@ class RedisConnection(asyncio.Protocol):
             transport.resume_reading()
 
     def _evict(self, session: RedisSession, waiting_bytes: int) -> None:
+        """Close a client that has not read its replies for too long."""
         self._server.state.evicted_connections += 1
-        self._server.say("client closed", address=session.address, unread_bytes=waiting_bytes)
+        self._server.log_info(
+            "closed a client that does not read its replies; check that client",
+            address=session.address,
+            unread_bytes=waiting_bytes,
+        )
         self.abort()
 
     @property
     def waiting_bytes(self) -> int:
-        """Bytes held until the client sends the rest, or reads."""
+        """Return the bytes that are held until the client sends more input, or reads replies."""
         if self.session is None or self._transport is None:
             return 0
         return self.session.waiting_bytes + self._transport.get_write_buffer_size()
 
     def evict_for_memory(self) -> None:
-        """Close this client: all together use too much memory, and it is among the largest."""
+        """Close this client, because clients use too much memory and it is among the largest."""
         session = self.session
         if session is not None:
             self._server.state.memory_evicted_connections += 1
-            self._server.say(
-                "client closed", address=session.address, held_bytes=self.waiting_bytes
+            self._server.log_info(
+                "closed a client that holds much memory, because all clients together exceed "
+                "limits.clients_bytes_max; check that client, or raise the limit",
+                address=session.address,
+                held_bytes=self.waiting_bytes,
             )
         self.abort()
 
@@ -330,20 +344,24 @@ class RedisConnection(asyncio.Protocol):
         session = self.session
         if session is not None and session.is_throttled is not is_throttled:
             session.set_throttled(is_throttled)
-            self._settle(session)
+            self._update_transport(session)
 
     def _fail(self, error: Exception) -> None:
-        """Close after a bug, which must not reach the event loop or other connections."""
+        """Close the connection after a bug, which must not reach the event loop or others."""
         logger = self._server.logger
         if logger is not None:
             # As text, so that the client's data cannot get into the log.
             where = "".join(traceback.format_tb(error.__traceback__))
-            logger.error("client connection failed", error=repr(error), where=where)
+            logger.error(
+                "closed a client after an internal error; please report this bug",
+                error=repr(error),
+                where=where,
+            )
         self._server.state.failed_connections += 1
         self.abort()
 
     def abort(self) -> None:
-        """Close at once.  Unsent replies are lost."""
+        """Close the connection at once, and drop its unsent replies."""
         if self.session is not None:
             self.session.close()
         if self._transport is not None:
@@ -354,9 +372,9 @@ class RedisConnection(asyncio.Protocol):
         session, transport = self.session, self._transport
         if session is not None and transport is not None:
             if not self._is_paused:
-                self._pause(transport)
+                self._toggle_reading(transport)
             session.end()
-            self._settle(session)
+            self._update_transport(session)
 
     def check(self, now_s: float) -> None:
         """Close the connection if a timeout has passed."""
@@ -395,13 +413,17 @@ class RedisConnection(asyncio.Protocol):
                 self._time_out(session, transport, b"")
 
     def _time_out(
-        self, session: RedisSession, transport: asyncio.Transport, farewell: bytes
+        self, session: RedisSession, transport: asyncio.Transport, last_reply: bytes
     ) -> None:
+        """Close a connection that has timed out, after sending `last_reply` if it is not empty."""
         self._server.state.timed_out_connections += 1
-        self._server.say("client timed out", address=session.address)
+        self._server.log_info(
+            "closed a client that was idle, or too slow to authenticate or to send a command",
+            address=session.address,
+        )
         session.close()
-        if farewell:
-            transport.write(farewell)
+        if last_reply:
+            transport.write(last_reply)
         transport.close()
 
 
@@ -417,13 +439,16 @@ class _PreAuthReader(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Remember the transport, and let the connection open its session."""
         self._transport = cast(asyncio.Transport, transport)
         self._connection.connection_made(transport)
 
     def get_buffer(self, sizehint: int) -> memoryview:
+        """Return the small read buffer that all unauthenticated clients share."""
         return self._buffer
 
     def buffer_updated(self, nbytes: int) -> None:
+        """Pass the bytes on, and hand the socket to the connection once it has authenticated."""
         connection = self._connection
         connection.data_received(bytes(self._buffer[:nbytes]))
         session = connection.session
@@ -431,30 +456,35 @@ class _PreAuthReader(asyncio.BufferedProtocol):
             self._transport.set_protocol(connection)
 
     def eof_received(self) -> bool:
+        """Pass the end of the client's input on to the connection."""
         return self._connection.eof_received()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Tell the connection that its socket has closed."""
         self._connection.connection_lost(exc)
 
     def pause_writing(self) -> None:
+        """Tell the connection that the socket's buffer is full."""
         self._connection.pause_writing()
 
     def resume_writing(self) -> None:
+        """Tell the connection that the socket's buffer has drained."""
         self._connection.resume_writing()
 
 
 @final
 class RedisServer:
-    """Serves clients of a node.
+    """Listens for a node's Redis clients, and shares the event loop's time among them.
 
     Args:
-        settings: see `ClientSettings`.
-        router, cluster: the node.
+        settings: the address, passwords and limits.
+        router: executes data commands on the shards.
+        cluster: describes the node and its cluster, for INFO and CLUSTER.
         logger: gets a line when a client is closed for its behaviour.
 
     Attributes:
-        service: the state and counters that the connections share.
-        port: the listening port, once started.
+        state: the settings and counters that the connections share.
+        connections: the open connections, by the ids of their sessions.
     """
 
     def __init__(
@@ -486,12 +516,12 @@ class RedisServer:
         )
         self.connections: dict[int, RedisConnection] = {}
         self.is_draining = False
-        #: Queues for the next turn: strangers, and clients with little and with much input.
+        #: The queues for the next turn: unauthenticated clients, those with little input, the rest.
         self._unauthenticated: deque[RedisConnection] = deque()
         self._short: deque[RedisConnection] = deque()
         self._long: deque[RedisConnection] = deque()
-        self._goes_on = False
-        self._door_buffer = memoryview(bytearray(CLIENT_PREAUTH_READ_BYTES))
+        self._is_resume_scheduled = False
+        self._preauth_buffer = memoryview(bytearray(CLIENT_PREAUTH_READ_BYTES))
         self._memory = ClientMemoryLimiter(
             self, settings.clients_bytes_max, settings.command_timeout_s
         )
@@ -499,14 +529,15 @@ class RedisServer:
         self._woken: list[RedisConnection] = []
         self._listeners: list[asyncio.Server | TlsListener] = []
         self._sweeper: asyncio.TimerHandle | None = None
-        self._all_gone: asyncio.Event | None = None
+        self._all_closed: asyncio.Event | None = None
 
     @property
     def port(self) -> int:
+        """Return the port on which the server listens, once it is started."""
         return self.state.port
 
     async def start(self) -> None:
-        """Listen.
+        """Listen for clients on the configured address, and begin to check their timeouts.
 
         Raises:
             OSError: the address cannot be listened on.
@@ -518,12 +549,13 @@ class RedisServer:
         self._sweep()
 
     async def listen_on_second_port(self, port: int) -> None:
-        """After `start`, also listen on the port for cluster clients; 0: there is none."""
+        """Also listen on the port for Redis Cluster clients, unless it is 0. Call `start` first."""
         self.state.second_port = port
         if port:
             await self._listen(port)
 
     async def _listen(self, port: int) -> int:
+        """Listen on a port, with TLS if that is configured, and return the port's number."""
         host, tls = self.settings.host, self.settings.tls
         listener: asyncio.Server | TlsListener
         if tls is None:
@@ -541,7 +573,7 @@ class RedisServer:
         return int(listener.sockets[0].getsockname()[1])
 
     def _admits(self, handshakes_count: int) -> bool:
-        """Whether another client is allowed.  Unfinished handshakes count as clients."""
+        """Return whether another TLS handshake may begin. Unfinished ones count as clients."""
         state = self.state
         is_full = len(state.sessions) + handshakes_count >= state.clients_max
         if handshakes_count < self.settings.unauthenticated_max and (
@@ -553,19 +585,23 @@ class RedisServer:
         return False
 
     def _accepted(self) -> asyncio.BaseProtocol:
+        """Return the protocol object for a new client's socket."""
         connection = RedisConnection(self)
         if self.state.has_password:
-            return _PreAuthReader(connection, self._door_buffer)
+            return _PreAuthReader(connection, self._preauth_buffer)
         return connection
 
     def denies(self, peer: Any, local: Any) -> bool:
-        """Whether protected mode refuses a client from this address."""
+        """Return whether protected mode refuses a client with the address `peer`."""
         if self.state.has_password:
             return False
         return not is_local_connection(peer, local) and self.settings.is_protected()
 
     def has_room(self) -> bool:
-        """Whether another client is allowed.  At a limit, closes the oldest stranger."""
+        """Return whether another client may connect.
+
+        At a limit, close the oldest unauthenticated client to make room.
+        """
         state = self.state
         is_full = len(state.sessions) >= state.clients_max
         if not is_full and len(state.unauthenticated) < self.settings.unauthenticated_max:
@@ -587,36 +623,38 @@ class RedisServer:
             self._short.append(connection)
         else:
             self._long.append(connection)
-        if not self._goes_on:
-            self._goes_on = True
-            self.loop.call_soon(self._go_on)
+        if not self._is_resume_scheduled:
+            self._is_resume_scheduled = True
+            self.loop.call_soon(self._resume_queued)
 
-    def _go_on(self) -> None:
-        """Resume each queued client once while the turn has time, short inputs first.  At least one
-        client of each queue is resumed."""
+    def _resume_queued(self) -> None:
+        """Resume each queued client once while the turn has time, short inputs first.
+
+        At least one client of each queue is resumed.
+        """
         begin = self.state.turn.begin
         for waiting in (self._short, self._long, self._unauthenticated):
             for number in range(len(waiting)):
                 if not begin(waiting is self._unauthenticated, is_late=True, is_due=number == 0):
                     break
-                waiting.popleft().go_on()
-        self._goes_on = bool(self._unauthenticated or self._short or self._long)
-        if self._goes_on:
-            self.loop.call_soon(self._go_on)
+                waiting.popleft().resume_in_turn()
+        self._is_resume_scheduled = bool(self._unauthenticated or self._short or self._long)
+        if self._is_resume_scheduled:
+            self.loop.call_soon(self._resume_queued)
 
-    def woken(self, connection: RedisConnection) -> None:
+    def schedule_flush(self, connection: RedisConnection) -> None:
         """Note that this connection has replies for the next `flush`."""
         if not self._woken:
             self.loop.call_soon(self.flush)
         self._woken.append(connection)
 
     def flush(self) -> None:
-        """Write this turn's replies.  `woken` also schedules a call."""
+        """Write the ready replies of all connections, and check their memory if that is due."""
         woken, self._woken = self._woken, []
         for connection in woken:
             connection.flush()
         if self._memory.is_due:
-            self._memory.look()
+            self._memory.check_all()
 
     async def drain(self) -> None:
         """Stop accepting, answer all received commands, and close each connection.
@@ -625,25 +663,25 @@ class RedisServer:
         """
         self.is_draining = True
         await self._close_listener()
-        self._all_gone = asyncio.Event()
+        self._all_closed = asyncio.Event()
         for connection in list(self.connections.values()):
             connection.end()
         if self.connections:
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._all_gone.wait(), self.settings.drain_s_max)
+                await asyncio.wait_for(self._all_closed.wait(), self.settings.drain_s_max)
 
     async def stop(self) -> None:
-        """Close everything at once."""
+        """Close the listeners and all connections at once, without waiting for replies."""
         self.is_draining = True
         await self._close_listener()
         if self._sweeper is not None:
             self._sweeper.cancel()
         self._memory.stop()
-        self._all_gone = asyncio.Event()
+        self._all_closed = asyncio.Event()
         for connection in list(self.connections.values()):
             connection.abort()
         if self.connections:
-            await self._all_gone.wait()
+            await self._all_closed.wait()
 
     async def _close_listener(self) -> None:
         while self._listeners:
@@ -653,28 +691,29 @@ class RedisServer:
                 await listener.wait_closed()
             await asyncio.sleep(0)
 
-    def on_gone(self, unanswered_bytes: int) -> None:
-        """A connection has closed, with `unanswered_bytes` of commands in flight."""
-        self._memory.leave(unanswered_bytes)
-        if self._all_gone is not None and not self.connections:
-            self._all_gone.set()
+    def on_closed(self, unanswered_bytes: int) -> None:
+        """Account for a connection that closed with `unanswered_bytes` of commands in flight."""
+        self._memory.count_closed(unanswered_bytes)
+        if self._all_closed is not None and not self.connections:
+            self._all_closed.set()
 
     def _warn(self, event: str, **fields: Any) -> None:
         if self.logger is not None:
             self.logger.warning(event, **fields)
 
-    def say(self, event: str, **fields: Any) -> None:
-        """Write a line to the log, if there is one."""
+    def log_info(self, event: str, **fields: Any) -> None:
+        """Write a line of level INFO to the node's log, if the server has a logger."""
         if self.logger is not None:
             self.logger.info(event, **fields)
 
     def _sweep(self) -> None:
+        """Check the timeouts of all clients periodically, and sometimes their memory too."""
         # Schedule first, so that a bug with one client does not disable all timeouts.
         self._sweeper = self.loop.call_later(self.settings.sweep_s, self._sweep)
         self._check(deque(self.connections.values()))
         self._sweeps_count += 1
-        if self._sweeps_count % _SWEEPS_A_LOOK == 0:
-            self._memory.look()
+        if self._sweeps_count % _SWEEPS_PER_MEMORY_CHECK == 0:
+            self._memory.check_all()
 
     def _check(self, rest: deque[RedisConnection]) -> None:
         """Close connections that have timed out, checking some in each turn."""
@@ -686,7 +725,7 @@ class RedisServer:
 
 
 def _address(name: Any) -> str:
-    """The address as CLIENT LIST shows it."""
+    """Format a socket address as CLIENT LIST shows it."""
     if isinstance(name, tuple) and len(name) >= 2:
         host = f"[{name[0]}]" if ":" in str(name[0]) else name[0]
         return f"{host}:{name[1]}"

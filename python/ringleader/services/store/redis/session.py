@@ -1,6 +1,6 @@
-"""One client's connection, sans-IO: bytes in, reply bytes out, in the order of the commands.
+"""Runs one Redis connection without I/O: takes bytes, and returns replies in command order.
 
-    session = Session(service, wake)
+    session = RedisSession(state, wake)
     session.receive(data)       parses commands, and begins as many as possible
     session.take()              returns the bytes to write now
     session.drain()             after `wake(session)`: encodes the deferred replies
@@ -9,23 +9,26 @@
 Rules:
 
 1. Replies are sent in the order of their commands, even if a later one is ready first.
-2. A command begins as soon as it is parsed, without waiting for earlier replies.  So a pipeline's
-   writes share a log entry.  HELLO, CLIENT, RESET and WAIT affect or depend on earlier replies.
-   They are *barriers*: they begin when all earlier commands are answered.  EXEC, DISCARD and
+2. A command begins as soon as it is parsed, without waiting for earlier replies. So a pipeline's
+   writes share a log entry. HELLO, CLIENT, RESET and WAIT affect or depend on earlier replies.
+   They are *barriers*: they begin when all earlier commands are answered. EXEC, DISCARD and
    UNWATCH wait for the results of earlier WATCHes.
-3. Commands that cannot begin wait in `_backlog`, in order.  Later input stays in the parser.  While
+3. Commands that cannot begin wait in `_backlog`, in order. Later input stays in the parser. While
    either has any, or too much is unanswered or unwritten, `is_full` pauses reading.
-4. The size of a reply is not known in advance.  So the limit of reads in flight starts low, grows
-   while replies are short, and shrinks when they are long.  This bounds the memory for unread
+4. The size of a reply is not known in advance. So the limit of reads in flight starts low, grows
+   while replies are short, and shrinks when they are long. This bounds the memory for unread
    replies, here and on the nodes that answer.
 5. After `close()`, late replies are ignored.
-6. Commands begin in portions.  After a portion or a slow command, the session checks whether its
-   slice of the loop's turn is over (`turn.py`).  A long reply leaves in pieces (`LongReply`).
+6. Commands begin in steps. After a step or a slow command, the session checks whether its
+   slice of the loop's turn is over (`turn.py`). A long reply leaves in pieces (`LongReply`).
 
-The loop of `_run` is the node's hottest Python code.  Its fast path takes commands with one key,
-the minimum number of arguments, and a name all in upper or lower case.  The connection must be
-*plain*: authenticated, outside a transaction, with replies on.  Everything else takes `_begin`.  A
-pipeline of the same write for one shard begins with one call (`_begin_alike`).
+Two base classes hold the rest: `ClientState` has the connection's settings, and `ReplyQueue`
+orders and encodes its replies.
+
+The loop of `_run` is the node's hottest Python code. Its fast path takes commands with one key,
+the minimum number of arguments, and a name all in upper or lower case. The connection must be
+*plain*: authenticated, outside a transaction, with replies on. Everything else takes `_begin`. A
+pipeline of the same write for one shard begins with one call (`_begin_same_writes`).
 """
 
 from __future__ import annotations
@@ -74,28 +77,19 @@ NOAUTH: Final = ReplyError("NOAUTH Authentication required.")
 
 @final
 class RedisSession(ReplyQueue):
-    """One connection.
+    """Parses one Redis client's input, begins its commands, and applies backpressure.
 
     Args:
-        service: the state that all connections of the node share.
-        wake: called with the session when deferred replies are ready; only once until `drain`.
-        address: the client's address, for CLIENT LIST.
+        state: the state that all connections of the node share.
+        wake: is called with the session when deferred replies are ready, once until `drain`.
+        address, local_address: the two ends of the connection, for CLIENT LIST.
 
     Attributes:
-        id: unique while the node runs.
-        protocol: 2 or 3.
-        user: whether the client has authenticated, or need not.
-        transaction: the open MULTI, or None.
-        watched: keys and their versions.
-        watches_under_way: WATCHes that are not answered yet.
-        taken_count: commands that have arrived.
-        replying, skips_next: CLIENT REPLY ON; one reply will be left out.
-        flow_bytes: memory of the long reply that is partly sent.
-        closing: nothing more is executed; the connection is to be closed when `is_finished`.
-        is_awake: `wake` has been called, or need not be.
-        is_full: no more should be read from the client.
-        is_held_up: paused because all clients use too much memory (set by `set_throttled`).
-        blocked_output: the socket's buffer is full (set by `set_blocked_output`).
+        taken_count: the number of commands that have arrived.
+        closing: True if nothing more is executed. Close the connection when `is_finished`.
+        is_full: True if no more should be read from the client for now.
+        is_throttled: True if reading is paused because all clients use too much memory.
+        is_on_second_port: True if the client connected to the port for cluster clients.
     """
 
     __slots__ = (
@@ -105,16 +99,16 @@ class RedisSession(ReplyQueue):
         "_chunks",
         "_ending",
         "_execute",
-        "_gate",
         "_is_blocked",
         "_large",
+        "_redirects",
         "_shards",
         "_spare",
         "_table",
         "_unanswered_bytes",
         "closing",
         "is_full",
-        "is_second",
+        "is_on_second_port",
         "is_throttled",
         "taken_count",
     )
@@ -129,8 +123,10 @@ class RedisSession(ReplyQueue):
         local_address: str = "",
     ) -> None:
         super().__init__(state, wake, address, local_address)
-        self.is_second = local_address.endswith(f":{state.second_port}")
-        self._gate = state.redirects.second if self.is_second else state.redirects.first
+        self.is_on_second_port = local_address.endswith(f":{state.second_port}")
+        self._redirects = (
+            state.redirects.second if self.is_on_second_port else state.redirects.first
+        )
         self._table: dict[bytes, Entry] = state.table
         self._execute = state.router.execute
         self._begin_writes = state.router.begin_writes
@@ -167,17 +163,17 @@ class RedisSession(ReplyQueue):
         else:
             self._begin_all(parser.feed(data))
             if parser.error is not None or (parser.more and not self.state.turn.is_over()):
-                self._go_on()
+                self._begin_buffered()
         if self._pending or self._backlog:
             self._count_taken(held + len(data) - parser.buffered_bytes)
-        self._settle()
+        self._update_is_full()
 
     def hold(self, data: bytes) -> None:
-        """Buffer received bytes for the next turn."""
+        """Buffer received bytes without parsing them, for the next turn."""
         if not self.closing:
             self.last_s = self.state.clock_s()
             self._parser.hold(data)
-            self._settle()
+            self._update_is_full()
 
     def _count_taken(self, taken: int) -> None:
         """Count `taken` bytes that were parsed into commands."""
@@ -192,15 +188,17 @@ class RedisSession(ReplyQueue):
         self._unanswered_bytes += taken
 
     def _begin_all(self, commands: list[list[bytes]]) -> None:
-        """Begin a portion of commands.  Those that must wait go to the backlog."""
+        """Begin the commands of one step, and put those that must wait into the backlog."""
         self.taken_count += len(commands)
         self._large = self._parser.large
         if commands and (left := self._run(commands)):
             self._backlog += left
 
-    def _go_on(self) -> None:
-        """Begin buffered commands while the turn has time.  A protocol error is answered after all
-        earlier commands."""
+    def _begin_buffered(self) -> None:
+        """Parse and begin buffered commands while the turn has time.
+
+        A protocol error is answered after all earlier commands.
+        """
         parser = self._parser
         turn = self.state.turn
         while parser.more and not self._backlog and self._has_room:
@@ -214,7 +212,7 @@ class RedisSession(ReplyQueue):
 
     @property
     def _has_room(self) -> bool:
-        """Whether more commands may begin, if the turn has time."""
+        """Return whether the connection's limits allow more commands to begin."""
         return not (
             self.closing
             or self.blocked_output
@@ -225,13 +223,15 @@ class RedisSession(ReplyQueue):
         )
 
     def drain(self, begins: bool = True) -> None:
-        """Encode the ready replies, in order.  If `begins`, also begin the commands that waited for
-        them.  O(replies)."""
+        """Handle a call of `wake`: encode the ready replies in order.
+
+        O(replies). If `begins` is True, also begin the commands that waited for them.
+        """
         self.is_awake = False
         self.resume(begins)
 
     def resume(self, begins: bool = True) -> None:
-        """Encode ready replies, and begin waiting commands."""
+        """Encode the ready replies, and if `begins` is True, begin the commands that wait."""
         self._answer()
         self._is_blocked = False
         chunks = self._chunks
@@ -239,10 +239,10 @@ class RedisSession(ReplyQueue):
             self._unanswered_bytes -= chunks.popleft()[1]
         if begins:
             self._begin_waiting()
-        self._settle()
+        self._update_is_full()
 
     def _begin_waiting(self) -> None:
-        """Begin waiting commands while the turn has time."""
+        """Begin the commands of the backlog, and then unparsed ones, while the turn has time."""
         backlog = self._backlog
         is_over = False
         while backlog and self._has_room and not is_over:
@@ -257,21 +257,21 @@ class RedisSession(ReplyQueue):
         parser = self._parser
         if not backlog and (parser.error is not None or (parser.more and not is_over)):
             held = parser.buffered_bytes
-            self._go_on()
+            self._begin_buffered()
             self._count_taken(held - parser.buffered_bytes)
 
     def set_throttled(self, is_throttled: bool) -> None:
         """Pause this client because it holds more than its share of memory, or resume it."""
         self.is_throttled = is_throttled
-        self._settle()
+        self._update_is_full()
 
     def set_blocked_output(self, blocked: bool) -> None:
-        """Note whether the transport's buffer is full.  Call `resume` when it has drained."""
+        """Note whether the transport's buffer is full. Call `resume` when it has drained."""
         self.blocked_output = blocked
-        self._settle()
+        self._update_is_full()
 
     def close(self) -> None:
-        """End the session at once.  Nothing more is executed, and late replies are dropped."""
+        """End the session at once. Nothing more is executed, and late replies are dropped."""
         self.closing = True
         self.origin.is_closed = True
         self.state.unauthenticated.pop(self.id, None)
@@ -285,7 +285,7 @@ class RedisSession(ReplyQueue):
 
     @property
     def can_resume(self) -> bool:
-        """Whether replies or commands are waiting only for the next turn."""
+        """Return whether replies or commands are waiting only for the next turn."""
         if self.blocked_output:
             return False
         if self._pending and self._pending[0].reply is not PENDING:
@@ -296,34 +296,34 @@ class RedisSession(ReplyQueue):
 
     @property
     def is_finished(self) -> bool:
-        """Whether the session is closing and has no replies left."""
+        """Return whether the session is closing and has no replies left to send."""
         return self.closing and not self._pending and not self._out
 
     @property
     def is_partial(self) -> bool:
-        """Whether a command has begun to arrive and is not complete."""
+        """Return whether a command has begun to arrive and is not complete."""
         return self._parser.partial
 
     @property
     def buffered_bytes(self) -> int:
-        """Bytes in the parser's buffer."""
+        """Return the number of received bytes that are still in the parser."""
         return self._parser.buffered_bytes
 
     @property
     def unanswered_bytes(self) -> int:
-        """Bytes of commands in flight.  The router holds them even after the session closes."""
+        """Return the bytes of the commands in flight, which the router holds even after `close`."""
         return self._unanswered_bytes
 
     @property
     def working_bytes(self) -> int:
-        """Bytes that are freed without the client's help, when commands are answered."""
+        """Return the bytes that answering commands will free, without the client's help."""
         size = self._unanswered_bytes + self._backlog_bytes
         return size + self._parser.buffered_bytes if self._parser.more else size
 
     @property
     def waiting_bytes(self) -> int:
-        """Bytes held until the client reads, or completes a command or transaction."""
-        size = self._out_bytes + self.flow_bytes
+        """Return the bytes held until the client reads, or completes a command or transaction."""
+        size = self._out_bytes + self.long_reply_bytes
         if not self._parser.more:
             size += self._parser.buffered_bytes
         if self.transaction is not None:
@@ -334,11 +334,11 @@ class RedisSession(ReplyQueue):
 
     @property
     def unanswered_count(self) -> int:
-        """Commands in flight or in the backlog.  Unparsed input counts as one."""
+        """Return the number of commands in flight or in the backlog; unparsed input adds one."""
         return len(self._pending) + len(self._backlog) + self._parser.more
 
     def finish(self) -> None:
-        """Begin nothing more, answer the commands in flight, then finish (QUIT)."""
+        """Begin no more commands, answer those in flight, and then close, as QUIT asks."""
         self.closing = True
         self._drop_input()
 
@@ -348,15 +348,17 @@ class RedisSession(ReplyQueue):
         self._parser.clear()
 
     def end(self) -> None:
-        """End of input: execute and answer all received commands, then finish."""
+        """Note the end of the client's input: answer all received commands, and then close."""
         self._ending = True
-        self._settle()
+        self._update_is_full()
 
     # --- the hot loop ---------------------------------------------------------------------------
 
-    def _begin_alike(self, commands: list[list[bytes]]) -> bool:
-        """Begin a pipeline of the same write on one shard with one call.  Most pipelines are like
-        this.  Returns False, and does nothing, if that is not possible."""
+    def _begin_same_writes(self, commands: list[list[bytes]]) -> bool:
+        """Begin a pipeline of the same write command on one shard with one call to the router.
+
+        Most pipelines are like this. Return False, and do nothing, if this one is not.
+        """
         first = commands[0]
         name = first[0]
         command, count, _ = self._table.get(name, _NO_ENTRY)
@@ -385,15 +387,20 @@ class RedisSession(ReplyQueue):
         """
         stats = self.state.stats
         began_s = last_s = stats.clock_s()
-        if len(commands) > 1 and self.is_plain and not self._large and self._begin_alike(commands):
-            stats.count_alike(commands[0][0], len(commands), stats.clock_s() - began_s)
+        if (
+            len(commands) > 1
+            and self.is_plain
+            and not self._large
+            and self._begin_same_writes(commands)
+        ):
+            stats.count_by_name(commands[0][0], len(commands), stats.clock_s() - began_s)
             return []
         left: list[list[bytes]] = []
         pending = self._pending
         out = self._out
         find = self._table.get
         shards = self._shards
-        execute = self._gate.execute if self._gate.shards else self._execute
+        execute = self._redirects.execute if self._redirects.shards else self._execute
         origin = self.origin
         spare = self._spare
         protocol = self.protocol
@@ -431,7 +438,7 @@ class RedisSession(ReplyQueue):
                     protocol = self.protocol
             else:
                 is_slow = True
-                reply = self._begin_rare(args, spare)
+                reply = self._begin_slow_path(args, spare)
                 is_plain = self.is_plain and not self._large
                 protocol = self.protocol
             if reply is PENDING:
@@ -467,7 +474,7 @@ class RedisSession(ReplyQueue):
                     break
         self._spare = spare
         if len(commands) == 1 and not left:
-            stats.count_alike(args[0], 1, stats.clock_s() - began_s)
+            stats.count_by_name(args[0], 1, stats.clock_s() - began_s)
             return left
         left += remaining
         stats.count(commands[: -len(left)] if left else commands, stats.clock_s() - began_s)
@@ -475,7 +482,7 @@ class RedisSession(ReplyQueue):
 
     # --- all other commands ---------------------------------------------------------------------
 
-    def _begin_rare(self, args: list[bytes], waiter: ReplySlot) -> Reply:
+    def _begin_slow_path(self, args: list[bytes], waiter: ReplySlot) -> Reply:
         """Begin a command of a connection that is not plain, or with a name of mixed case."""
         table = self._table
         entry = table.get(args[0])
@@ -493,7 +500,7 @@ class RedisSession(ReplyQueue):
                 if self.replying and not self.skips_next:
                     return unknown_command(args)
                 self.skips_next = False
-                self.settle_plain()
+                self.update_is_plain()
                 return NO_REPLY
         command, _, local = entry
         if self.replying and not self.skips_next:
@@ -507,7 +514,7 @@ class RedisSession(ReplyQueue):
         if reply is PENDING:
             self._pending.append(muted)
             self._reads_left -= 1
-        self.settle_plain()
+        self.update_is_plain()
         if reply is OK and [arg.upper() for arg in args] == [b"CLIENT", b"REPLY", b"ON"]:
             return reply
         return NO_REPLY
@@ -519,7 +526,7 @@ class RedisSession(ReplyQueue):
         args: list[bytes],
         waiter: ReplyWaiter,
     ) -> Reply:
-        """Begin any command whose name is known: a reply, PENDING or BLOCKED."""
+        """Check and begin any command whose name is known; return a reply, PENDING or BLOCKED."""
         transaction = self.transaction
         try:
             if local is not None:
@@ -529,7 +536,9 @@ class RedisSession(ReplyQueue):
             if not self.is_authenticated and not (local is not None and local.is_open):
                 return NOAUTH
             self.last_command = args[0]
-            if self._gate.shards and (moved := self._gate.reply(self.origin, command, args)):
+            if self._redirects.shards and (
+                moved := self._redirects.reply(self.origin, command, args)
+            ):
                 raise CommandError(moved)
             if transaction is not None and not (local is not None and local.is_immediate):
                 return transaction.queue(command, local, args)
@@ -546,7 +555,7 @@ class RedisSession(ReplyQueue):
             return error.reply
 
     def route(self, command: DataCommand, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-        """Execute a data command on the shard of its keys.
+        """Execute a data command on the shard of its keys, and return the reply or PENDING.
 
         Raises:
             CommandError: the keys are in several shards, or an argument is too long.
@@ -567,24 +576,27 @@ class RedisSession(ReplyQueue):
         args: list[bytes],
         shard: int,
         waiter: ReplyWaiter,
-        among: int = 0,
+        old_count: int = 0,
     ) -> Reply:
-        """Execute a data command on a shard that the caller knows.  If that was chosen in an
-        earlier turn, `among` is the number of shards of that time.
+        """Execute a data command on a given shard, and return the reply or PENDING. If the shard
+        was chosen in an earlier turn, `old_count` is the number of shards at that time.
 
         Raises:
             CommandError: an argument is too long.
         """
         if self._large:
             check_sizes(command, args)
-        if among:
+        if old_count:
             router = self.state.router
-            return execute_deferred(router, among, self.origin, command, args, shard, waiter)
+            return execute_deferred(router, old_count, self.origin, command, args, shard, waiter)
         return self._execute(self.origin, command, args, shard, waiter)
 
     def run_alone(self, job: Job) -> Reply:
-        """Begin a job that resolves a command's waiter.  It keeps its place in the order: it begins
-        after all earlier replies, and only its own reply lets more commands begin."""
+        """Schedule a job that answers a command, and run no other command of this client meanwhile.
+
+        While earlier commands are in flight, return BLOCKED and schedule nothing. Otherwise return
+        PENDING; only the job's own reply lets more commands begin.
+        """
         if self._pending:
             return BLOCKED
         self._reads_left = 0
@@ -594,11 +606,12 @@ class RedisSession(ReplyQueue):
     # --- state ----------------------------------------------------------------------------------
 
     def kill(self) -> None:
-        """Close from outside (CLIENT KILL).  Commands in flight are not answered."""
+        """Close the session for another client's CLIENT KILL. Commands in flight get no reply."""
         self.close()
         self.wake(self)
 
-    def _settle(self) -> None:
+    def _update_is_full(self) -> None:
+        """Recompute `is_full`, and begin closing if the input has ended and all of it has begun."""
         has_more = bool(self._backlog) or self._parser.more
         if self._ending and not has_more:
             self.closing = True

@@ -23,7 +23,7 @@ from ringleader.services.store.redis.redirects import Redirects
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.turn import TurnBudget
 
-#: The Redis release whose commands and replies the node has.  Clients choose their commands by it.
+#: The Redis release whose commands and replies the node has. Clients choose their commands by it.
 REDIS_VERSION: Final = "7.2.4"
 
 
@@ -38,12 +38,12 @@ S = TypeVar("S", bound=CountedSession)
 
 
 def _digest(password: bytes) -> bytes:
-    """A digest of fixed length, so that all comparisons take the same time."""
+    """Hash a password to a fixed length, so that all comparisons take the same time."""
     return hashlib.sha256(plain(password)).digest()
 
 
 class ServerState(Generic[S]):
-    """The shared state of a node's client connections.
+    """The settings, open sessions and counters that all Redis connections of a node share.
 
     Args:
         router: executes data commands.
@@ -64,9 +64,9 @@ class ServerState(Generic[S]):
 
     Attributes:
         sessions: the open connections, by id.
-        strangers: the sessions that have not authenticated; oldest first.
+        unauthenticated: the sessions that have not authenticated; oldest first.
         held_bytes: memory held for all clients, as of the last check.
-        second_port: the port that lists no keys (`cluster_commands`), or 0.
+        second_port: the port that lists no keys (`commands.cluster`), or 0.
     """
 
     def __init__(
@@ -117,16 +117,16 @@ class ServerState(Generic[S]):
         self._last_id = 0
 
     def set_passwords(self, *passwords: str | None) -> None:
-        """Accept these from now on.  Clients that have authenticated stay."""
+        """Replace the accepted passwords. Clients that have authenticated stay connected."""
         self._digests = [_digest(it.encode(errors="surrogateescape")) for it in passwords if it]
 
     @property
     def has_password(self) -> bool:
-        """Whether clients have to authenticate."""
+        """Return whether clients have to authenticate."""
         return bool(self._digests)
 
     def is_password(self, given: bytes) -> bool:
-        """Whether this is one of the passwords.  Always true if none is set.
+        """Return whether `given` is an accepted password, or True if no password is set.
 
         The comparison takes constant time.
         """
@@ -145,21 +145,21 @@ class ServerState(Generic[S]):
             )
 
     def new_id(self) -> int:
-        """A new, unique connection id."""
+        """Return a connection id that this server has not used before."""
         self._last_id += 1
         return self._last_id
 
     @property
     def commands_count(self) -> int:
-        """Commands that clients have sent."""
-        return self.gone_commands_count + sum(
+        """Return the number of commands that clients have sent since the counters were reset."""
+        return self.closed_commands_count + sum(
             session.taken_count for session in self.sessions.values()
         )
 
     def reset_counts(self) -> None:
-        """Reset the counters of INFO."""
+        """Reset the counters that INFO shows, as CONFIG RESETSTAT asks."""
         self.stats.reset()
-        self.gone_commands_count = -sum(each.taken_count for each in self.sessions.values())
+        self.closed_commands_count = -sum(each.taken_count for each in self.sessions.values())
         self.errors_count = 0
         self.connections_count = 0
         self.rejected_connections = 0

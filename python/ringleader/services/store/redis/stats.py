@@ -1,9 +1,9 @@
-"""What this node's clients have asked: INFO commandstats and SLOWLOG.
+"""Counts the commands of this node's clients, for INFO commandstats and SLOWLOG.
 
-As in Redis, times leave out the disk and the client's network.  They also leave out applying a
-write, and a short read's work on another node.  A command that runs in steps counts until its end.
+As in Redis, times leave out the disk and the client's network. They also leave out applying a
+write, and a short read's work on another node. A command that runs in steps counts until its end.
 
-Reading the clock for each GET would slow it down.  So the commands of a pipeline's portion
+Reading the clock for each GET would slow it down. So the commands that begin together
 share their time evenly in commandstats, and plain writes and short GETs never reach SLOWLOG.
 """
 
@@ -22,12 +22,12 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base.replies import Reply
 
-#: Their arguments may have a password.  Those of unknown commands too: these are never logged.
+#: The commands whose arguments may hold a password. So may unknown ones, which are never logged.
 _SECRET: Final = frozenset((b"AUTH", b"HELLO", b"CONFIG", b"COMMAND"))
 
 
-class Client(Protocol):
-    """Who sent a command.  `user`: it has authenticated."""
+class CommandSender(Protocol):
+    """The part of a `RedisSession` by which SLOWLOG identifies the sender of a command."""
 
     address: str
     name: bytes
@@ -36,6 +36,8 @@ class Client(Protocol):
 
 @final
 class _Total:
+    """The number of calls of one command, and the time that they took together."""
+
     __slots__ = ("calls", "seconds")
 
     def __init__(self) -> None:
@@ -45,7 +47,7 @@ class _Total:
 
 @final
 class CommandStats:
-    """The totals of the commands in `names`, and the latest slow ones, newest first."""
+    """Keeps the calls and total time of each command, and a log of slow ones, newest first."""
 
     def __init__(self, names: Iterable[bytes], wall_s: Callable[[], float]) -> None:
         self._wall_s = wall_s
@@ -56,25 +58,25 @@ class CommandStats:
         self._totals |= {name.lower(): total for name, total in self._totals.items()}
 
     def count(self, commands: list[list[bytes]], seconds: float) -> None:
-        """Count commands that took this long together."""
+        """Count commands that took `seconds` together, and share that time evenly among them."""
         names = [args[0] for args in commands]
         for name in set(names):
             calls = names.count(name)
-            self.count_alike(name, calls, seconds * calls / len(names))
+            self.count_by_name(name, calls, seconds * calls / len(names))
 
-    def count_alike(self, name: bytes, calls: int, seconds: float) -> None:
-        """`count` for commands of one name."""
+    def count_by_name(self, name: bytes, calls: int, seconds: float) -> None:
+        """Add calls and their total time to the statistics of one command name."""
         if total := self._totals.get(name) or self._totals.get(name.upper()):
             total.calls += calls
             total.seconds += seconds
 
-    def ended(self, client: Client, args: list[bytes], seconds: float) -> None:
-        """Add the time of a command that ran in steps."""
-        self.count_alike(args[0], 0, seconds)
+    def ended(self, client: CommandSender, args: list[bytes], seconds: float) -> None:
+        """Add the time of a command that ran in steps, and log the command if it was slow."""
+        self.count_by_name(args[0], 0, seconds)
         if seconds >= SLOWLOG_SECONDS:
             self.log(client, args, seconds)
 
-    def log(self, client: Client, args: list[bytes], seconds: float) -> None:
+    def log(self, client: CommandSender, args: list[bytes], seconds: float) -> None:
         """Put a command into SLOWLOG, shortened as Redis does."""
         name = args[0].upper()
         if name not in self._totals or not client.is_authenticated:
@@ -90,12 +92,12 @@ class CommandStats:
         self._slow_count += 1
 
     def reset(self) -> None:
-        """Reset the totals."""
+        """Set the calls and the time of every command back to zero."""
         for total in self._totals.values():
             total.calls, total.seconds = 0, 0.0
 
     def section(self) -> dict[str, str]:
-        """The fields of INFO commandstats."""
+        """Return the fields of INFO commandstats, one for each command that was called."""
         return {
             f"cmdstat_{name.decode()}": f"calls={total.calls},usec={total.seconds * 1e6:.0f},"
             f"usec_per_call={total.seconds * 1e6 / total.calls:.2f}"
@@ -105,5 +107,6 @@ class CommandStats:
 
 
 def _short(arg: bytes) -> bytes:
+    """Shorten an argument for SLOWLOG, and say how many bytes are left out."""
     more = len(arg) - SLOWLOG_ARGUMENT_BYTES
     return arg if more <= 0 else b"%b... (%d more bytes)" % (arg[:SLOWLOG_ARGUMENT_BYTES], more)

@@ -1,15 +1,15 @@
 """Shares each turn of the event loop among clients.
 
-No client can make a turn long or starve others.  All clients together get a part of each turn, and
-each gets a *slice* of that.  Unauthenticated clients get short slices, and only a few in a turn.  A
+No client can make a turn long or starve others. All clients together get a part of each turn, and
+each gets a *slice* of that. Unauthenticated clients get short slices, and only a few in a turn. A
 client with more work continues in the next turn.
 
     begin()      begins a client's slice, if this turn has time left
-    is_over()    checked between two portions of the client's work
+    is_over()    is checked between two steps of the client's work
 
 The bytes in a turn are bounded too, because the cost of logging and applying grows with them.
 
-Most turns end long before these limits.  So no clock is read and no callback is scheduled until
+Most turns end long before these limits. So no clock is read and no callback is scheduled until
 clients have sent `CLIENTS_UNTIMED_BYTES`, or a command was slow.
 """
 
@@ -32,14 +32,14 @@ from ringleader.limits import (
 
 @final
 class TurnBudget:
-    """The time budget of the current turn; see the module's docstring.
+    """Limits the time and bytes that clients may use in one turn (iteration) of the event loop.
 
     Args:
         call_soon: calls a function in the next turn; None: this turn has no end.
         clock_s: the time in seconds.
 
     Attributes:
-        untimed_bytes: the receiver subtracts all received bytes.  Below 0, slices must begin.
+        untimed_bytes: the receiver subtracts all received bytes. Below 0, slices must begin.
     """
 
     __slots__ = (
@@ -47,8 +47,8 @@ class TurnBudget:
         "_clock_s",
         "_ends_s",
         "_is_timed",
+        "_preauth_slices_left",
         "_slice_ends_s",
-        "_strangers_left",
         "untimed_bytes",
     )
 
@@ -60,17 +60,18 @@ class TurnBudget:
         self._call_soon = call_soon
         self._clock_s = clock_s
         self._ends_s = self._slice_ends_s = 0.0
-        self._strangers_left = 0
+        self._preauth_slices_left = 0
         self._next()
 
     def _next(self) -> None:
+        """Reset the budget at the start of a new turn."""
         self._is_timed = False
         self.untimed_bytes = CLIENTS_UNTIMED_BYTES
 
     def begin(
         self, is_unauthenticated: bool = False, *, is_late: bool = False, is_due: bool = False
     ) -> bool:
-        """Begin a client's slice; False: it has to wait for the next turn.
+        """Begin a client's slice of time, or return False if it must wait for the next turn.
 
         Args:
             is_late: the client continues from the last turn, and must leave time for new input.
@@ -83,21 +84,21 @@ class TurnBudget:
             self._is_timed = True
             self.untimed_bytes = min(self.untimed_bytes, -1)
             self._ends_s = now_s + CLIENTS_TURN_SECONDS
-            self._strangers_left = CLIENT_PREAUTH_TURN_SLICES
+            self._preauth_slices_left = CLIENT_PREAUTH_TURN_SLICES
             self._call_soon(self._next)
         may = is_due or (
             now_s < self._ends_s - CLIENTS_FRESH_SECONDS * is_late
             and self.untimed_bytes > -CLIENTS_TURN_BYTES
         )
         if is_unauthenticated:
-            may = may and self._strangers_left > 0
-            self._strangers_left -= may
+            may = may and self._preauth_slices_left > 0
+            self._preauth_slices_left -= may
         length_s = CLIENT_PREAUTH_SLICE_SECONDS if is_unauthenticated else CLIENT_SLICE_SECONDS
         self._slice_ends_s = now_s + length_s * may
         return may
 
     def is_over(self) -> bool:
-        """Whether the client that is being served has to wait for the next turn."""
+        """Return whether the current client has used its slice, and must wait for the next turn."""
         if not self._is_timed:
             return not self.begin()
         return self._clock_s() >= self._slice_ends_s

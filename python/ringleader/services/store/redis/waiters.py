@@ -1,4 +1,4 @@
-"""What stands in a session's queue of replies: waiters, and long replies that are partly sent."""
+"""The items in a session's queue of replies: slots for replies, and partly sent long replies."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from ringleader.runtime.base.replies import Reply, ReplyStream, encoded
 from ringleader.runtime.base.scheduler import DeferredReply
 from ringleader.runtime.base.streams import bytes_of, held_bytes, in_pieces, parts_of, too_large
 from ringleader.runtime.groups.routing import PENDING
-from ringleader.services.store.redis.stats import Client, CommandStats
+from ringleader.services.store.redis.stats import CommandSender, CommandStats
 from ringleader.services.store.redis.turn import TurnBudget
 
 
-class Shared(Protocol):
-    """The part of a `ServerState` that long replies use."""
+class ReplyContext(Protocol):
+    """The part of the `ServerState` that long replies use."""
 
     stats: CommandStats
     turn: TurnBudget
@@ -29,19 +29,22 @@ class Shared(Protocol):
     errors_count: int
 
 
-class Owner(Client, Protocol):
-    """The part of a `RedisSession` that its queue uses."""
+class SlotOwner(CommandSender, Protocol):
+    """The part of a `RedisSession` that its reply slots and long replies use."""
 
     is_awake: bool
     wake: Callable[[Any], None]
-    flow_bytes: int
+    long_reply_bytes: int
 
     @property
-    def state(self) -> Shared: ...
+    def state(self) -> ReplyContext:
+        """Return the state that all connections of the node share."""
 
 
 @final
-class _Sign:
+class _Sentinel:
+    """A named marker that a command returns in place of a reply."""
+
     __slots__ = ("_name",)
 
     def __init__(self, name: str) -> None:
@@ -51,24 +54,27 @@ class _Sign:
         return self._name
 
 
-#: Instead of a reply: the command has not begun, and waits for earlier replies.
-BLOCKED: Final = _Sign("BLOCKED")
-#: Instead of a reply: the client has asked for none.
-NO_REPLY: Final = _Sign("SILENCE")
+#: Stands in place of a reply if the command has not begun, and waits for earlier replies.
+BLOCKED: Final = _Sentinel("BLOCKED")
+#: Stands in place of a reply if the client has asked for none.
+NO_REPLY: Final = _Sentinel("SILENCE")
 
 
 @final
 class ReplySlot:
-    """A command's place in the order of its connection's replies; `reply` is PENDING at first."""
+    """Holds a command's place in the order of its connection's replies, until it is answered.
+
+    `reply` is PENDING until then.
+    """
 
     __slots__ = ("reply", "session")
 
-    def __init__(self, session: Owner) -> None:
+    def __init__(self, session: SlotOwner) -> None:
         self.session = session
         self.reply: Reply = PENDING
 
     def resolve(self, reply: Reply) -> None:
-        """Store the reply, and wake the session.  O(1)."""
+        """Store the reply, and wake the session. O(1)."""
         self.reply = reply
         session = self.session
         if not session.is_awake:
@@ -78,7 +84,7 @@ class ReplySlot:
 
 @final
 class MutedSlot:
-    """The waiter of a command whose reply the client does not want."""
+    """Wraps the slot of a command whose reply the client has turned off with CLIENT REPLY."""
 
     __slots__ = ("_waiter",)
 
@@ -86,23 +92,25 @@ class MutedSlot:
         self._waiter = waiter
 
     def resolve(self, reply: Reply) -> None:
+        """Drop the reply, and mark the command as answered."""
         self._waiter.resolve(NO_REPLY)
 
 
 @final
 class LongReply:
-    """A long reply on its way to the socket.  It advances only while the client reads."""
+    """Encodes a long reply piece by piece, and advances only while the client reads."""
 
     __slots__ = ("_args", "_pieces", "_seconds", "_session", "_slept_s")
 
-    def __init__(self, session: Owner, reply: Reply, protocol: int) -> None:
+    def __init__(self, session: SlotOwner, reply: Reply, protocol: int) -> None:
         self._session = session
         self._args = reply.args if isinstance(reply, ReplyStream) else []
         self._pieces = _pieces(session, parts_of(reply, protocol), protocol)
         self._seconds = self._slept_s = 0.0
 
-    def pour(self, out: list[bytes]) -> ReplySlot | None:
-        """Append pieces until the client's slice is over.  Returns a waiter for the rest, if any.
+    def write_to(self, out: list[bytes]) -> ReplySlot | None:
+        """Append encoded pieces to `out` until the client's slice of the turn is over. Return a
+        slot for the rest of the reply, or None if it is complete.
 
         Raises:
             CommandError: the reply broke off.
@@ -132,14 +140,19 @@ class LongReply:
         return waiter
 
     def _wake(self, waiter: ReplySlot) -> None:
+        """Continue the reply after the piece that it waited for has arrived."""
         self._seconds += self._session.state.stats.clock_s() - self._slept_s
         waiter.resolve(self)
 
 
 def _pieces(
-    session: Owner, parts: Iterator[list[bytes] | ReplyStream], protocol: int
+    session: SlotOwner, parts: Iterator[list[bytes] | ReplyStream], protocol: int
 ) -> Iterator[bytes | DeferredReply | None]:
-    """The limit of a reply is on what it holds in memory, so most streams do not count."""
+    """Yield the bytes of a long reply, or an error if it is too large.
+
+    None marks a point where the caller may pause, and a `DeferredReply` must be awaited. The limit
+    applies to what the reply holds in memory, so most streams do not count.
+    """
     state = session.state
     held: deque[tuple[list[bytes] | ReplyStream, int]] = deque()
     total = 0
@@ -157,8 +170,8 @@ def _pieces(
         state.errors_count += 1
         yield encoded(too_large(total, state.output_bytes_max), protocol)
         return
-    session.flow_bytes = total
+    session.long_reply_bytes = total
     while held:
         part, size = held.popleft()
         yield from in_pieces(part) if isinstance(part, list) else bytes_of(part, protocol)
-        session.flow_bytes -= size
+        session.long_reply_bytes -= size

@@ -1,4 +1,4 @@
-"""Simulated clients of shards, and the checks of their replies."""
+"""The simulated Redis clients of a shard, and the checks of the replies that they get."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from ringleader.services.store.machine.internal import exec_args
 from ringleader.sim.clock import PPM
 from ringleader.sim.linearizability import Operation
 from ringleader.sim.profiles import ClockFaults
-from ringleader.sim.scenarios.store.mirror import FIRST, LAST, Position, plain
+from ringleader.sim.scenarios.store.model import FIRST, LAST, Position, plain
 from ringleader.sim.scenarios.store.replica import (
     DONE,
     LOST,
     WAITING,
+    CheckedReplica,
     CommandRecord,
     NodeTime,
     StoreOracle,
-    WatchedShard,
 )
 from ringleader.sim.workload import Client, Workload
 
@@ -30,14 +30,14 @@ if TYPE_CHECKING:
     from ringleader.consensus.membership import NodeId
     from ringleader.sim.world import SimNode, World
 
-#: Mean time between jumps of any wall clock, and the largest usual jump.
+#: The mean time between jumps of any wall clock, and the largest usual jump.
 JUMP_EVERY_US: Final = 1_000_000
 JUMP_MS: Final = 5_000
 #: Some jumps are longer than a WATCH lasts.
 FAR_JUMP_MS: Final = 70_000
 FAR_JUMP_RATE: Final = 0.08
 
-#: Mean time between two stops of a process.
+#: The mean time between two pauses of a process.
 STOP_EVERY_US: Final = 2_000_000
 
 BURST_MAX: Final = 60
@@ -45,22 +45,24 @@ COMMANDS_MAX: Final = 6
 
 
 class Pipeline:
-    """A pipeline that a client sends to a node.
+    """One attempt of a simulated client to send a list of commands to a node.
 
-    client, node, settled: see `sim.workload.Attempt`.
-    missing     number of commands sent but not answered.
+    Attributes:
+        client, node, settled: see `sim.workload.Attempt`.
+        submitted: the number of commands that were submitted to the replica.
+        missing: the number of commands that were submitted but not answered.
     """
 
     __slots__ = (
         "client",
         "commands",
-        "given",
         "lag_us",
         "missing",
         "node",
         "records",
+        "replica",
         "settled",
-        "shard",
+        "submitted",
         "watches",
     )
 
@@ -79,96 +81,100 @@ class Pipeline:
         self.node = node
         self.settled = False
         self.records: list[CommandRecord] = []
-        self.given = 0
+        self.submitted = 0
         self.missing = 0
-        self.shard: WatchedShard | None = None
+        self.replica: CheckedReplica | None = None
 
     def __repr__(self) -> str:
         return ", ".join(map(str, self.records)) or f"{len(self.commands)} commands"
 
-    def give(self, _: None = None) -> None:
-        """Give the next commands to the shard, some now, some later."""
-        shard = self.shard
-        assert shard is not None
-        if self.settled or not shard.lives:
+    def submit(self, _: None = None) -> None:
+        """Submit the pipeline's next commands to the replica, some now and some after a delay."""
+        replica = self.replica
+        assert replica is not None
+        if self.settled or not replica.is_running:
             return
         client = self.client
         rng = client.rng
-        while self.given < len(self.commands):
-            self._give(shard, self.commands[self.given])
-            self.given += 1
-            if not shard.lives:
+        while self.submitted < len(self.commands):
+            self._submit(replica, self.commands[self.submitted])
+            self.submitted += 1
+            if not replica.is_running:
                 return
-            if self.given < len(self.commands) and rng.random() < 0.3:
+            if self.submitted < len(self.commands) and rng.random() < 0.3:
                 delay_us = rng.randrange(client.workload.pause_us)
-                client.clock.after(delay_us, lambda _: client.workload.do(shard.node, self.give))
+                client.clock.after(
+                    delay_us, lambda _: client.workload.do(replica.node, self.submit)
+                )
                 return
-        self.look()
+        self.end_if_answered()
 
-    def _give(self, shard: WatchedShard, command: Any) -> None:
+    def _submit(self, replica: CheckedReplica, command: Any) -> None:
         """Submit one command as `runtime.groups.router.Router.execute` does."""
         if isinstance(command[0], tuple):  # a transaction
             watches = [(key, it.reply) for it in self.watches for key in it.args[1:]]
             args = exec_args(watches, command)
-            record = CommandRecord(shard, args, self, self.watches, (b"EXEC", *command))
+            record = CommandRecord(replica, args, self, self.watches, (b"EXEC", *command))
         else:
             args = list(command)
-            record = CommandRecord(shard, args, self, lag_us=self.lag_us)
+            record = CommandRecord(replica, args, self, lag_us=self.lag_us)
         self.records.append(record)
         self.missing += 1
         client = self.client
         workload = client.workload
         workload.records.append(record)
-        workload.cluster.note("asks", shard.node.id, record)
+        workload.cluster.note("asks", replica.node.id, record)
         found = find(args[0])
         assert found is not None
         connection = client.connection
-        if self.lag_us is not None and not found.is_write and not shard.leads:
-            reply = shard.read_stale(args, record, self.lag_us / 1e6)
-        elif not shard.leads and not client.is_stubborn:
+        if self.lag_us is not None and not found.is_write and not replica.leads:
+            reply = replica.read_stale(args, record, self.lag_us / 1e6)
+        elif not replica.leads and not client.ignores_leader:
             record.refuse()
             return
         elif found.is_write:
-            sequence = shard.enqueue(args, record)
+            sequence = replica.enqueue(args, record)
             if sequence:
-                connection[shard] = sequence
+                connection[replica] = sequence
             reply = PENDING if sequence else BUSY
         else:
             record.lag_us = None
-            reply = shard.read(found, args, record, connection.get(shard, 0))
+            reply = replica.read(found, args, record, connection.get(replica, 0))
             if reply is PENDING:
-                connection[shard] = shard.projected_sequence
+                connection[replica] = replica.projected_sequence
         if reply is not PENDING:
             record.resolve(reply)
 
-    def look(self) -> None:
-        """If all commands are answered, check their order and end the turn."""
-        if self.settled or self.missing or self.given < len(self.commands):
+    def end_if_answered(self) -> None:
+        """If all commands are answered, check their order and end the pipeline."""
+        if self.settled or self.missing or self.submitted < len(self.commands):
             return
         self.settled = True
-        assert self.shard is not None
-        self.shard.node.waiting.pop(self, None)
+        assert self.replica is not None
+        self.replica.node.waiting.pop(self, None)
         last: Position = (0, FIRST)
         for record in self.records:
             if record.state == DONE and record.position is not None and record.lag_us is None:
                 if record.position < last:
-                    self.shard.violate(
+                    self.replica.violate(
                         16,
                         f"of {self.records}, given in this order, {record} took effect at "
                         f"{record.position}, after one at {last}",
                     )
                 last = record.position
-        self.client.turn_over(self)
+        self.client.pipeline_ended(self)
 
 
 class ShardClient(Client):
-    """Sends one pipeline after the other.
+    """A simulated Redis client, which sends one pipeline after the other.
 
-    connection  shard -> number of its last command in the shard's queue.
-    plan        the remaining pipelines of a transaction.
+    Attributes:
+        connection: for each replica, the number of this client's last command in its queue.
+        plan: the remaining pipelines of a transaction.
+        ignores_leader: True if the current pipeline is submitted even to a follower.
     """
 
-    __slots__ = ("connection", "is_stubborn", "plan", "watches")
+    __slots__ = ("connection", "ignores_leader", "plan", "watches")
 
     workload: ShardWorkload
     waiting: Any
@@ -178,10 +184,11 @@ class ShardClient(Client):
         super().__init__(workload, number, seed)
         self.plan: list[list[Any]] = []
         self.watches: list[CommandRecord] = []
-        self.connection: dict[WatchedShard, int] = {}
-        self.is_stubborn = False
+        self.connection: dict[CheckedReplica, int] = {}
+        self.ignores_leader = False
 
     def begin(self, _: None = None) -> None:
+        """Choose the next pipeline, start its timeout, and make the first attempt."""
         if self.stopped:
             return
         self.serial += 1
@@ -190,12 +197,13 @@ class ShardClient(Client):
             commands = self.plan.pop(0)
         else:
             self.watches = []
-            commands, lag_us = self.workload.draw_turn(self)
+            commands, lag_us = self.workload.draw_pipeline(self)
         self.deadline = self.clock.timer(self.workload.timeout_us, self.expire, self.serial)
         self.operation = commands, lag_us
         self.attempt(self.serial)
 
     def attempt(self, serial: int) -> None:
+        """Send the current pipeline to the presumed leader, or to a random node."""
         if serial != self.serial or self.operation is None or self.stopped:
             return
         rng = self.rng
@@ -208,42 +216,43 @@ class ShardClient(Client):
         if lag_us is not None:
             target = nodes[rng.randrange(len(nodes))]
         self.leader = None
-        self.is_stubborn = rng.random() < 0.3
-        turn = Pipeline(self, commands, lag_us, self.watches, target)
-        self.waiting = turn
+        self.ignores_leader = rng.random() < 0.3
+        pipeline = Pipeline(self, commands, lag_us, self.watches, target)
+        self.waiting = pipeline
         node = self.cluster.nodes.get(target)
         if node is None or not node.up:
-            turn.settled = True
+            pipeline.settled = True
             self.retry()
             return
-        node.waiting[turn] = None
-        turn.shard = workload.shard(node)
-        if turn.shard not in self.connection:
-            self.connection = {turn.shard: 0}
-        workload.do(node, turn.give)
+        node.waiting[pipeline] = None
+        pipeline.replica = workload.replica(node)
+        if pipeline.replica not in self.connection:
+            self.connection = {pipeline.replica: 0}
+        workload.do(node, pipeline.submit)
 
     def retry(self) -> None:
+        """Schedule another attempt at the current pipeline, after a random delay."""
         self.waiting = None
         delay_us = self.workload.retry_us
         self.clock.after(delay_us + self.rng.randrange(delay_us), self.attempt, self.serial)
 
-    def turn_over(self, turn: Pipeline) -> None:
-        """Continue after every command of a pipeline was answered or rejected."""
-        if turn is not self.waiting:
+    def pipeline_ended(self, pipeline: Pipeline) -> None:
+        """Retry, give up or go on, after every command of a pipeline has an outcome."""
+        if pipeline is not self.waiting:
             return
-        done = [record for record in turn.records if record.state == DONE]
-        lost = any(record.state == LOST for record in turn.records)
+        done = [record for record in pipeline.records if record.state == DONE]
+        lost = any(record.state == LOST for record in pipeline.records)
         if lost:
             self.give_up()
             return
         if not done:
-            assert turn.shard is not None
-            self.leader = turn.shard.leader
+            assert pipeline.replica is not None
+            self.leader = pipeline.replica.leader
             self.retry()
             return
-        self.leader = turn.node if turn.lag_us is None else None
+        self.leader = pipeline.node if pipeline.lag_us is None else None
         self.answered += 1
-        if len(done) < len(turn.records):
+        if len(done) < len(pipeline.records):
             self.plan = []
         self.watches += [
             record for record in done if record.name == b"WATCH" and isinstance(record.reply, int)
@@ -251,6 +260,7 @@ class ShardClient(Client):
         self.next()
 
     def expire(self, serial: int) -> None:
+        """Give up the current pipeline when its timeout has passed."""
         if serial != self.serial or self.operation is None:
             return
         self.deadline = None
@@ -258,6 +268,7 @@ class ShardClient(Client):
         self.give_up()
 
     def give_up(self) -> None:
+        """Abandon the current pipeline and transaction, and go on as a new connection."""
         if self.waiting is not None:
             self.waiting.settled = True
             self.waiting.client = _NOBODY
@@ -267,6 +278,7 @@ class ShardClient(Client):
         self.next()
 
     def next(self) -> None:
+        """Schedule the next pipeline, usually after some think time."""
         # Sometimes skip the think time.
         if self.rng.random() < 0.1 and not self.stopped:
             if self.deadline is not None:
@@ -279,7 +291,7 @@ class ShardClient(Client):
 
 
 class _Nobody:
-    """The client of a pipeline that was given up."""
+    """Stands for the client of a pipeline that was given up."""
 
     waiting = None
 
@@ -287,7 +299,7 @@ class _Nobody:
 _NOBODY: Any = _Nobody()
 
 
-class Stop:
+class PausedNode:
     """A paused node, with the calls and messages that wait for it."""
 
     __slots__ = ("boot", "calls", "messages", "node")
@@ -300,7 +312,7 @@ class Stop:
 
 
 class ShardWorkload(Workload):
-    """The clients of shards, with all their commands and replies."""
+    """Runs the store's simulated clients, injects clock jumps and pauses, and checks replies."""
 
     #: The same setting as in a real node's drivers.
     forward = False
@@ -317,13 +329,13 @@ class ShardWorkload(Workload):
     ) -> None:
         self.random = Random(f"{seed}:shards")
         self.times: dict[NodeId, NodeTime] = {}
-        self.stopped: dict[NodeId, Stop] = {}
-        self.truth = StoreOracle(cluster)
+        self.stopped: dict[NodeId, PausedNode] = {}
+        self.oracle = StoreOracle(cluster)
         self.records: list[CommandRecord] = []
         self.batch_count = 0
         #: When all faults were healed, or None. From then on, due keys must expire.
         self.quiet_us: int | None = None
-        #: Time between calls of `Replica.poll`.
+        #: The time between calls of `Replica.poll`.
         self.period_us = self.random.choice((2, 10, 25)) * cluster.profile.tick_us
         self.pause_us = max(1, 2 * cluster.profile.tick_us)
         #: (true time, index): all entries up to the index were acknowledged by then.
@@ -332,7 +344,7 @@ class ShardWorkload(Workload):
             cluster, seed, clients=clients, keys=keys, think_us=think_us, timeout_us=timeout_us
         )
         self.names = [b"k%d" % number for number in range(keys)] + [b"n"]
-        cluster.clock.after(self.period_us, self._look)
+        cluster.clock.after(self.period_us, self._poll_nodes)
         if cluster.faults.clock != ClockFaults():
             at_us = 0
             while (at_us := at_us + self.random.randrange(2 * JUMP_EVERY_US)) < cluster.until_us:
@@ -343,32 +355,36 @@ class ShardWorkload(Workload):
                 cluster.clock.after(at_us, self._stop)
 
     def client(self, number: int, seed: int) -> Client:
+        """Create the simulated client with this number."""
         return ShardClient(self, number, seed)
 
     # --- nodes ---------------------------------------------------------------------------------
 
     def time(self, node: SimNode) -> NodeTime:
+        """Return a node's clocks, which outlive its restarts."""
         time = self.times.get(node.id)
         if time is None:
             random = Random(f"{self.cluster.seed}:wall:{node.id}")
             time = self.times[node.id] = NodeTime(node, random)
         return time
 
-    def shard(self, node: SimNode) -> WatchedShard:
-        """The shard of a node that is up."""
+    def replica(self, node: SimNode) -> CheckedReplica:
+        """Return the replica of a node that is up, and create it on first use."""
         machine: Any = node.machine.inner
-        if machine.shard is None:
-            machine.shard = WatchedShard(self, node, self.time(node))
-        shard: WatchedShard = machine.shard
-        return shard
+        if machine.replica is None:
+            machine.replica = CheckedReplica(self, node, self.time(node))
+        replica: CheckedReplica = machine.replica
+        return replica
 
-    def _look(self, _: None) -> None:
+    def _poll_nodes(self, _: None) -> None:
+        """Run the periodic work of every node that is up, and schedule the next round."""
         for node in list(self.cluster.nodes.values()):
             if node.up:
-                self.do(node, self.shard(node).look)
-        self.cluster.clock.after(self.period_us, self._look)
+                self.do(node, self.replica(node).poll_and_check)
+        self.cluster.clock.after(self.period_us, self._poll_nodes)
 
     def _jump(self, _: None) -> None:
+        """Move a random node's wall clock forwards or backwards."""
         random = self.random
         nodes = list(self.cluster.nodes.values())
         node = nodes[random.randrange(len(nodes))]
@@ -387,8 +403,7 @@ class ShardWorkload(Workload):
             node.run(call, None)
 
     def _stop(self, _: None) -> None:
-        """Pause a process, usually the leader, while its clocks keep running. On resuming, it
-        handles clients first, then peers, then its timer."""
+        """Pause a process, usually the leader, while its clocks keep running."""
         random = self.random
         nodes = [node for node in self.cluster.nodes.values() if node.up]
         node = self.cluster.leader() if random.random() < 0.7 else None
@@ -397,14 +412,15 @@ class ShardWorkload(Workload):
         if node is None or node.id in self.stopped or node.ticker is None:
             return
         lasts_us = random.randrange(1, 4 * self.cluster.election_us)
-        stop = self.stopped[node.id] = Stop(node)
+        stop = self.stopped[node.id] = PausedNode(node)
         node.ticker.late_us = lasts_us
         self.cluster.network.attach(node.id, stop.messages.append)
         self.cluster.checker.coverage["processes stopped"] += 1
         self.cluster.note("stops", node.id, f"for {lasts_us / 1e6:.6f} s")
-        self.cluster.clock.after(lasts_us, self._go_on, stop)
+        self.cluster.clock.after(lasts_us, self._resume, stop)
 
-    def _go_on(self, stop: Stop) -> None:
+    def _resume(self, stop: PausedNode) -> None:
+        """Resume a paused process, which handles clients first, then peers, then its timer."""
         node = stop.node
         del self.stopped[node.id]
         if not node.up or node.boot != stop.boot:
@@ -418,25 +434,27 @@ class ShardWorkload(Workload):
                 node.receive(message)
 
     def burst(self, node: SimNode, random: Random) -> None:
+        """Queue many SET commands at once on a node's replica."""
         if not node.up or node.id in self.stopped:
             return
-        shard = self.shard(node)
+        replica = self.replica(node)
 
-        def give(_: None) -> None:
+        def submit(_: None) -> None:
+            """Queue a random number of SET commands on the replica."""
             for _i in range(random.randrange(2, BURST_MAX)):
                 self._bursts += 1
                 args = [b"SET", b"b%d" % (self._bursts % 8), b"%d" % self._bursts]
-                record = CommandRecord(shard, args)
+                record = CommandRecord(replica, args)
                 self.records.append(record)
-                if not shard.enqueue(args, record):
+                if not replica.enqueue(args, record):
                     record.resolve(BUSY)
 
-        node.run(give, None)
+        node.run(submit, None)
 
     # --- commands ------------------------------------------------------------------------------
 
-    def draw_turn(self, client: ShardClient) -> tuple[list[Any], int | None]:
-        """A random pipeline and its allowed staleness (None: linearizable)."""
+    def draw_pipeline(self, client: ShardClient) -> tuple[list[Any], int | None]:
+        """Return a random pipeline, and its allowed staleness or None if it is linearizable."""
         rng = client.rng
         kind = rng.random()
         if kind < 0.15:
@@ -460,7 +478,7 @@ class ShardWorkload(Workload):
         return (b"PTTL" if kind < 0.3 else b"GET", rng.choice(self.names))
 
     def _draw(self, client: ShardClient, place: int) -> tuple[bytes, ...]:
-        """A random write."""
+        """Return a random write command."""
         rng = client.rng
         key = rng.choice(self.names)
         value = b"%d.%d.%d," % (client.number, client.serial, place)
@@ -494,14 +512,15 @@ class ShardWorkload(Workload):
 
     @property
     def seen_values(self) -> dict[bytes, bytes]:
-        return self.truth.mirror.data
+        """Return the model's current values, for conditional writes that should succeed."""
+        return self.oracle.model.data
 
     # --- replies -------------------------------------------------------------------------------
 
     def answered(self, record: CommandRecord) -> None:
-        """Check the reply to a command."""
-        shard = record.shard
-        node = shard.node
+        """Check a command's reply against the model, and against the freshness it was promised."""
+        replica = record.replica
+        node = replica.node
         checker = self.cluster.checker
         machine: Any = node.machine.inner
         reply = record.reply
@@ -509,11 +528,11 @@ class ShardWorkload(Workload):
             index = record.position[0]
             if machine.batch < index:
                 record.violate(15, f"is answered before entry {index} is applied")
-            truth = record.truth
+            expected = record.expected
             if record.name == b"WATCH":
-                truth = self.truth.opaque.get(record.position)
-            if reply != truth:
-                record.violate(15, f"is answered {reply!r}, but its result was {truth!r}")
+                expected = self.oracle.opaque.get(record.position)
+            if reply != expected:
+                record.violate(15, f"is answered {reply!r}, but its result was {expected!r}")
             checker.acknowledge(index)
             self.acknowledged_at.append((self.cluster.clock.now_us, index))
             checker.coverage["writes answered" if record.is_write else "reads in order"] += 1
@@ -524,13 +543,13 @@ class ShardWorkload(Workload):
         if record.is_write:
             record.violate(15, f"is answered {reply!r}, but has not taken effect")
         record.position = (machine.batch, LAST)
-        state = self.truth.states[machine.batch]
+        state = self.oracle.states[machine.batch]
         if record.lag_us is None:
             checker.read_served(node.id, record.floor)
             checker.coverage["reads answered"] += 1
-            if not shard.leads:
+            if not replica.leads:
                 checker.coverage["reads at followers"] += 1
-            elif shard.core.has_lease:
+            elif replica.core.has_lease:
                 checker.coverage["reads under a lease"] += 1
             if plain(record.name, reply) != plain(record.name, state.read(record.args)):
                 record.violate(
@@ -538,7 +557,7 @@ class ShardWorkload(Workload):
                 )
             return
         checker.coverage["stale reads answered"] += 1
-        wall_ms = shard.time.last_wall_ms
+        wall_ms = replica.time.last_wall_ms
         hidden = [key for key, at in state.expires.items() if at <= wall_ms]
         allowed = [plain(record.name, state.read(record.args, hide)) for hide in (hidden, ())]
         if plain(record.name, reply) not in allowed:
@@ -548,7 +567,7 @@ class ShardWorkload(Workload):
         self._check_age(record, machine.batch)
 
     def _check_age(self, record: CommandRecord, index: int) -> None:
-        """Rule 6: a stale read sees every write that was acknowledged before its bound."""
+        """Check that a stale read saw every write acknowledged before its bound (rule 6)."""
         assert record.lag_us is not None
         drift = self.cluster.faults.clock.drift_ppm_max
         lag_us = record.lag_us * PPM // (PPM - drift) + 2
@@ -566,30 +585,33 @@ class ShardWorkload(Workload):
     # --- final checks --------------------------------------------------------------------------
 
     def close(self, applied: Mapping[bytes, tuple[Any, int]]) -> Sequence[Operation]:
+        """Let commands in flight finish, run the final checks, and return the clients' history."""
         cluster = self.cluster
         # Let commands in flight finish.
         self.quiet_us = cluster.clock.now_us
         cluster.clock.run(cluster.clock.now_us + 150 * cluster.profile.tick_us)
         for record in self.records:
-            if record.state == WAITING and record.shard.lives:
+            if record.state == WAITING and record.replica.is_running:
                 record.violate(12, f"was asked at {record.invoked_us / 1e6:.6f} s, never answered")
         for node in cluster.nodes.values():
             if node.up:
-                shard = self.shard(node)
-                if shard.queued or shard.inflight:
-                    shard.violate(12, f"{shard.queued} queued, {shard.inflight} batches in flight")
+                replica = self.replica(node)
+                if replica.queued or replica.inflight:
+                    replica.violate(
+                        12, f"{replica.queued} queued, {replica.inflight} batches in flight"
+                    )
         self._check_order()
         return list(self._history())
 
     def _check_order(self) -> None:
-        """A command sent after another's reply must take effect after it, on any key."""
-        told = [
+        """Check that a command sent after another's reply took effect after it, on any key."""
+        answered = [
             (record.returned_us, record)
             for record in self.records
             if record.state == DONE and record.lag_us is None and record.position is not None
         ]
-        by_return = sorted(told, key=lambda item: item[0] or 0)
-        by_call = sorted(told, key=lambda item: item[1].invoked_us)
+        by_return = sorted(answered, key=lambda item: item[0] or 0)
+        by_call = sorted(answered, key=lambda item: item[1].invoked_us)
         before = 0
         last: CommandRecord | None = None
         for _, record in by_call:
@@ -607,18 +629,19 @@ class ShardWorkload(Workload):
                 )
 
     def _history(self) -> list[Operation]:
+        """Return the operations on single keys for the linearizability checker, with expiries."""
         history = [
             Operation("time", key, (b"expire",), True, proposed_us, applied_us)
-            for key, proposed_us, applied_us in self.truth.expiries
+            for key, proposed_us, applied_us in self.oracle.expiries
         ]
         for number, record in enumerate(self.records):
-            if record.lag_us is not None or record.turn is None or record.position is None:
+            if record.lag_us is not None or record.pipeline is None or record.position is None:
                 continue
             if record.state == DONE:
                 reply, returned_us = record.reply, record.returned_us
             elif record.is_write:
                 # From then on the others see it.
-                reply, returned_us = record.truth, record.applied_us
+                reply, returned_us = record.expected, record.applied_us
             else:
                 continue
             for key, call, result in _parts(record, reply):
@@ -632,7 +655,7 @@ def _place(record: CommandRecord) -> Position:
 
 
 def _parts(record: CommandRecord, reply: Any) -> list[tuple[bytes, Any, Any]]:
-    """(key, call, result) of each key that a command concerns."""
+    """Return (key, call, result) for each key that a command concerns."""
     name = record.name
     if name == b"WATCH" or reply is NULL_ARRAY:
         return []

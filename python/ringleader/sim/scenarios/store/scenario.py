@@ -1,18 +1,17 @@
-"""A `sim.workload.Scenario` whose machine is a `Store`, with a `Replica` above every driver.
+"""The simulator's scenario whose machine is a `Store`, with a `Replica` above every driver.
 
 It adds these checks to the group's invariants, numbered as in `sim.checker`:
 
-     5  every store equals the mirror after every entry, and gives its replies
+     5  every store equals the model after every entry, and gives the model's replies
      9  a linearizable read is answered from a state that has all entries committed before it began
     12  after all faults are healed, every command is answered, and due keys expire
     13  each key's history is linearizable, where an expiry is an event of its own
     14  nothing raises; `inflight`, `settled` and `answering` are correct
     15  a command is answered once; a refused command never takes effect
     16  the other guarantees of `runtime.groups.replica`: commands take effect in the order they
-    were
-        sent (rule 4), also across keys; a stale read is as fresh as its bound (rule 6); an EXEC
-        takes effect if and only if no watched key was modified; under any faults, no command waits
-        beyond its patience (rule 7)
+        were sent (rule 4), also across keys; a stale read is as fresh as its bound (rule 6); an
+        EXEC takes effect if and only if no watched key was modified; under any faults, no command
+        waits beyond its timeout (rule 7)
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from typing import TYPE_CHECKING
 
 from ringleader.sim.linearizability import Operation, check
 from ringleader.sim.scenarios.store.clients import ShardWorkload
-from ringleader.sim.scenarios.store.mirror import KeyModel
+from ringleader.sim.scenarios.store.model import KeyModel
 from ringleader.sim.scenarios.store.replica import ShardMachine
 from ringleader.sim.workload import Undecided, Workload
 
@@ -32,12 +31,13 @@ if TYPE_CHECKING:
 
 
 class StoreScenario:
-    """The scenario of `ringleader simulate --machine store`."""
+    """Tells the simulator to replicate a key-value store, and to run Redis commands on it."""
 
     #: As in a real node, groups have no witnesses, and each driver has its own core.
     plain = True
 
     def machine(self, cluster: World, node: NodeId) -> ShardMachine:
+        """Return a new, empty store for a simulated node."""
         return ShardMachine(cluster, node)
 
     def workload(
@@ -50,11 +50,16 @@ class StoreScenario:
         think_us: int,
         timeout_us: int,
     ) -> Workload:
+        """Return the simulated clients, which send random pipelines of Redis commands."""
         return ShardWorkload(
             cluster, seed, clients=clients, keys=keys, think_us=think_us, timeout_us=timeout_us
         )
 
     def problem(self, history: Sequence[Operation]) -> str:
+        """Return why the clients' history is not linearizable, or "" if it is.
+
+        If the checker gives up, raise `Undecided`.
+        """
         verdict = check(history, KeyModel())
         if verdict.outcome == "unknown":
             raise Undecided(str(verdict))

@@ -1,19 +1,19 @@
-"""CLUSTER: the cluster as clients of Redis Cluster see it.
+"""The CLUSTER command, which shows the cluster as clients of Redis Cluster expect to see it.
 
-A Redis node is a master or a replica, but our nodes lead some shards and follow others.  CLUSTER
-SLOTS and SHARDS show the roles by shard.  CLUSTER NODES has one role for each node.  There, a node
+A Redis node is a master or a replica, but our nodes lead some shards and follow others. CLUSTER
+SLOTS and SHARDS show the roles by shard. CLUSTER NODES has one role for each node. There, a node
 that leads shards is the master of their slots, and any other is a replica of one such master.
 
-Any node answers for any key, so the topology only saves a hop.  See also `redirects`.
+Any node answers for any key, so the topology only saves a hop. See also `redirects`.
 
-Cluster clients send SCAN, KEYS and DBSIZE to every master, and add up the replies.  Nothing that
+Cluster clients send SCAN, KEYS and DBSIZE to every master, and add up the replies. Nothing that
 they send tells them from plain clients, so the port does: a node's `second_port` lists no keys.
-Each topology names the first master by its `port`, and all other nodes by their second.  So it has
-one address that lists all keys, however old it is.  If each node listed the shards that it leads, a
+Each topology names the first master by its `port`, and all other nodes by their second. So it has
+one address that lists all keys, however old it is. If each node listed the shards that it leads, a
 client would lose those of a new leader: it is not told of an election.
 
-Only the second port redirects.  So CLUSTER SLOTS gives the first master's `port` just slot 0, and
-its second port the rest.  NODES and SHARDS cannot do that: they have one address for each node.
+Only the second port redirects. So CLUSTER SLOTS gives the first master's `port` just slot 0, and
+its second port the rest. NODES and SHARDS cannot do that: they have one address for each node.
 """
 
 from __future__ import annotations
@@ -37,9 +37,11 @@ _BUS_OFFSET: Final = 10_000
 
 
 def _members(topology: Topology, shard: ShardView, dc: str) -> list[NodeView]:
-    """The nodes of a shard that a client in `dc` should use: the leader, then the replicas in `dc`.
+    """Return the nodes of a shard that a client in `dc` should use, the leader first.
+
     Remote replicas are listed only if the shard has no node in `dc`, because clients treat all
-    replicas alike.  Nodes that are down are left out, unless all are."""
+    replicas alike. Nodes that are down are left out, unless all are.
+    """
     nodes = _nodes_of(topology, shard, dc)
     alive = [node for node in nodes if node.alive] or nodes
     near = [node for node in alive if node.dc == dc]
@@ -47,14 +49,14 @@ def _members(topology: Topology, shard: ShardView, dc: str) -> list[NodeView]:
 
 
 def _nodes_of(topology: Topology, shard: ShardView, dc: str) -> list[NodeView]:
-    """All nodes of a shard: the leader first, then those in `dc`, then the others."""
+    """Return all nodes of a shard: the leader first, then those in `dc`, then the others."""
     names = dict.fromkeys((*((shard.leader,) if shard.leader else ()), *shard.replicas))
     nodes = [topology.by_name[name] for name in names if name in topology.by_name]
     return sorted(nodes, key=lambda node: (node.name != shard.leader, node.dc != dc))
 
 
 def _advertised(topology: Topology) -> Topology:
-    """The topology with the ports for cluster clients."""
+    """Return the topology with the second port in place of `port`, except for the first master."""
     alive = {node.name for node in topology.nodes if node.alive}  # clients skip failed masters
     first = next((it.leader for it in topology.shards if it.leader in alive), None)
     nodes = (
@@ -65,6 +67,7 @@ def _advertised(topology: Topology) -> Topology:
 
 
 def slots(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLUSTER SLOTS: return each range of slots with the nodes that serve it, leader first."""
     cluster = session.state.cluster
     topology = cluster.topology()
     rows: list[tuple[int, Reply]] = []
@@ -87,6 +90,7 @@ def _address(node: NodeView, port: int) -> Reply:
 
 
 def shards(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLUSTER SHARDS: return each shard's slots, and its nodes with their roles and health."""
     cluster = session.state.cluster
     topology = _advertised(cluster.topology())
     replies: list[Reply] = []
@@ -113,16 +117,17 @@ def shards(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Rep
 
 
 def _led(topology: Topology, name: str) -> list[ShardView]:
+    """Return the shards that this node leads."""
     return [shard for shard in topology.shards if shard.leader == name]
 
 
 def _epoch(topology: Topology, shards: Sequence[ShardView]) -> int:
-    """That of the cluster map; without one, the highest term of these shards."""
+    """Return the cluster map's epoch, or without a map the highest term of these shards."""
     return topology.epoch or max((shard.term for shard in shards), default=0)
 
 
 def _ranges(led: Sequence[ShardView]) -> list[tuple[int, int]]:
-    """The slot ranges of some shards, with adjacent ranges merged."""
+    """Return the slot ranges of some shards, with adjacent ranges merged."""
     joined: list[tuple[int, int]] = []
     for first, last in sorted(ends for shard in led for ends in shard.ranges):
         if joined and joined[-1][1] + 1 == first:
@@ -133,6 +138,7 @@ def _ranges(led: Sequence[ShardView]) -> list[tuple[int, int]]:
 
 
 def nodes(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLUSTER NODES: return one line for each node, with its role and the slots it leads."""
     cluster = session.state.cluster
     topology = _advertised(cluster.topology())
     now_ms = int(session.state.clock_s() * 1000)
@@ -176,6 +182,7 @@ def nodes(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
 
 
 def info(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLUSTER INFO: return the cluster's state, which is "ok" if every slot has a leader."""
     cluster = session.state.cluster
     topology = cluster.topology()
     sizes = {
@@ -205,20 +212,23 @@ def info(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply
 
 
 def keyslot(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLUSTER KEYSLOT: return the hash slot of a key."""
     return slot_of(args[2])
 
 
 def _own(session: RedisSession) -> NodeView:
+    """Return this node's entry in the topology."""
     cluster = session.state.cluster
     return cluster.topology().by_name[cluster.name]
 
 
 def myid(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLUSTER MYID: return this node's id."""
     return _own(session).id.encode()
 
 
 def myshardid(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """A node has many shards: this names the first one that it leads or follows."""
+    """Run CLUSTER MYSHARDID: return an id of the first shard that this node leads, or follows."""
     topology = session.state.cluster.topology()
     name = session.state.cluster.name
     mine = _led(topology, name) or [shard for shard in topology.shards if name in shard.replicas]
@@ -227,6 +237,7 @@ def myshardid(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> 
 
 
 def links(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLUSTER LINKS: return one entry for each other node that is alive."""
     cluster = session.state.cluster
     return [
         {
@@ -250,7 +261,7 @@ def _slot(text: bytes) -> int:
 
 
 def _plan(session: RedisSession, args: list[bytes]) -> FanOut | None:
-    """None for the subcommands that read no keys."""
+    """Return the shard request for COUNTKEYSINSLOT or GETKEYSINSLOT, and None for any other."""
     names = {(b"COUNTKEYSINSLOT", 3): b"SLOT.COUNT", (b"GETKEYSINSLOT", 4): b"SLOT.KEYS"}
     name = names.get((args[1].upper(), len(args)))
     if name is None:
@@ -262,13 +273,17 @@ def _plan(session: RedisSession, args: list[bytes]) -> FanOut | None:
 
 
 def in_slot(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLUSTER COUNTKEYSINSLOT or GETKEYSINSLOT on the shard that has the slot."""
     plan = _plan(session, args)
     assert plan is not None, "the arity is checked"
     return plan.run(session, waiter)
 
 
 def level(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Return the level in force, or raise it.  `ringleader cluster upgrade` uses this."""
+    """Run CLUSTER LEVEL: return the active feature level, or raise it.
+
+    `ringleader cluster upgrade` uses this.
+    """
     cluster = session.state.cluster
     if len(args) == 2:
         return cluster.level.active
@@ -283,7 +298,10 @@ def level(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
 
 
 def backup(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Begin a group's snapshot, or return its next piece.  `ringleader backup` uses this."""
+    """Run CLUSTER BACKUP: begin a group's snapshot, or return its next piece or the layout.
+
+    `ringleader backup` uses this.
+    """
     if len(args) > 4:
         raise wrong_arity(b"cluster|backup")
     if args[2].upper() == b"NEXT":

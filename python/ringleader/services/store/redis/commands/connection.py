@@ -1,4 +1,4 @@
-"""Commands about the client's own connection: PING, HELLO, AUTH, CLIENT, READONLY ...
+"""The commands about a client's own connection, such as PING, HELLO, AUTH, CLIENT and READONLY.
 
 Semantics and error texts are those of Redis 7 (https://redis.io/docs/latest/commands/).
 """
@@ -27,7 +27,7 @@ _HELLO_NOAUTH: Final = (
 
 
 def integer(text: bytes, error: str = NOT_INTEGER) -> int:
-    """A decimal integer of 64 bits.
+    """Parse an argument as a decimal integer of 64 bits.
 
     Raises:
         CommandError: with the text `error`.
@@ -40,37 +40,46 @@ def integer(text: bytes, error: str = NOT_INTEGER) -> int:
 
 
 def text_of(value: bytes) -> str:
+    """Decode a client's bytes to text in a way that can be reversed, even if they are not UTF-8."""
     return value.decode(errors="surrogateescape")
 
 
 def ping(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run PING: return PONG, or the argument if there is one."""
     if len(args) > 2:
         raise wrong_arity(args[0])
     return args[1] if len(args) == 2 else "PONG"
 
 
 def echo(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run ECHO: return the argument."""
     return args[1]
 
 
 def select(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run SELECT: accept database 0 and refuse all others, as Redis Cluster does."""
     if integer(args[1]):
         raise CommandError("ERR SELECT is not allowed in cluster mode")
     return OK
 
 
 def quit_(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run QUIT: close the connection after the commands in flight are answered."""
     session.finish()
     return OK
 
 
 def reset(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run RESET: return the connection's settings to those of a new connection."""
     session.reset()
     return "RESET"
 
 
 def readonly(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """READONLY [MAXLAG ms]: with MAXLAG, reads older than that are refused (ours, not Redis's)."""
+    """Run `READONLY [MAXLAG ms]`: allow this connection's reads to be stale.
+
+    Reads that would be older than MAXLAG are refused. Redis does not have that option.
+    """
     lag_max_s = session.state.lag_max_s
     if len(args) == 3 and args[1].upper() == b"MAXLAG":
         lag_ms = integer(args[2])
@@ -85,17 +94,19 @@ def readonly(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> R
 
 
 def readwrite(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run READWRITE: make this connection's reads linearizable again, after READONLY."""
     session.origin.readonly = False
     session.origin.lag_max_s = session.state.lag_max_s
     return OK
 
 
 def asking(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Slots do not migrate key by key here: nothing to do."""
+    """Run ASKING, which does nothing here because slots do not migrate key by key."""
     return OK
 
 
 def wait(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run WAIT: wait until a number of replicas have this connection's writes, or time runs out."""
     count = integer(args[1])
     timeout_ms = integer(args[2], "ERR timeout is not an integer or out of range")
     if count < 0:
@@ -106,7 +117,7 @@ def wait(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply
 
 
 def wait_in_transaction(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """As in Redis, it counts the replicas and waits for none."""
+    """Run WAIT inside a transaction: count the replicas without waiting, as Redis does."""
     return wait(session, [args[0], b"%d" % min(integer(args[1]), 0), args[2]], waiter)
 
 
@@ -122,6 +133,7 @@ def _authenticate(session: RedisSession, user: bytes, password: bytes) -> None:
 
 
 def auth(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run AUTH: check the password of the user "default", and authenticate the connection."""
     if len(args) > 3:
         raise CommandError(SYNTAX)
     if len(args) == 2 and not session.state.has_password:
@@ -134,6 +146,7 @@ def auth(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply
 
 
 def hello(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run HELLO: choose the protocol version, optionally authenticate, and describe the server."""
     protocol = session.protocol
     position = 1
     if len(args) > 1:
@@ -193,19 +206,23 @@ def _is_on(value: bytes) -> bool:
 
 
 def client_id(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLIENT ID: return this connection's id."""
     return session.id
 
 
 def client_getname(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLIENT GETNAME: return this connection's name, or None."""
     return session.name or None
 
 
 def client_setname(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLIENT SETNAME: give this connection a name for CLIENT LIST."""
     session.name = _checked_name(args[2])
     return OK
 
 
 def client_setinfo(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLIENT SETINFO: record the name or the version of the client's library."""
     option = args[2].upper()
     value = args[3]
     if option not in (b"LIB-NAME", b"LIB-VER"):
@@ -221,6 +238,7 @@ def client_setinfo(session: RedisSession, args: list[bytes], waiter: ReplyWaiter
 
 
 def _line(session: RedisSession) -> str:
+    """Return the line that describes a connection in CLIENT LIST and CLIENT INFO."""
     now_s = session.state.clock_s()
     transaction = session.transaction
     fields = {
@@ -255,10 +273,12 @@ def _encoded(text: str) -> bytes:
 
 
 def client_info(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLIENT INFO: return a line that describes this connection."""
     return _encoded(_line(session) + "\n")
 
 
 def client_list(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLIENT LIST: describe this node's connections, optionally filtered by id or type."""
     sessions = session.state.sessions
     chosen = list(sessions.values())
     if len(args) > 3 and args[2].upper() == b"ID":
@@ -280,6 +300,7 @@ def _client_type(text: bytes) -> bytes:
 
 
 def client_kill(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLIENT KILL: close this node's connections that match an address or some filters."""
     everyone = list(session.state.sessions.values())
     if len(args) == 3:
         address = text_of(args[2])
@@ -332,38 +353,44 @@ def _kill(session: RedisSession, other: RedisSession) -> None:
 
 
 def client_no_evict(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLIENT NO-EVICT: choose whether this client is closed last when memory runs short."""
     session.evictable = not _is_on(args[2])
     return OK
 
 
 def client_no_touch(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLIENT NO-TOUCH: record the flag, which has no effect as accesses are not tracked."""
     session.touches = not _is_on(args[2])
     return OK
 
 
 def client_reply(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLIENT REPLY: turn this connection's replies on or off, or skip the next one."""
     mode = args[2].upper()
     if mode == b"ON":
-        session.speak()
+        session.enable_replies()
         return OK
     if mode == b"OFF":
-        return session.mute()
+        return session.disable_replies()
     if mode == b"SKIP":
         return session.skip_next()
     raise CommandError(SYNTAX)
 
 
 def client_tracking(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLIENT TRACKING: accept only OFF, because client-side caching is not supported."""
     if len(args) == 3 and args[2].upper() == b"OFF":
         return OK
     raise CommandError("ERR client-side caching is not supported: CLIENT TRACKING stays off")
 
 
 def client_trackinginfo(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLIENT TRACKINGINFO: report that client-side caching is off."""
     return {b"flags": [b"off"], b"redirect": -1, b"prefixes": []}
 
 
 def client_getredir(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CLIENT GETREDIR: return -1, which means that client-side caching is off."""
     return -1
 
 

@@ -1,7 +1,7 @@
-"""Commands over several shards: MGET, MSET, DEL and the like are split; SCAN and KEYS visit all.
+"""The commands over several shards: MGET, MSET and DEL are divided, and SCAN and KEYS visit all.
 
-Within one shard these commands are atomic, as in Redis.  Across shards only each part is atomic, so
-other clients may see partial results.  `store.parts` merges the replies.
+Within one shard these commands are atomic, as in Redis. Across shards only each part is atomic, so
+other clients may see partial results. `machine.cross_shard` merges the replies.
 """
 
 from __future__ import annotations
@@ -32,7 +32,10 @@ from ringleader.services.store.redis.session import RedisSession
 def _long(
     session: RedisSession, command: DataCommand, args: list[bytes], waiter: ReplyWaiter
 ) -> Job:
-    """A command with many keys, in steps.  It goes on if the client leaves."""
+    """Run a command with many keys in steps, and answer its waiter.
+
+    It goes on if the client leaves.
+    """
     stats = session.state.stats
     began_s = stats.clock_s()
     reply: Reply = ReplyError("UNCERTAIN internal error")
@@ -49,6 +52,7 @@ def _long(
 
 
 def _long_reply(session: RedisSession, command: DataCommand, args: list[bytes]) -> Steps[Reply]:
+    """Divide a command with many keys by shard, run the parts, and merge their replies."""
     shards, step = session.state.router.shard_of_slot, command.step
     parts: dict[int, list[bytes]] = defaultdict(lambda: args[:1])
     order = []
@@ -77,8 +81,11 @@ def _long_reply(session: RedisSession, command: DataCommand, args: list[bytes]) 
 def _in_waves(
     session: RedisSession, command: DataCommand, parts: dict[int, list[bytes]], shard_count: int
 ) -> Steps[list[Reply]]:
-    """The replies of the parts, up to the first wave with an error.  A part is atomic, so it is one
-    step.  Parts that are sent together would also be applied in one turn."""
+    """Send a command's parts to their shards in waves, and return their replies.
+
+    No wave follows one with an error. A part is atomic, so it is applied in one step, and parts
+    that are sent together would also be applied in one turn.
+    """
     replies: list[Reply] = []
     wave: list[DeferredReply] = []
     router, count = session.state.router, 0
@@ -99,11 +106,12 @@ def _in_waves(
 
 
 def _splitter(name: bytes) -> Run[RedisSession]:
-    """The function that splits a command with several keys by shard."""
+    """Return the handler for a multi-key command, which divides the keys among their shards."""
     command = DATA[name]
     step = command.step
 
     def run(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+        """Run a multi-key command on the shards of its keys, and merge their replies."""
         if step == 2 and len(args) % 2 == 0:
             raise wrong_arity(args[0])
         if len(args) > 2 * SCHEDULER_STEP_ITEMS:
@@ -128,28 +136,38 @@ def _splitter(name: bytes) -> Run[RedisSession]:
 
 
 def _all(session: RedisSession) -> range:
+    """Return the numbers of all shards."""
     return range(session.state.router.shard_count)
 
 
 def _listed(session: RedisSession) -> range:
-    """The shards whose keys this connection lists.  `cluster_commands` explains the second port."""
-    return range(0) if session.is_second else _all(session)
+    """Return the shards whose keys this connection lists, which is none on the second port.
+
+    `commands.cluster` explains why.
+    """
+    return range(0) if session.is_on_second_port else _all(session)
 
 
 def all_keys(session: RedisSession, args: list[bytes]) -> FanOut:
+    """Plan KEYS: ask each listed shard for its matching keys, and join the lists."""
     return FanOut(DATA[b"KEYS"], args, _listed(session), merge_of(b"KEYS", args))
 
 
 def dbsize(session: RedisSession, args: list[bytes]) -> FanOut:
+    """Plan DBSIZE: ask each listed shard for its number of keys, and add them up."""
     return FanOut(DATA[b"DBSIZE"], args, _listed(session), merge_of(b"DBSIZE", args))
 
 
 def randomkey(session: RedisSession, args: list[bytes]) -> FanOut:
+    """Plan RANDOMKEY: ask each shard for a random key, and choose one of them."""
     return FanOut(DATA[b"RANDOMKEY"], args, _all(session), merge_of(b"RANDOMKEY", args))
 
 
 def flush(session: RedisSession, args: list[bytes]) -> FanOut:
-    """With either option the keys go at once, and their memory in the background."""
+    """Plan FLUSHDB or FLUSHALL, which empties every shard.
+
+    With ASYNC as with SYNC, the keys go at once, and their memory is freed in the background.
+    """
     if len(args) > 2 or (len(args) == 2 and args[1].upper() not in (b"ASYNC", b"SYNC")):
         raise CommandError("ERR syntax error")
     command = INTERNAL[b"FLUSHDB"]
@@ -158,7 +176,10 @@ def flush(session: RedisSession, args: list[bytes]) -> FanOut:
 
 
 def scan(session: RedisSession, args: list[bytes]) -> FanOut:
-    """A scan that has begun goes on through all shards, on any node and port."""
+    """Plan one call of SCAN on the shard that the cursor names, and compute the next cursor.
+
+    A scan that has begun goes on through all shards, on any node and port.
+    """
     cursor = parse_cursor(args[1])
     if not cursor and not _listed(session):
         return FanOut(DATA[b"SCAN"], args, (), lambda _: [b"0", []])
@@ -167,6 +188,7 @@ def scan(session: RedisSession, args: list[bytes]) -> FanOut:
     number, position = cursors.decode(cursor, shards, level)
 
     def merge(replies: list[Reply]) -> Reply:
+        """Replace the shard's position in its reply to SCAN by a cursor for the client."""
         (reply,) = replies
         if reply.__class__ is not list:
             return reply
@@ -178,13 +200,17 @@ def scan(session: RedisSession, args: list[bytes]) -> FanOut:
 def _planned(
     name: str, arity: int, plan: Callable[[RedisSession, list[bytes]], FanOut], flags: str
 ) -> LocalCommand[RedisSession]:
+    """Build a command that asks `plan` which shards to visit, and then runs it on them."""
+
     def run(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+        """Plan the command, and run it on the planned shards."""
         return plan(session, args).run(session, waiter)
 
     return LocalCommand(name, arity, run, f"{flags} alone", plan=plan)
 
 
 def _split(name: str, flags: str) -> LocalCommand[RedisSession]:
+    """Build a multi-key command that is divided among the shards of its keys."""
     command = DATA[name.encode()]
     return LocalCommand(name, command.arity, _splitter(command.name), flags, command)
 

@@ -1,8 +1,8 @@
-"""EVAL, EVALSHA and SCRIPT, for the scripts of redis-py's `Lock` and django-redis's `incr`.
+"""Serves EVAL, EVALSHA and SCRIPT for the scripts of redis-py's `Lock` and django-redis's `incr`.
 
-A Lua script would have to be replicated and bounded in time.  Clients mostly need scripts for a
-lock that only its owner can release.  So a few scripts are recognised by their
-SHA1, and mapped to commands of the store.  They need not be loaded first.
+A Lua script would have to be replicated and bounded in time. Clients mostly need scripts for a
+lock that only its owner can release. So a few scripts are recognised by their
+SHA1, and mapped to commands of the store. They need not be loaded first.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ SCRIPTS: Final[dict[bytes, tuple[DataCommand, int]]] = {
     b"f4a7da3e5d8ea3b46642af08427151cae0190400": (INTERNAL[b"INCRBY.EXISTING"], 1),
     b"4d15273b16b10c15e1d9202cbe93c959ab7d250b": (KNOWN[b"INCRBY"], 1),
 }
-#: Scripts that keep the lock unchanged if the new time is not positive.  The others delete it.
+#: Scripts that keep the lock unchanged if the new time is not positive. The others delete it.
 _KEEP_LOCK: Final = (
     b"f335028e570b0f7f958d558097d9857b8dd9b09b",
     b"86adac77e1e4eac7090cbbe12386ad98a2b4124c",
@@ -38,22 +38,23 @@ _UNSUPPORTED: Final = (
     "ERR scripts are not supported, except those of redis-py's Lock and django-redis's incr, "
     "which are recognised by their SHA1"
 )
-#: django-redis takes any ResponseError for an overflow.  It falls back to GET and SET, and loses
-#: counts.  redis-py raises a ConnectionError for NOAUTH, which gets through.  Other scripts must
+#: django-redis takes any ResponseError for an overflow. It falls back to GET and SET, and loses
+#: counts. redis-py raises a ConnectionError for NOAUTH, which gets through. Other scripts must
 #: not get this code: after it redis-py repeats a whole pipeline, even what took effect.
 _NO_COUNTER: Final = "NOAUTH not a matter of passwords: this script for a counter "
 _COUNTER: Final = b"'INCRBY', KEYS[1], ARGV[1]"
-#: The level of INCRBY.EXISTING, LOCK.SHORTEN and LOCK.OWNED.
+#: The feature level of INCRBY.EXISTING, LOCK.SHORTEN and LOCK.OWNED.
 _LEVEL: Final = 3
 _NOSCRIPT: Final = "NOSCRIPT No matching script. Please use EVAL."
 
 
 def sha1_of(script: bytes) -> bytes:
+    """Return a script's SHA1 in hexadecimal, by which EVALSHA names it."""
     return hashlib.sha1(script, usedforsecurity=False).hexdigest().encode()
 
 
 def eval_keys(args: list[bytes]) -> list[bytes]:
-    """The keys of an EVAL or EVALSHA.
+    """Return the keys among the arguments of an EVAL or EVALSHA.
 
     Raises:
         CommandError: their number is wrong.
@@ -67,19 +68,19 @@ def eval_keys(args: list[bytes]) -> list[bytes]:
 
 
 def _is_counter(script: bytes) -> bool:
-    """Whether it is a variant of django-redis's script: one that calls nothing else."""
+    """Return whether a script is a variant of django-redis's counter that calls nothing else."""
     return _COUNTER in script and script.count(b"call(") == 1 + script.count(b"'EXISTS'")
 
 
 def _counted(reply: Reply) -> Reply:
-    """Only an error about the value may send django-redis to its fallback."""
+    """Recode a counter's errors, so that django-redis falls back only on one about the value."""
     if isinstance(reply, ReplyError) and not reply.text.startswith(("ERR ", "WRONGTYPE ")):
         return ReplyError(f"{_NO_COUNTER}failed: {reply.text}")
     return reply
 
 
 def translate(args: list[bytes], level: int) -> tuple[DataCommand, list[bytes]]:
-    """The command that an EVAL or EVALSHA stands for, with its arguments.
+    """Return the store command, with its arguments, that does the work of an EVAL or EVALSHA.
 
     Raises:
         CommandError: the script is unknown, or its arguments are wrong.
@@ -110,6 +111,7 @@ def translate(args: list[bytes], level: int) -> tuple[DataCommand, list[bytes]]:
 
 
 def eval_(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run EVAL or EVALSHA by executing the store command that stands for a known script."""
     command, translated = translate(args, session.state.cluster.level.active)
     if command.name.startswith(b"INCRBY"):
         mapped = MappedWaiter(waiter, _counted)
@@ -118,6 +120,7 @@ def eval_(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
 
 
 def script_load(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run SCRIPT LOAD: return the SHA1 of a known script, and refuse any other."""
     sha1 = sha1_of(args[2])
     if sha1 not in SCRIPTS:
         raise CommandError(_UNSUPPORTED)
@@ -125,11 +128,12 @@ def script_load(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -
 
 
 def script_exists(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run SCRIPT EXISTS: return 1 for each SHA1 of a known script, and 0 for any other."""
     return [int(sha1.lower() in SCRIPTS) for sha1 in args[2:]]
 
 
 def script_flush(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Does nothing: the known scripts are built in."""
+    """Run SCRIPT FLUSH, which does nothing because the known scripts are built in."""
     if len(args) > 3 or (len(args) == 3 and args[2].upper() not in (b"ASYNC", b"SYNC")):
         raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
     return OK

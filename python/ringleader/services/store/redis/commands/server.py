@@ -1,7 +1,7 @@
-"""Commands about the node: COMMAND, INFO, CONFIG, SLOWLOG, TIME, MEMORY, OBJECT.
+"""The commands about the node: COMMAND, INFO, CONFIG, SLOWLOG, TIME, MEMORY and OBJECT.
 
-INFO has the sections and fields that Redis clients use, and the node's own.  CONFIG GET has the
-settings that tools ask for at their start.  Settings can be changed only in the cluster file.
+INFO has the sections and fields that Redis clients use, and the node's own. CONFIG GET has the
+settings that tools ask for at their start. Settings can be changed only in the cluster file.
 """
 
 from __future__ import annotations
@@ -28,11 +28,12 @@ from ringleader.services.store.redis.state import ServerState
 
 
 def _names(state: ServerState[RedisSession]) -> list[bytes]:
+    """Return the names of all commands, in upper case."""
     return [name for name in state.table if name.isupper()]
 
 
 def _described(state: ServerState[RedisSession], name: bytes) -> Reply:
-    """The reply of COMMAND INFO for one command."""
+    """Return the reply of COMMAND INFO for one command, or None if it is unknown."""
     entry = state.table.get(name.upper())
     if entry is None:
         return None
@@ -68,21 +69,25 @@ def _described(state: ServerState[RedisSession], name: bytes) -> Reply:
 
 
 def command(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run COMMAND: describe all commands, or run the given subcommand."""
     if len(args) == 1:
         return [_described(session.state, name) for name in _names(session.state)]
     return _COMMAND.run(session, args, waiter)
 
 
 def command_count(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run COMMAND COUNT: return the number of commands that the server knows."""
     return len(_names(session.state))
 
 
 def command_info(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run COMMAND INFO: return the arity, flags and key positions of some or all commands."""
     state = session.state
     return [_described(state, name) for name in args[2:] or _names(state)]
 
 
 def command_docs(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run COMMAND DOCS: return a link to Redis's documentation for some or all commands."""
     state = session.state
     docs: dict[bytes, dict[bytes, bytes]] = {}
     for name in args[2:] or _names(state):
@@ -98,6 +103,7 @@ def command_docs(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) 
 
 
 def command_list(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run COMMAND LIST: return the names of all commands, or of those that match a pattern."""
     names = [name.lower() for name in _names(session.state)]
     if len(args) == 2:
         return names
@@ -108,6 +114,7 @@ def command_list(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) 
 
 
 def command_getkeys(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run COMMAND GETKEYS: return the keys among the arguments of a given command."""
     given = args[2:]
     entry = session.state.table.get(given[0].upper())
     if entry is None:
@@ -156,6 +163,7 @@ _EVERYTHING: Final = {"all", "everything", "default"}
 
 
 def _sections(state: ServerState[RedisSession]) -> dict[str, dict[str, Any]]:
+    """Return the sections of INFO, with the node's own fields merged into those of Redis."""
     now_s = state.clock_s()
     uptime_s = int(now_s - state.started_s)
     cluster = state.cluster
@@ -207,6 +215,7 @@ def _sections(state: ServerState[RedisSession]) -> dict[str, dict[str, Any]]:
 
 
 def info(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run INFO: return the requested sections of the server's status and counters as text."""
     sections = _sections(session.state)
     wanted = {text_of(arg).lower() for arg in args[1:]}
     if wanted & {"commandstats", "all", "everything"}:
@@ -222,6 +231,7 @@ def info(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply
 
 
 def _shown(value: Any) -> str:
+    """Format the value of a field of INFO on one line."""
     if value is True or value is False:
         return str(int(value))
     if isinstance(value, float):
@@ -233,7 +243,7 @@ def _shown(value: Any) -> str:
 
 
 def _settings(state: ServerState[RedisSession]) -> dict[bytes, bytes]:
-    """The settings for CONFIG GET, under Redis's names."""
+    """Return the settings for CONFIG GET, under Redis's names."""
     settings = {
         "appendfsync": "always",
         "appendonly": "yes",
@@ -255,6 +265,7 @@ def _settings(state: ServerState[RedisSession]) -> dict[bytes, bytes]:
 
 
 def config_get(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CONFIG GET: return the settings whose names match any of the patterns."""
     matches = [matcher(arg.lower()) for arg in args[2:]]
     return {
         key: value
@@ -264,6 +275,7 @@ def config_get(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) ->
 
 
 def config_refused(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Refuse CONFIG SET and CONFIG REWRITE, because settings come from the cluster file."""
     raise CommandError(
         f"ERR CONFIG {text_of(args[1]).upper()} is not supported: "
         "settings are in the cluster file, and a node reads them when it starts"
@@ -271,6 +283,7 @@ def config_refused(session: RedisSession, args: list[bytes], waiter: ReplyWaiter
 
 
 def config_resetstat(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CONFIG RESETSTAT: reset the counters that INFO shows."""
     session.state.reset_counts()
     return OK
 
@@ -295,6 +308,7 @@ _CONFIG: Final = Subcommands(
 
 
 def slowlog_get(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run SLOWLOG GET: return the latest slow commands of this node's clients, newest first."""
     if len(args) > 3:
         raise wrong_arity(b"slowlog|get")
     count = parse_int(args[2]) if len(args) == 3 else 10
@@ -304,10 +318,12 @@ def slowlog_get(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -
 
 
 def slowlog_len(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run SLOWLOG LEN: return the number of entries in the log of slow commands."""
     return len(session.state.stats.slow)
 
 
 def slowlog_reset(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run SLOWLOG RESET: empty the log of slow commands."""
     session.state.stats.slow.clear()
     return OK
 
@@ -330,10 +346,12 @@ _SLOWLOG: Final = Subcommands(
 
 
 def time(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run TIME: return this node's clock as seconds since 1970, and microseconds."""
     return [b"%d" % part for part in divmod(int(session.state.clock_s() * 10**6), 10**6)]
 
 
-def about_key(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+def route_internal(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run HSCAN, MEMORY USAGE or OBJECT on the key's shard, if the feature level allows it."""
     data = INTERNAL[args[0].upper()]
     check_level(data, session.state.cluster.level.active)
     return session.route(data, args, waiter)
@@ -341,7 +359,7 @@ def about_key(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> 
 
 _MEMORY: Final = Subcommands(
     "MEMORY",
-    {"USAGE": (-3, about_key)},
+    {"USAGE": (-3, route_internal)},
     (
         "USAGE <key> [SAMPLES <count>]",
         "    Estimate the bytes of a key on one replica, from <count> fields of a hash; 0: all.",
@@ -349,7 +367,7 @@ _MEMORY: Final = Subcommands(
 )
 _OBJECT: Final = Subcommands(
     "OBJECT",
-    dict.fromkeys(("ENCODING", "FREQ", "IDLETIME", "REFCOUNT"), (3, about_key)),
+    dict.fromkeys(("ENCODING", "FREQ", "IDLETIME", "REFCOUNT"), (3, route_internal)),
     (
         "ENCODING <key>",
         "    Return raw for a string, and hashtable for a hash.",
@@ -364,7 +382,7 @@ COMMANDS: Final = (
     LocalCommand("CONFIG", -2, _CONFIG.run, "admin"),
     LocalCommand("SLOWLOG", -2, _SLOWLOG.run, "admin"),
     LocalCommand("TIME", 1, time, "fast"),
-    LocalCommand("HSCAN", -3, about_key, "read", INTERNAL[b"HSCAN"]),
+    LocalCommand("HSCAN", -3, route_internal, "read", INTERNAL[b"HSCAN"]),
     LocalCommand("MEMORY", -2, _MEMORY.run, "read", INTERNAL[b"MEMORY"]),
     LocalCommand("OBJECT", -2, _OBJECT.run, "read", INTERNAL[b"OBJECT"]),
 )

@@ -1,11 +1,11 @@
-"""MULTI, EXEC, DISCARD, WATCH, UNWATCH: transactions on the keys of one shard.
+"""Serves MULTI, EXEC, DISCARD, WATCH and UNWATCH, for transactions on the keys of one shard.
 
 The commands that MULTI queues go to the shard as one command, EXEC, which is one step of the state
-machine.  Nothing runs between them, and after a crash all or none have taken effect.  WATCH also
-goes through the log, and returns a version.  EXEC carries that version, and does nothing if a
-watched key was modified since.  So both survive leader changes.
+machine. Nothing runs between them, and after a crash all or none have taken effect. WATCH also
+goes through the log, and returns a version. EXEC carries that version, and does nothing if a
+watched key was modified since. So both survive leader changes.
 
-KEYS, FLUSHDB and the like have their place in that step for the transaction's shard.  Other shards
+KEYS, FLUSHDB and the like have their place in that step for the transaction's shard. Other shards
 execute them after it, and so do commands that touch no data, like CLIENT.
 """
 
@@ -52,10 +52,10 @@ _NOT_HERE: Final = "ERR Command not allowed inside a transaction"
 
 
 def _one_shard(session: RedisSession, keys: Iterable[bytes], slots: Iterable[int] = ()) -> set[int]:
-    """The shards of these keys and slots: one or none.
+    """Return the set of shards that have these keys and slots, which has one member or none.
 
     Raises:
-        CommandError: there are more.
+        CommandError: they are in several shards.
     """
     shards = session.state.router.shard_of_slot
     numbers = {shards[slot_of(key)] for key in keys}.union(map(shards.__getitem__, slots))
@@ -65,15 +65,16 @@ def _one_shard(session: RedisSession, keys: Iterable[bytes], slots: Iterable[int
 
 
 def _awaited(later: DeferredReply, reply: Reply) -> Steps[Reply]:
+    """Wait in a job until `later` has the reply if `reply` is PENDING, and return the reply."""
     yield later if reply is PENDING else None
     return later.reply if reply is PENDING else reply
 
 
 class Transaction:
-    """The commands queued since MULTI.
+    """Queues a client's commands after MULTI, and runs them as one step of their shard at EXEC.
 
     Attributes:
-        failed: a command was refused; EXEC will be, too.
+        failed: True if a command was refused, so that EXEC will be refused too.
     """
 
     __slots__ = ("_bytes", "_data", "_is_alone", "_order", "_session", "_slots", "failed")
@@ -81,21 +82,23 @@ class Transaction:
     def __init__(self, session: RedisSession) -> None:
         self.failed = False
         self._session = session
-        #: Commands for the shard.
+        #: The commands that the shard will execute.
         self._data: list[list[bytes]] = []
         #: All commands in order: a local one, or None for the next one of `_data`.
         self._order: list[tuple[LocalCommand[RedisSession], list[bytes]] | None] = []
-        #: The slots of `_data`.  Their shard may be split before EXEC.
+        #: The slots of `_data`. Their shard may be split before EXEC.
         self._slots: set[int] = set()
         self._is_alone = False
         self._bytes = 0
 
     @property
     def command_count(self) -> int:
+        """Return the number of queued commands."""
         return len(self._order)
 
     @property
     def held_bytes(self) -> int:
+        """Return the memory that the queued commands use, for the limit of all clients."""
         return self._bytes
 
     def queue(
@@ -104,7 +107,7 @@ class Transaction:
         local: LocalCommand[RedisSession] | None,
         args: list[bytes],
     ) -> Reply:
-        """Queue a command whose arity was checked.
+        """Add a command whose arity was checked to the transaction, and return QUEUED.
 
         Raises:
             CommandError: it cannot be part of a transaction, or not of this one.
@@ -142,7 +145,7 @@ class Transaction:
         return "QUEUED"
 
     def execute(self, waiter: ReplyWaiter) -> Reply:
-        """The replies of all commands, PENDING or BLOCKED.
+        """Run the queued commands, and return the list of their replies, PENDING or BLOCKED.
 
         Raises:
             CommandError: the watched keys are in another shard.
@@ -164,6 +167,7 @@ class Transaction:
         return self._merge(reply, waiter) if reply.__class__ is list else reply
 
     def _merge(self, replies: list[Reply], waiter: ReplyWaiter) -> Reply:
+        """Run the local commands, and put their replies among those of the shard, in order."""
         if len(replies) == len(self._order):
             return replies
         left = iter(replies)
@@ -172,6 +176,7 @@ class Transaction:
     def _local(
         self, local: LocalCommand[RedisSession], args: list[bytes], waiter: ReplyWaiter
     ) -> Reply:
+        """Run one queued command that touches no data, and return its reply or error."""
         if local.run is unwatch:  # EXEC has already cleared the watches
             return OK
         run = wait_in_transaction if local.name == b"WAIT" else local.run
@@ -181,6 +186,7 @@ class Transaction:
             return error.reply
 
     def _job(self, steps: Steps[Reply], waiter: ReplyWaiter) -> Job:
+        """Run the steps of a transaction, and answer the waiter with their result or error."""
         try:
             reply = yield from steps
         except CommandError as error:
@@ -191,7 +197,7 @@ class Transaction:
         waiter.resolve(reply)
 
     def _steps(self, shard: int, shard_count: int, watched: dict[bytes, int]) -> Steps[Reply]:
-        """`execute`, when local commands are many, or may have to wait for shards."""
+        """Run the transaction in steps, when local commands are many or may wait for shards."""
         session = self._session
         if shard_count == 1:
             shard = 0
@@ -215,10 +221,8 @@ class Transaction:
         merged, left = [], iter(replies)
         size, most = 0, session.state.output_bytes_max
         for queued in self._order:
-            plan, later = (
-                plans.popleft(),
-                DeferredReply(),
-            )  # freeing all plans at once would take long
+            plan = plans.popleft()  # freeing all plans at once would take long
+            later = DeferredReply()
             if isinstance(plan, FanOut):
                 own = next(left) if shard in plan.shards else None
                 reply = plan.run(session, later, (shard, own), shard_count)
@@ -235,6 +239,7 @@ class Transaction:
     def _plan(
         self, local: LocalCommand[RedisSession], args: list[bytes]
     ) -> FanOut | ReplyError | None:
+        """Return what a queued local command asks of the shards, its error, or None."""
         try:
             return local.plan(self._session, args) if local.plan else None
         except CommandError as error:
@@ -242,14 +247,16 @@ class Transaction:
 
 
 def multi(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run MULTI: open a transaction, so that later commands are queued until EXEC."""
     if session.transaction is not None:
         raise CommandError("ERR MULTI calls can not be nested")
     session.transaction = Transaction(session)
-    session.settle_plain()
+    session.update_is_plain()
     return OK
 
 
 def exec_(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run EXEC: execute the open transaction, once all earlier WATCH commands are answered."""
     transaction = session.transaction
     if transaction is None:
         raise CommandError("ERR EXEC without MULTI")
@@ -267,6 +274,7 @@ def exec_(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
 
 
 def discard(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run DISCARD: drop the open transaction and the connection's watches."""
     if session.transaction is None:
         raise CommandError("ERR DISCARD without MULTI")
     if session.watches_in_flight:
@@ -276,12 +284,14 @@ def discard(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Re
 
 
 def _forget(session: RedisSession) -> None:
+    """Drop the session's transaction and watches."""
     session.transaction = None
     session.watched = {}
-    session.settle_plain()
+    session.update_is_plain()
 
 
 def unwatch(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run UNWATCH: forget the connection's watched keys, once earlier watches are answered."""
     if session.watches_in_flight:
         return BLOCKED
     session.watched = {}
@@ -289,6 +299,7 @@ def unwatch(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Re
 
 
 def watch(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run WATCH: register keys with their shard, so that EXEC fails if one is modified first."""
     if session.transaction is not None:
         raise CommandError("ERR WATCH inside MULTI is not allowed")
     keys = args[1:]
@@ -306,7 +317,7 @@ def watch(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
 
 
 def _watching(session: RedisSession, keys: list[bytes], reply: Reply) -> Reply:
-    """Record the version `reply` for the keys.  Keys already watched keep their older one."""
+    """Record the version `reply` for the keys. Keys already watched keep their older one."""
     session.watches_in_flight -= 1
     if reply.__class__ is not int:
         return reply

@@ -1,7 +1,7 @@
-"""A second implementation of the commands: simple and slow, on one key-value map.
+"""A simple and slow reference implementation of the store's commands, on one key-value map.
 
-The simulator compares every store with it after every entry, and every reply with its reply.
-`KeyModel` uses it to check that a history is linearizable.
+The simulator compares every store with this model after every entry, and every reply with the
+model's reply. `KeyModel` uses it to check that a history is linearizable.
 """
 
 from __future__ import annotations
@@ -16,24 +16,24 @@ from ringleader.runtime.base.replies import NULL_ARRAY, ReplyError
 from ringleader.sim.linearizability import Model
 
 NOT_INTEGER: Final = ReplyError("ERR value is not an integer or out of range")
-#: Before and after every place in a batch.
+#: The places before and after all commands of a batch.
 FIRST: Final = -1
 LAST: Final = 2**31
 
-#: (index of the entry, place in its batch): when something took effect.
+#: The point at which something took effect: the index of the entry, and the place in its batch.
 Position = tuple[int, int]
 
 
 @dataclass(slots=True)
 class ModelState:
-    """The contents of a store after an entry."""
+    """The time, values and expiries that a store must have after one log entry."""
 
     now: int
     data: dict[bytes, bytes]
     expires: dict[bytes, int]
 
     def read(self, args: Sequence[bytes], hidden: Sequence[bytes] = ()) -> Any:
-        """The reply to a read, as if the `hidden` keys did not exist."""
+        """Return the reply to a read of this state, as if the `hidden` keys did not exist."""
         view = StoreModel()
         view.now = self.now
         view.data = {key: value for key, value in self.data.items() if key not in hidden}
@@ -43,12 +43,14 @@ class ModelState:
 
 @dataclass(slots=True)
 class StoreModel:
-    """One copy of a shard.
+    """The reference model of one shard, which says what each command must do and return.
 
-    modified    where each key was last modified, expiry included.
-    armed       watched keys, and until when.
-    disarmed    where the watch on each key last ended.
-    expired     keys that expired in the last batch.
+    Attributes:
+        modified: the position at which each key or its expiry was last modified.
+        watched: the watched keys, each with the time at which its watch ends.
+        unwatched: the position at which the watch on each key last ended.
+        expired: the keys that expired in the last batch.
+        at: the position of the current command.
     """
 
     now: int = 0
@@ -72,10 +74,11 @@ class StoreModel:
             self.unwatched[key] = self.at
 
     def state(self) -> ModelState:
+        """Return a copy of the model's time, values and expiries."""
         return ModelState(self.now, dict(self.data), dict(self.expires))
 
     def watches(self, key: bytes, since: Position) -> bool:
-        """Whether a key has been watched without a break, and not modified, since then."""
+        """Return whether a key has been watched without a break, and unmodified, since then."""
         return (
             key in self.watched
             and self.modified.get(key, (0, 0)) < since
@@ -85,11 +88,12 @@ class StoreModel:
     # --- commands ------------------------------------------------------------------------------
 
     def run(self, args: Sequence[bytes]) -> Any:
+        """Execute one command on the model, and return its reply."""
         run = getattr(self, "_" + args[0].decode().lower())
         return run(*args[1:])
 
     def exec(self, watched: Sequence[tuple[bytes, Position]], commands: Any) -> Any:
-        """Run EXEC. `watched` has each key with the position of its WATCH."""
+        """Run a transaction's commands, unless a watched key changed after its WATCH's position."""
         if not all(self.watches(key, since) for key, since in watched):
             return NULL_ARRAY
         return [self.run(args) for args in commands]
@@ -171,7 +175,7 @@ class StoreModel:
 
 
 def plain(name: bytes, reply: Any) -> Any:
-    """A reply in the form for histories, without the parts that depend on a clock."""
+    """Return a reply in the form for histories, without the parts that depend on a clock."""
     if name == b"PTTL" and isinstance(reply, int):
         return min(reply, 0)
     return tuple(reply) if isinstance(reply, list) else reply
@@ -184,7 +188,7 @@ _KEY: Final = b"k"
 
 
 class KeyModel(Model):
-    """One key, as a client sees it.  An expiry is a call of its own.
+    """The sequential model of one key for the linearizability checker. An expiry is a call too.
 
     (b"expire",)            True if the key existed with a TTL, and has now expired
     (name, ...)             a command without its key
@@ -194,23 +198,26 @@ class KeyModel(Model):
     initial: KeyState = (None, False)
 
     def apply(self, state: KeyState, call: Any) -> tuple[KeyState, Any]:
+        """Return the key's state after a call, and the result that the call must have."""
         return _apply(state, call)
 
     def is_read(self, call: Any, result: Any) -> bool:
+        """Return whether a call leaves the key unchanged, as GET and PTTL do."""
         return call[0] in (b"GET", b"PTTL")
 
 
 @lru_cache(maxsize=100_000)
 def _apply(state: KeyState, call: Any) -> tuple[KeyState, Any]:
+    """Run a call on a model that holds only this key, and return the new state and the result."""
     value, expires = state
     if call[0] == b"expire":
         return ((None, False), True) if expires else (state, False)
-    mirror = StoreModel()
+    model = StoreModel()
     if value is not None:
-        mirror.data[_KEY] = value
+        model.data[_KEY] = value
         if expires:
-            mirror.expires[_KEY] = _FAR
+            model.expires[_KEY] = _FAR
     calls = call[1:] if call[0] == b"EXEC" else (call,)
-    replies = [plain(name, mirror.run((name, _KEY, *rest))) for name, *rest in calls]
+    replies = [plain(name, model.run((name, _KEY, *rest))) for name, *rest in calls]
     result = tuple(replies) if call[0] == b"EXEC" else replies[0]
-    return (mirror.data.get(_KEY), _KEY in mirror.expires), result
+    return (model.data.get(_KEY), _KEY in model.expires), result
