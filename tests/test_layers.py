@@ -83,22 +83,6 @@ MAY_IMPORT: dict[str, set[str]] = {
     "__main__": {"cli"},
     "__init__": {"placement"},
 }
-#: Imports that still go the wrong way, as (importing module, imported layer). None may be added.
-UPWARD = {
-    ("runtime.address_change", "node"),
-    ("runtime.admission", "services.locks.hosting"),
-    ("runtime.agent_host", "services.store.machine"),
-    ("runtime.membership.map.interfaces", "services.store"),
-    ("runtime.membership.moves.coordinator", "runtime.membership"),
-    ("runtime.membership.split", "services.store"),
-    ("runtime.membership.split", "services.store.machine"),
-    ("runtime.peers.connections", "services.locks.hosting"),
-    ("runtime.refetch_wait", "node"),
-    ("runtime.refetch_wait", "services.locks.hosting"),
-    ("runtime.registry", "services.locks.hosting"),
-    ("runtime.registry", "services.store"),
-    ("runtime.registry", "services.store.machine"),
-}
 #: What each folder or module may import from outside the standard library. The default is NumPy.
 OUTSIDE: dict[str, set[str]] = {
     "_native": {"numpy", "typing_extensions"},  # stubs: no run-time import
@@ -133,6 +117,8 @@ KNOW_CORES = (
     "runtime/membership/",
     "runtime/registry.py",
     "services/store/split_log.py",
+    "services/store/service.py",
+    "services/store/splitter.py",
     "sim/",
 )
 LINES_MAX = 800
@@ -194,7 +180,6 @@ def test_python_imports_go_one_way(path: Path) -> None:
     layer = longest_prefix(own, MAY_IMPORT)
     assert layer, f"{own} is in no layer: name it in MAY_IMPORT"
     allowed = MAY_IMPORT[layer] | {layer, "errors", "limits"}
-    allowed |= {target for name, target in UPWARD if f"ringleader.{name}" == own}
     outside = OUTSIDE.get(longest_prefix(own, OUTSIDE), {"numpy"})
     for module in sorted(imports(path)):
         top = module.partition(".")[0]

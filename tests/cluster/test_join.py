@@ -20,7 +20,7 @@ from support.certificates import Authority
 from support.ports import free_ports
 
 from ringleader.cli.app import app
-from ringleader.runtime.agent_host import MARK
+from ringleader.runtime.agent_host import PREFIX
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.parse import load_config
 from ringleader.runtime.membership import standalone
@@ -161,7 +161,7 @@ def test_an_old_coordinator_is_not_obeyed(one: Growing) -> None:
     answers: list[messages.MoveOrderReply] = []
 
     def hear(peer: str, data: bytes) -> None:
-        if data.startswith(MARK) and isinstance(
+        if data.startswith(PREFIX) and isinstance(
             seen := messages.decode(data[1:]), messages.MoveOrderReply
         ):
             answers.append(seen)
@@ -169,7 +169,7 @@ def test_an_old_coordinator_is_not_obeyed(one: Growing) -> None:
     async def coordinate(peers: Peers) -> None:
         def order(epoch: int, term: int) -> None:
             message = messages.MoveOrder(0, epoch, term, Move(None, ReplicaDescriptor(name, 99)))
-            peers.send_data("eu-1", MARK + messages.encode(message))
+            peers.send_data("eu-1", PREFIX + messages.encode(message))
             peers.flush()
 
         async def look() -> messages.MoveOrderReply:

@@ -20,7 +20,7 @@ from ringleader.consensus.driver import Outcome
 from ringleader.consensus.membership import Membership
 from ringleader.consensus.ready import HardState, Ready
 from ringleader.errors import IdentityError, LogDamagedError, SettingError, StorageError
-from ringleader.node.node import Node, encode_claims
+from ringleader.node.node import Node, replicated_services
 from ringleader.runtime.base.replies import pack
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
@@ -28,6 +28,7 @@ from ringleader.runtime.datadir import checksummed, identity
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
+from ringleader.runtime.groups.claims import encode_claims
 from ringleader.runtime.groups.rejoin import DONE, JOIN, LEAVE, WAIT
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.refetch_wait import RefetchWaiter
@@ -65,7 +66,7 @@ def config(nodes: int = 3, consensus: str = "raft") -> ClusterConfig:
     )
 
 
-class Life:
+class Boot:
     """One start of node n1, without a network: what it would be, or why it refuses."""
 
     def __init__(self, directory: Path, *, refetch: bool = False, nodes: int = 3) -> None:
@@ -76,7 +77,7 @@ class Life:
         self.shards: dict[int, tuple[set[str], int]] = {}
         self.asks: list[tuple[int, bytes]] = []
 
-    def run(self, then: Callable[[Node], None] = lambda _: None) -> Life:
+    def run(self, then: Callable[[Node], None] = lambda _: None) -> Boot:
         async def begin() -> None:
             node = Node(
                 config(self.nodes),
@@ -89,7 +90,7 @@ class Life:
                 for shard in node.shards:
                     voters = {str(name) for name in shard.core.membership.voters}
                     self.shards[shard.number] = (voters, shard.core.term)
-                self.asks = [(each.number, each.wish) for each in node.admission._rejoining]
+                self.asks = [(each.number, each.action) for each in node.admission.premap.rejoins]
                 then(node)
             finally:
                 node.disk.close()
@@ -119,7 +120,7 @@ def promise(node: Node) -> None:
 def used(tmp_path: Path) -> Path:
     """A directory of a node that has promised something."""
     directory = tmp_path / "n1"
-    Life(directory).run(promise)
+    Boot(directory).run(promise)
     return directory
 
 
@@ -146,12 +147,12 @@ def zero(log: Path) -> None:
 
 @pytest.mark.parametrize("lose", [lose_directory, lose_files, zero])
 def test_a_log_that_is_gone_is_not_a_new_one(used: Path, lose: Callable[[Path], None]) -> None:
-    assert Life(used).run().shards[0] == ({"n1", "n2", "n3"}, TERM)
+    assert Boot(used).run().shards[0] == ({"n1", "n2", "n3"}, TERM)
     lose(used / "log")
     for _ in range(2):
         with pytest.raises(LogDamagedError, match=r"n1/log: .*--refetch"):
-            Life(used).run()
-    again = Life(used, refetch=True).run()
+            Boot(used).run()
+    again = Boot(used, refetch=True).run()
     assert again.shards == {}
     assert again.asks == [(0, LEAVE), (1, LEAVE)]
 
@@ -168,11 +169,11 @@ def test_a_first_start_that_ended_early_is_begun_again(
     with monkeypatch.context() as patch:
         patch.setattr(identity, "record_log", dies)
         with pytest.raises(KeyboardInterrupt):
-            Life(directory).run()
+            Boot(directory).run()
     zero(directory / "log")
-    Life(directory).run(promise)
+    Boot(directory).run(promise)
     assert identity.log_incarnation(directory) == 0
-    assert Life(directory).run().shards[1][1] == TERM
+    assert Boot(directory).run().shards[1][1] == TERM
 
 
 def test_what_cannot_be_put_on_record_is_not_begun(
@@ -187,11 +188,11 @@ def test_what_cannot_be_put_on_record_is_not_begun(
 
     monkeypatch.setattr(checksummed, "write", full)
     with pytest.raises(OSError, match="No space left"):
-        Life(tmp_path / "n1").run(promise)
+        Boot(tmp_path / "n1").run(promise)
 
 
 def test_the_log_of_another_layout_is_refused(used: Path) -> None:
-    """Also where its identity was made anew around it."""
+    """Also where its identity was made again around it."""
     (used / "identity.json").unlink()
     kept = used.with_name("kept")
     used.rename(kept)
@@ -218,7 +219,7 @@ def test_a_full_disk_is_no_reason_to_give_a_log_up(
 
     monkeypatch.setattr(Directory, "settle", full)
     with pytest.raises(StorageError, match="free some space") as raised:
-        Life(used).run()
+        Boot(used).run()
     assert "refetch" not in str(raised.value)
 
 
@@ -227,24 +228,24 @@ def test_a_newer_log_is_no_reason_to_give_it_up(
 ) -> None:
     monkeypatch.setattr(layout, "FORMAT_VERSION", layout.VERSION_SHARED - 1)
     with pytest.raises(StorageError, match=r"n1/log: .*upgrade it") as raised:
-        Life(used).run()
+        Boot(used).run()
     assert "refetch" not in str(raised.value)
 
 
 def test_with_nobody_to_fetch_from_a_backup_is_advised(tmp_path: Path) -> None:
     directory = tmp_path / "n1"
-    Life(directory, nodes=1).run()
+    Boot(directory, nodes=1).run()
     zero(directory / "log")
     with pytest.raises(LogDamagedError, match="from a backup") as raised:
-        Life(directory, nodes=1).run()
+        Boot(directory, nodes=1).run()
     assert "--refetch" not in str(raised.value)
     before = {path.name for path in directory.iterdir()}
     with pytest.raises(SettingError, match="from a backup"):
-        Life(directory, nodes=1, refetch=True).run()
+        Boot(directory, nodes=1, refetch=True).run()
     assert {path.name for path in directory.iterdir()} == before
 
 
-# --- fetching anew ----------------------------------------------------------------------------
+# --- refetching -------------------------------------------------------------------------------
 
 
 class Killed(BaseException):
@@ -276,37 +277,37 @@ def killed_at(monkeypatch: pytest.MonkeyPatch, step: int, is_before: bool) -> No
 
 @pytest.mark.parametrize("is_before", [True, False], ids=["before", "after"])
 @pytest.mark.parametrize("step", range(1, 5))
-def test_a_node_that_is_killed_while_it_begins_anew_forgets_nothing(
+def test_a_node_that_is_killed_while_it_begins_a_refetch_forgets_nothing(
     used: Path, monkeypatch: pytest.MonkeyPatch, step: int, is_before: bool
 ) -> None:
     with monkeypatch.context() as patch:
         killed_at(patch, step, is_before)
         with pytest.raises(Killed):
-            Life(used, refetch=True).run()
+            Boot(used, refetch=True).run()
     # It is started again without the option, as by systemd.
-    again = Life(used).run()
+    again = Boot(used).run()
     assert not again.forgot
     if not again.shards:
         assert again.asks == [(0, LEAVE), (1, LEAVE)]
         (kept,) = used.glob("log.replaced-*")
         assert list(kept.glob("*.log"))
     # And once more with it: a log of its own each time.
-    last = Life(used, refetch=True).run()
+    last = Boot(used, refetch=True).run()
     assert last.asks == [(0, LEAVE), (1, LEAVE)]
     assert last.shards == {}
 
 
 @pytest.mark.parametrize("is_before", [True, False], ids=["before", "after"])
 @pytest.mark.parametrize("step", range(1, 7))
-def test_a_node_whose_disk_is_gone_is_killed_while_it_begins_anew(
+def test_a_node_whose_disk_is_gone_is_killed_while_it_begins_a_refetch(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: int, is_before: bool
 ) -> None:
     with monkeypatch.context() as patch, contextlib.suppress(Killed):
         killed_at(patch, step, is_before)
-        Life(tmp_path / "n1", refetch=True).run()
-    again = Life(tmp_path / "n1").run()
+        Boot(tmp_path / "n1", refetch=True).run()
+    again = Boot(tmp_path / "n1").run()
     assert again.shards == {}, "it votes in none before it was removed, or others vouched for it"
-    last = Life(tmp_path / "n1", refetch=True).run()
+    last = Boot(tmp_path / "n1", refetch=True).run()
     assert last.asks == [(0, LEAVE), (1, LEAVE)]
     assert last.shards == {}
 
@@ -316,7 +317,7 @@ def test_names_of_logs_that_were_put_aside_differ(
 ) -> None:
     monkeypatch.setattr(time, "gmtime", lambda: time.struct_time((2026,) + (1,) * 8))
     for _ in range(3):
-        Life(used, refetch=True).run()
+        Boot(used, refetch=True).run()
     names = sorted(path.name for path in used.glob("log.replaced-*"))
     assert names == [f"log.replaced-20260101T010101Z{end}" for end in ("", "-2", "-3")]
     assert Refetch(used).incarnation == 3
@@ -326,7 +327,7 @@ def test_a_node_that_fetches_says_whom_it_waits_for(used: Path) -> None:
     def look(node: Node) -> None:
         assert "of shard 0, 1 (down or without data: n2, n3)" in str(node.waiting)
 
-    Life(used, refetch=True).run(look)
+    Boot(used, refetch=True).run(look)
 
 
 @pytest.mark.parametrize(("nodes", "needed"), [(2, 1), (3, 2), (4, 3), (5, 3)])
@@ -338,7 +339,7 @@ def test_how_many_others_a_refetch_needs(nodes: int, needed: int) -> None:
 
 def test_a_log_is_kept_until_every_shard_has_a_leader(used: Path, tmp_path: Path) -> None:
     async def begins(directory: Path) -> list[bool]:
-        waiter = RefetchWaiter(config(), "n1", directory)
+        waiter = RefetchWaiter(config(), "n1", directory, replicated_services())
         waiter.peers.has_data = lambda peer_name: True  # type: ignore[method-assign]
         found = []
         for claims in ([], [(0, TERM)], [(0, TERM), (1, TERM)]):
@@ -352,7 +353,7 @@ def test_a_log_is_kept_until_every_shard_has_a_leader(used: Path, tmp_path: Path
 
 def test_a_log_is_kept_while_the_other_stops_or_has_failed(tmp_path: Path) -> None:
     async def look() -> None:
-        waiter = RefetchWaiter(config(2), "n1", tmp_path / "n1")
+        waiter = RefetchWaiter(config(2), "n1", tmp_path / "n1", replicated_services())
         waiter.has_log, peers = True, waiter.peers
         peers.has_data = lambda peer_name: True  # type: ignore[method-assign]
         assert waiter.waiting is None
@@ -367,55 +368,55 @@ def test_a_log_is_kept_while_the_other_stops_or_has_failed(tmp_path: Path) -> No
 
 def test_no_way_back_is_promised_once_the_log_is_gone(used: Path) -> None:
     async def waiting() -> str:
-        return str(RefetchWaiter(config(), "n1", used).waiting)
+        return str(RefetchWaiter(config(), "n1", used, replicated_services()).waiting)
 
     assert "To go back" in asyncio.run(waiting())
-    Life(used, refetch=True).run(lambda node: None)
+    Boot(used, refetch=True).run(lambda node: None)
     assert "unfinished" in asyncio.run(waiting())
 
 
 def test_shards_that_are_back_stay_back(used: Path) -> None:
     def joined(node: Node) -> None:
-        node.admission._on_joined(0)
+        node.admission._on_rebuilt(0)
 
-    Life(used, refetch=True).run(joined)
-    later = Life(used).run()
+    Boot(used, refetch=True).run(joined)
+    later = Boot(used).run()
     assert later.asks == [(1, LEAVE)]
     lose_files(used / "log")
     with pytest.raises(LogDamagedError, match="--refetch"):
-        Life(used).run()
+        Boot(used).run()
 
 
 @pytest.mark.parametrize("content", [b"", b"{}", b"[]", b'{"incarnation": 5, "shards": []}'])
-def test_a_damaged_record_is_made_anew_as_advised(used: Path, content: bytes) -> None:
-    Life(used, refetch=True).run()
+def test_a_damaged_record_is_made_again_as_advised(used: Path, content: bytes) -> None:
+    Boot(used, refetch=True).run()
     path = used / "refetch.json"
     path.write_bytes(content)
     with pytest.raises(IdentityError, match=r"refetch\.json: damaged; start .*--refetch"):
-        Life(used).run()
-    assert Life(used, refetch=True).run().asks == [(0, LEAVE), (1, LEAVE)]
-    assert Refetch(used).incarnation == 2, "no two lives have one"
+        Boot(used).run()
+    assert Boot(used, refetch=True).run().asks == [(0, LEAVE), (1, LEAVE)]
+    assert Refetch(used).incarnation == 2, "no two refetches share one"
 
 
 def test_a_record_of_the_past_is_refused(used: Path) -> None:
-    Life(used, refetch=True).run()
+    Boot(used, refetch=True).run()
     path = used / "refetch.json"
     older = path.read_bytes()
-    Life(used, refetch=True).run()
+    Boot(used, refetch=True).run()
     path.write_bytes(older)
     with pytest.raises(IdentityError, match="older than the log"):
-        Life(used).run()
+        Boot(used).run()
     path.unlink()
     with pytest.raises(IdentityError, match="missing"):
-        Life(used).run()
-    Life(used, refetch=True).run()
+        Boot(used).run()
+    Boot(used, refetch=True).run()
     assert Refetch(used).incarnation == 3
     fields = json.loads(path.read_text("utf-8"))
     del fields["check"]
     checksummed.write(path, {**fields, "format": 2})
     for refetch in (False, True):
         with pytest.raises(IdentityError, match="has format 2"):
-            Life(used, refetch=refetch).run()
+            Boot(used, refetch=refetch).run()
 
 
 def test_nothing_is_written_before_it_is_clear_that_nobody_uses_the_log(used: Path) -> None:
@@ -424,12 +425,12 @@ def test_nothing_is_written_before_it_is_clear_that_nobody_uses_the_log(used: Pa
         Directory(used / "log", segment_bytes=0),
         pytest.raises(StorageError, match="another process"),
     ):
-        Life(used, refetch=True).run()
+        Boot(used, refetch=True).run()
     assert sorted(path.name for path in used.iterdir()) == before
     # And the disk that may be the reason for it all is not written to.
     spare = used / "log" / "spare"
     spare.unlink(missing_ok=True)
-    Life(used, refetch=True).run()
+    Boot(used, refetch=True).run()
     (kept,) = used.glob("log.replaced-*")
     assert not (kept / "spare").exists()
 
@@ -462,14 +463,14 @@ class FakeShard:
         self.reads.append(done)
 
 
-@pytest.mark.parametrize("wish", [LEAVE, JOIN])
-def test_a_leader_answers_when_a_quorum_still_follows_it(wish: bytes) -> None:
+@pytest.mark.parametrize("action", [LEAVE, JOIN])
+def test_a_leader_answers_when_a_quorum_still_follows_it(action: bytes) -> None:
     shard = FakeShard()
-    name = "n3" if wish == LEAVE else "n1"
+    name = "n3" if action == LEAVE else "n1"
     said: list[PeerResponse] = []
 
     def ask(who: str = name) -> None:
-        request = PeerRequest(5, 0, "write", [wish], 1000)
+        request = PeerRequest(5, 0, "write", [action], 1000)
         rejoin.serve(shard, ["n1", "n2", "n3"], who, request, said.append)  # type: ignore[arg-type]
 
     ask()
@@ -527,7 +528,7 @@ def test_a_turn_does_all_its_steps_whatever_one_of_them_raises(tmp_path: Path) -
         node.disk.poll = step("disk")  # type: ignore[method-assign, assignment]
         node._on_disk()
 
-    Life(tmp_path / "n1").run(fails)
+    Boot(tmp_path / "n1").run(fails)
     # The followers have the longer way: theirs leaves before the disk here is asked.
     assert said == ["disk", "first", "second", "peers", "log", "peers", "clients"]
     assert len(messages) == 7
@@ -548,7 +549,7 @@ def test_what_goes_wrong_in_the_log_is_said(tmp_path: Path) -> None:
         assert node.wal.failed is not None
         assert "MemoryError" in str(node.failed)
 
-    Life(tmp_path / "n1").run(fails)
+    Boot(tmp_path / "n1").run(fails)
 
 
 def test_a_shard_that_takes_no_snapshots_is_told_once(used: Path) -> None:
@@ -562,10 +563,10 @@ def test_a_shard_that_takes_no_snapshots_is_told_once(used: Path) -> None:
         node.logger = Loud()  # type: ignore[assignment]
         node.shards[0].driver.failed = ValueError("its machine")
         for _ in range(3):
-            node._on_pressure(0)
-            node._on_pressure(1)
+            node._on_log_pressure(0)
+            node._on_log_pressure(1)
 
-    Life(used).run(press)
+    Boot(used).run(press)
     assert said == [{"shard": 0}]
 
 
@@ -576,12 +577,12 @@ def test_a_cluster_of_before_goes_on_without_protected_mode(tmp_path: Path) -> N
     def look(node: Node) -> None:
         protected.append(node.server.settings.is_protected())
 
-    Life(tmp_path / "n1").run(look)
-    Life(tmp_path / "n1", refetch=True).run(look)
+    Boot(tmp_path / "n1").run(look)
+    Boot(tmp_path / "n1", refetch=True).run(look)
     fields = identity.read(tmp_path / "n1")
     made_before = {name: fields[name] for name in fields if name not in ("made_at", "check")}
     checksummed.write(tmp_path / "n1" / identity.FILE_NAME, made_before)
-    Life(tmp_path / "n1").run(look)
+    Boot(tmp_path / "n1").run(look)
     assert protected == [True, True, False]
 
 
@@ -589,7 +590,7 @@ def test_a_cluster_of_before_stays_one_when_all_its_disks_are_new(tmp_path: Path
     """The last directory that was made by the first release may be gone one day."""
     protected: list[bool] = []
 
-    def life(**peer: Any) -> Callable[[Node], None]:
+    def boot(**peer: Any) -> Callable[[Node], None]:
         def run(node: Node) -> None:
             node.peers.abouts = lambda: {"n2": About(**peer)}  # type: ignore[method-assign]
             node._on_peer("n2", True)
@@ -598,8 +599,8 @@ def test_a_cluster_of_before_stays_one_when_all_its_disks_are_new(tmp_path: Path
 
         return run
 
-    Life(tmp_path / "n1", refetch=True).run(life(knows=2, refetched=True))
-    Life(tmp_path / "n1").run(life(knows=2))
-    Life(tmp_path / "n1").run(life(knows=2, refetched=True))
+    Boot(tmp_path / "n1", refetch=True).run(boot(knows=2, refetched=True))
+    Boot(tmp_path / "n1").run(boot(knows=2))
+    Boot(tmp_path / "n1").run(boot(knows=2, refetched=True))
     assert protected == [True, False, False]
     assert identity.level(tmp_path / "n1").is_old, "so it tells others"

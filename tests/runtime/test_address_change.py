@@ -24,7 +24,7 @@ from support.ports import free_ports
 from ringleader.cli.app import app
 from ringleader.errors import IdentityError
 from ringleader.node import serve
-from ringleader.node.node import Node
+from ringleader.node.node import Node, replicated_services
 from ringleader.runtime import address_change
 from ringleader.runtime.config import node_file
 from ringleader.runtime.config.cluster import ClusterConfig, Tls
@@ -108,7 +108,9 @@ def grown(tmp_path: Path) -> Iterator[Grown]:
 async def waiting(config: ClusterConfig, directory: Path, stop: asyncio.Event) -> tuple[Any, str]:
     """Start n1 until it waits.  Returns the task and the reason that it logs."""
     logger = Mock()
-    task = asyncio.create_task(address_change.wait(config, "n1", directory, logger, stop))
+    task = asyncio.create_task(
+        address_change.wait(config, "n1", directory, logger, replicated_services, stop)
+    )
     while not logger.warning.called:
         assert not task.done(), task.result()
         await asyncio.sleep(0.01)

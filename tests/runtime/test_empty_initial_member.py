@@ -61,14 +61,14 @@ def test_an_only_replica_begins_empty_only_by_a_map_with_the_new_disk(tmp_path: 
             assert node.waiting is None
         async with life(config, tmp_path) as node:
             await settle(node)
-            assert not node.groups.running
+            assert not node.registry.running
             node.agent_host.agent.adopt(map_of(config, b"o" * 16, 1))
             await settle(node)
-            assert not node.groups.running
+            assert not node.registry.running
         async with life(config, tmp_path) as node:
             node.agent_host.agent.adopt(map_of(config, node.admission.disks.id, 2))
             await settle(node)
-            assert list(node.groups.running) == [it.number for it in config.layout.of("n1")]
+            assert list(node.registry.running) == [it.number for it in config.layout.of("n1")]
             assert identity.STATE not in identity.read(tmp_path)
 
     asyncio.run(test())

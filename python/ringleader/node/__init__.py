@@ -1,11 +1,9 @@
-"""A node of the replicated store: one consensus group per shard, served to any Redis client.
+"""The server process of the store and the lock service, and the tools around it.
 
-    redis/      clients: sockets, sessions, commands
-    shards/     consensus groups, and routing of commands to their leaders
-    store/      the replicated state machine: keys, values and the commands on them
-    peers/      connections between nodes
-    cluster/    the cluster file, and what a node knows about its cluster
-    monitor/    health, metrics, logs, the status of all nodes
-
-`node` assembles these parts; `serve` runs a node as a process.
+node        registers the services with a `Runtime`
+serve       runs a node as a process: signals, logging and the garbage collector
+reload      applies new certificates, passwords and the log level on SIGHUP
+backup/     writes, checks and restores backups
+console/    the web console
+local       runs a cluster of child processes on one machine
 """

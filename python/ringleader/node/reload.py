@@ -70,7 +70,7 @@ class Reloader:
         logs.set_level(config.log_level)
         for words in certificate.advice:
             logger.warning("advice on the cluster file", advice=words)
-        node.agent_host.advise(config)
+        node.agent_host.warn_of_ignored_settings(config)
         others = _other_changes(self._first, config)
         if node.config.epoch:
             others = [name for name in others if name not in _MAPPED]

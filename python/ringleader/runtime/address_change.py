@@ -1,7 +1,8 @@
-"""What a node's process does about a new address: it waits, or it starts again there.
+"""Handles a node that finds itself at a new address: it waits, or it restarts there.
 
-`elastic.relocation` has the rules.  A node that waits opens no log and serves no client, and it
-dials only a node that has dialled it.
+A data directory at a new address may be a copy, which must not reach the nodes of its original.
+`map.relocation` has the rules. A node that waits opens no log and serves no client, and it dials
+only a node that has dialled it.
 """
 
 from __future__ import annotations
@@ -9,13 +10,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import shlex
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 from ringleader.errors import RingleaderError
-from ringleader.node.node import Node
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.datadir import addresses, disks, identity
@@ -27,10 +27,12 @@ from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.refetch_wait import RefetchWaiter
+from ringleader.runtime.runtime import Runtime
+from ringleader.runtime.service import Service
 from ringleader.runtime.start import listen
 from ringleader.storage.directory import locked
 
-#: How long a node waits for the disk to take the map with its new address.
+#: The seconds that a node waits until the map with its new address is on its disk.
 SAVE_S_MAX: Final = 10.0
 _IF_A_COPY: Final = (
     "if this is a copy, it still has the keys of its original: stop it, and run "
@@ -38,13 +40,14 @@ _IF_A_COPY: Final = (
 )
 
 
-class _Waiting(RefetchWaiter):
-    """A node that only listens, for the reason `why`."""
+class _AddressWaiter(RefetchWaiter):
+    """A node that opens no log and only listens to its peers, for the reason in `why`."""
 
     why = ""
 
     @property
     def waiting(self) -> str:
+        """The reason why the node waits at its new address, with the remedies."""
         return self.why
 
 
@@ -53,13 +56,14 @@ async def wait(
     name: str,
     directory: Path,
     logger: Logger,
+    make_services: Callable[[], Sequence[Service]],
     stop: asyncio.Event,
     *,
     refetch: bool = False,
 ) -> bool:
-    """Wait until the node is known to be no copy that could reach its original.
+    """Wait until the node is known not to be a copy that could reach its original cluster.
 
-    Returns False if `stop` came first.  Raises as `Node`.
+    Return False if `stop` came first. The errors are those of `Runtime`.
     """
     if not (directory / identity.FILE_NAME).exists():
         return True
@@ -67,7 +71,7 @@ async def wait(
     settings().check_identity(directory, name)
     map = stored_map(directory, refetch=refetch)
     if map is None and identity.read(directory).get(identity.STATE) == disks.NEW:
-        return True  # it has never taken part in a cluster
+        return True  # it has never voted in a cluster
     while not stop.is_set():
         config, known = settings(), addresses.read(directory)
         now = relocation.addresses_of(config.nodes)
@@ -75,17 +79,24 @@ async def wait(
             if (map or known.used) and not relocation.unchanged(now, known, map):
                 logger.warning("all nodes have new addresses", advice=_IF_A_COPY)
             return True
-        node = _Waiting(written, name, directory)
-        node.why = explained(written, config, name, directory, map, awaited)
+        node = _AddressWaiter(written, name, directory, make_services())
+        node.why = explain(written, config, name, directory, map, awaited)
         if await _listen(node, directory, awaited, logger, stop):
             return True
     return False
 
 
 async def _listen(
-    node: _Waiting, directory: Path, awaited: Sequence[str], logger: Logger, stop: asyncio.Event
+    node: _AddressWaiter,
+    directory: Path,
+    awaited: Sequence[str],
+    logger: Logger,
+    stop: asyncio.Event,
 ) -> bool:
-    """Return True when one of these peers dials, and False after `readdress` or at a stop."""
+    """Listen until an awaited peer dials this node, and return True then.
+
+    Return False if `stop` is set, or if `ringleader readdress` has changed the recorded addresses.
+    """
     own, peers = node.own, node.peers
     peers.only_dials_back = True
     health = HealthServer(node.status, Metrics(node.status).page)
@@ -108,7 +119,7 @@ async def _listen(
     return False
 
 
-def explained(
+def explain(
     written: ClusterConfig,
     config: ClusterConfig,
     name: str,
@@ -116,7 +127,7 @@ def explained(
     map: ClusterMap | None,
     awaited: Sequence[str],
 ) -> str:
-    """Say why a node waits, with the command for a move and the command for a copy."""
+    """Return why a node waits at a new address, with the commands for a move and for a copy."""
     move = ["ringleader", "readdress", "--dir", str(directory)]
     for node in config.nodes:
         if node.name not in awaited:
@@ -129,67 +140,72 @@ def explained(
         copy += ["--from-dir", str(directory)]
     return (
         f"{name} has a new address, but this directory knows no new one for {listed(awaited)}, so "
-        "it may be a copy.  If it is a copy, stop it, and run "
-        f"`{shlex.join(copy)}`.  If it has moved, run `{shlex.join(move)}`, with every other "
-        "node that has moved added, and repeat that with the directory of each node.  It also "
+        "it may be a copy. If it is a copy, stop it, and run "
+        f"`{shlex.join(copy)}`. If it has moved, run `{shlex.join(move)}`, with every other "
+        "node that has moved added, and repeat that with the directory of each node. It also "
         "starts when a node at an old address dials it: restart one with the edited cluster file, "
         "or give the running nodes the new address with `ringleader cluster set`"
     )
 
 
-def advice(node: Node) -> str:
-    """Say what to do if a node cannot listen because it has moved, or is a copy."""
-    move = shlex.join(["ringleader", "readdress", "--dir", str(node.directory), node.name])
+def advice(runtime: Runtime) -> str:
+    """Return the remedy for a node that cannot listen because it has moved or is a copy."""
+    move = shlex.join(["ringleader", "readdress", "--dir", str(runtime.directory), runtime.name])
     return (
-        f"If the node has moved, run `{move} host=...`, or see `ringleader readdress --help`.  If "
+        f"If the node has moved, run `{move} host=...`, or see `ringleader readdress --help`. If "
         "it is a copy, see `ringleader fork --help`"
     )
 
 
-def record(node: Node) -> None:
-    """Record the place where a node has started.  A copy that cannot listen must not get here."""
-    used = relocation.addresses_of(node.config.nodes)
+def record(runtime: Runtime) -> None:
+    """Record the addresses and the directory's inode with which a node has started.
+
+    Call this only after its ports are open, so that a copy that cannot listen stays recognizable.
+    """
+    used = relocation.addresses_of(runtime.config.nodes)
     try:
-        inode = node.directory.stat().st_ino
-        addresses.update(node.directory, used=used, inode=inode, is_waiting=False)
+        inode = runtime.directory.stat().st_ino
+        addresses.update(runtime.directory, used=used, inode=inode, is_waiting=False)
     except OSError as error:  # a node must start on a full disk, so that keys can be deleted
-        node.logger.warning("cannot save the addresses", why=str(error))
+        runtime.logger.warning("cannot save the addresses", why=str(error))
 
 
-async def until_missed_change(node: Node) -> bool:
-    """Return True once the node has learnt an address that was set while it was down.
+async def until_missed_change(runtime: Runtime) -> bool:
+    """Return True once the node has learnt of an address that was set while it was down.
 
-    It never returns if the node catches up with the cluster map and keeps its address.  A later
+    This never returns if the node catches up with the cluster map and keeps its address. A later
     change waits for the operator's restart.
     """
-    liveness = node.agent_host.agent.liveness
-    while not await has_saved_new_address(node):
+    liveness = runtime.agent_host.agent.liveness
+    while not await has_saved_new_address(runtime):
         report = liveness.reports.get(liveness.coordinator() or "")
-        is_current = report is not None and report.epoch <= node.config.epoch
-        if (is_current or not node.config.epoch) and not _has_new_address(node):
+        is_current = report is not None and report.epoch <= runtime.config.epoch
+        if (is_current or not runtime.config.epoch) and not _has_new_address(runtime):
             await asyncio.Event().wait()
         await asyncio.sleep(agent.PERIOD_S)
     return True
 
 
-async def has_saved_new_address(node: Node) -> bool:
-    """Return whether the node's map gives it another address, once that map is on its disk."""
+async def has_saved_new_address(runtime: Runtime) -> bool:
+    """Return whether the cluster map gives the node another address, once that map is saved."""
     for _ in range(round(SAVE_S_MAX / agent.PERIOD_S)):
-        if not _has_new_address(node):
+        if not _has_new_address(runtime):
             break
         with contextlib.suppress(OSError, RingleaderError):
             saved = await asyncio.to_thread(
-                config_at_start, node.admission.written, node.name, node.directory
+                config_at_start, runtime.admission.written, runtime.name, runtime.directory
             )
-            if _address(saved.node(node.name)) != _address(node.own):
+            if _address(saved.node(runtime.name)) != _address(runtime.own):
                 return True
         await asyncio.sleep(agent.PERIOD_S)
     return False
 
 
-def _has_new_address(node: Node) -> bool:
-    return _address(node.config.node(node.name)) != _address(node.own)
+def _has_new_address(runtime: Runtime) -> bool:
+    """Return whether the node's address in the map differs from the one that it started with."""
+    return _address(runtime.config.node(runtime.name)) != _address(runtime.own)
 
 
 def _address(node: NodeConfig) -> list[object]:
+    """Return a node's host and ports, for comparison."""
     return [getattr(node, key) for key in ADDRESS]

@@ -1,9 +1,9 @@
-"""Runs a node's `Agent` on real sockets, files and time, from level 4 on.
+"""Runs a node's membership `Agent` on real sockets, files and time, from feature level 4 on.
 
-A node first runs the replicas that its cluster file gives it (`part`).  Then it *enrols*: it writes
-them into `map.json`, and from then on the agent begins and drops replicas.  A node that lost its
-disk only keeps the map, and routes by it.  It reports nothing, so it counts as down and gets no
-replica.
+A node first runs the replicas that its cluster file gives it (`premap`). Then it *adopts* the
+cluster map: it records those replicas in `map.json`, and from then on the agent starts and drops
+replicas. A node that lost its disk only stores the map, and routes by it. It sends no reports, so
+it counts as down and gets no replica.
 """
 
 from __future__ import annotations
@@ -17,8 +17,7 @@ from functools import partial
 from typing import Final
 
 from ringleader import __version__
-from ringleader.errors import FormatError, RingleaderError
-from ringleader.limits import CELL_GROUP
+from ringleader.errors import FormatError
 from ringleader.runtime.admission import Admission
 from ringleader.runtime.config.cluster import ClusterConfig, Tls
 from ringleader.runtime.datadir import addresses, disks, identity, level, prior_cluster
@@ -43,48 +42,48 @@ from ringleader.runtime.membership.planner.requests import AdminReply, Describe,
 from ringleader.runtime.monitor.state import NodeState
 from ringleader.runtime.peers import admin
 from ringleader.runtime.registry import ReplicaRegistry
-from ringleader.services.store.machine.snapshots import StoreState
-from ringleader.services.store.machine.store import Store
 
-#: Begins the node data of agents.
-MARK: Final = b"m"
-#: A write or a wish that failed is repeated after this time.
-AGAIN_S: Final = 0.5
+#: The first byte of the data that agents send to each other.
+PREFIX: Final = b"m"
+#: A write or an admin request that failed is repeated after this many seconds.
+RETRY_S: Final = 0.5
 
 
 class AgentHost:
-    """The `elastic.host.AgentEnvironment` of a node.
+    """Connects the membership agent to this node's disk, peers and replicas, and drives it.
+
+    This is the `AgentEnvironment` of a real node.
 
     Args:
-        on_map: is called with each map that has this node, and the settings that follow from it.
-        wake: asks for a turn.
-        node_state: as for `Agent`.
+        on_map: is called with each map that contains this node, and the settings that follow.
+        wake: schedules a turn.
+        node_state: returns the node's state, for the agent's reports.
 
-    `removed` is set once the directory has a map without this node.
+    Attributes:
+        removed: is set once the data directory holds a map without this node.
     """
 
     def __init__(
         self,
-        part: Admission,
-        groups: ReplicaRegistry,
+        admission: Admission,
+        registry: ReplicaRegistry,
         on_map: Callable[[ClusterMap, ClusterConfig], None],
         wake: Callable[[], None],
         node_state: Callable[[], NodeState],
     ) -> None:
-        self.name = part.name
-        self.now_s, self.wall_ms = groups.clock.now_s, groups.clock.wall_ms
-        self.start_replica, self.drop_replica = groups.run, groups.drop
-        self.prepare_split = groups.prepare_split
-        self.is_up = groups.is_up
+        self.name = admission.name
+        self.now_s, self.wall_ms = registry.clock.now_s, registry.clock.wall_ms
+        self.start_replica, self.drop_replica = registry.start_driver, registry.drop
+        self.is_up = registry.is_up
         self.removed = asyncio.Event()
-        self._part = part
-        self._disk = part.disks.id.hex()
-        self._groups = groups
-        self._peers = groups.peers
+        self._admission = admission
+        self._disk = admission.disks.id.hex()
+        self._registry = registry
+        self._peers = registry.peers
         self._on_map = on_map
         self._wake = wake
-        self._born = groups.config.identity()
-        self._initial_members = bootstrap.initial_members(self._born)
+        self._identity = registry.config.identity()
+        self._initial_members = bootstrap.initial_members(self._identity)
         self._boot = secrets.randbits(63)
         self._saving: asyncio.Task[None] | None = None
         self._is_closed = self._is_work_due = self._has_drafted = self._has_advised = False
@@ -92,18 +91,18 @@ class AgentHost:
         self._describe_due_s = 0.0
         #: The groups that have caught up since --refetch.
         self._fetched: set[int] = set()
-        self._overrides = addresses.read(part.directory).overrides
-        found = map_file.read(part.directory)
-        part.has_adopted_map = found is not None
-        #: If all nodes have new addresses at this start: those that the map had for them.
+        self._overrides = addresses.read(admission.directory).overrides
+        found = map_file.read(admission.directory)
+        admission.has_adopted_map = found is not None
+        #: The addresses that the map had, if all nodes have new addresses at this start.
         self._former = relocation.former_addresses(
-            groups.config.nodes, found.map if found else None
+            registry.config.nodes, found.map if found else None
         )
-        election_s = groups.config.election_ms / 1000
-        own = groups.config.node(self.name)
+        election_s = registry.config.election_ms / 1000
+        own = registry.config.node(self.name)
         address = {key: getattr(own, key) for key in ADDRESS}
-        setup = messages.NodeSetup(address, groups.config.limits.patience_ms)
-        self._tls = groups.config.tls
+        setup = messages.NodeSetup(address, registry.config.limits.patience_ms)
+        self._tls = registry.config.tls
         self._key_lock = threading.Lock()
         self.agent = Agent(
             self,
@@ -113,18 +112,19 @@ class AgentHost:
             version=__version__,
             setup=setup,
             node_state=node_state,
+            make_splitter=admission.services.shard_owner.splitter,
         )
 
     def start(self) -> None:
-        """Run the replicas in `map.json`."""
+        """Start the replicas that `map.json` lists, and bring `admin.key` up to date."""
         self.agent.start()
-        if self._part.has_adopted_map:
-            identity.update(self._part.directory, {identity.MAPPED: True})
+        if self._admission.has_adopted_map:
+            identity.update(self._admission.directory, {identity.MAPPED: True})
             self._write_key(self.agent.map)
-            self._leave_mark(self.agent.map)
+            self._write_marker(self.agent.map)
 
     async def close(self) -> None:
-        """Wait for the last write: another process may use the directory next."""
+        """Wait for the last write of the map, since another process may use the directory next."""
         self._is_closed = True
         if self._saving is not None:
             await self._saving
@@ -132,28 +132,35 @@ class AgentHost:
     # --- calls of the agent ---------------------------------------------------------------------
 
     def enter(self) -> None:
-        """Call it before each call of the agent."""
-        self._groups.clock.catch_up()
+        """Prepare for a call into the agent: catch up the clock, and schedule the follow-up work.
+
+        The agent relies on leases, so this must precede every call into it.
+        """
+        self._registry.clock.catch_up()
         if not self._is_work_due:
             self._is_work_due = True
             self._peers.loop.call_soon(self._work)
         self._wake()
 
     def _work(self) -> None:
+        """Continue the agent's long work, a slice in each iteration of the event loop."""
         self._is_work_due = False
         if self.agent.has_work and not self._is_closed:
             self.enter()
             self.agent.work()
 
     def tick(self) -> None:
-        """Call it every `agent.PERIOD_S`.  A node whose disk has failed falls silent."""
-        if self._peers.level.active < level.MAPPED or self._groups.wal.failed is not None:
+        """Adopt or bootstrap the cluster map if that is due, and run the agent's periodic work.
+
+        Call this every `agent.PERIOD_S`. A node whose disk has failed sends no more reports.
+        """
+        if self._peers.level.active < level.MAPPED or self._registry.wal.failed is not None:
             return
         self.enter()
-        if not (self._part.has_adopted_map or self._adopt_map()) or not self._takes_part:
+        if not (self._admission.has_adopted_map or self._adopt_map()) or not self._is_admitted:
             return
         if (map := self.agent.map) is None:
-            self._found()
+            self._bootstrap_map()
         elif map.has(self.name, self._disk):
             self._describe(map)
             self._follow_refetch(map)
@@ -161,9 +168,9 @@ class AgentHost:
         self.agent.tick()
 
     def receive(self, peer: str, data: bytes) -> None:
-        """Node data that begins with `MARK`."""
+        """Pass a message from another node's agent to this one, or count it as malformed."""
         self.enter()
-        data = data[len(MARK) :]
+        data = data[len(PREFIX) :]
         try:
             self.agent.receive(peer, data)
         except FormatError:
@@ -171,117 +178,129 @@ class AgentHost:
 
     # --- from the cluster file to the map -------------------------------------------------------
 
-    def advise(self, written: ClusterConfig) -> None:
-        """Log what a cluster file says in vain."""
-        for words in ignored_settings(written, self.agent.map) if self.agent.map else ():
-            self._part.logger.warning("the cluster map overrules the cluster file", advice=words)
+    def warn_of_ignored_settings(self, written: ClusterConfig) -> None:
+        """Log a warning for each setting of a cluster file that the cluster map overrides."""
+        for advice in ignored_settings(written, self.agent.map) if self.agent.map else ():
+            self._admission.logger.warning(
+                "the cluster map overrules the cluster file", advice=advice
+            )
 
     @property
-    def _takes_part(self) -> bool:
-        return self._part.disks.state in (disks.MEMBER, disks.REFETCHING)
+    def _is_admitted(self) -> bool:
+        """True if this node may vote, at least in the groups that it has refetched."""
+        return self._admission.disks.state in (disks.MEMBER, disks.REFETCHING)
 
     def _adopt_map(self) -> bool:
-        part, map = self._part, self.agent.map
-        # Before a disk votes in the map group, those who would know an earlier one have their say.
-        heard = sum(
+        """Hand the running replicas over to the agent, and record them in `map.json`.
+
+        Return False if that is not safe yet, or if the file cannot be written.
+        """
+        admission, map = self._admission, self.agent.map
+        # Before this disk votes in the map group, contact the peers that could know an earlier one.
+        reached = sum(
             name == self.name or self._peers.connected(name) for name in self._initial_members
         )
-        is_heard = map or (part.has_tried_all and 2 * heard > len(self._initial_members))
+        has_quorum = map or (admission.has_tried_all and 2 * reached > len(self._initial_members))
         # A lost node keeps the map for --refetch: its cluster file may know no other replicas.
-        is_lost = part.disks.state == disks.LOST and map and map.has(self.name, self._disk)
+        is_lost = admission.disks.state == disks.LOST and map and map.has(self.name, self._disk)
         if (
-            not (is_lost or part.disks.state == disks.MEMBER)
-            or not is_heard
-            or part.fenced.is_set()
+            not (is_lost or admission.disks.state == disks.MEMBER)
+            or not has_quorum
+            or admission.fenced.is_set()
         ):
             return False
-        part.step()  # the cell need not wait for the map
+        admission.step()  # a service's own group need not wait for the map
         held = {
-            number: LocalReplica(0, part.specs[number].replicas) for number in self._groups.running
+            number: LocalReplica(0, admission.specs[number].replicas)
+            for number in self._registry.running
         }
-        if not part.has_lost and self.name in self._initial_members:
+        if not admission.has_lost_disk and self.name in self._initial_members:
             held[MAP_GROUP] = LocalReplica(0, self._initial_members)
         try:
-            map_file.write(part.directory, AgentState(map, held))
+            map_file.write(admission.directory, AgentState(map, held))
         except OSError as error:
-            part.say("cannot save the cluster map", self.name, str(error))
+            admission.log_once("cannot save the cluster map", self.name, str(error))
             return False
-        part.has_adopted_map = True
+        admission.has_adopted_map = True
         self.agent.replicas.held.update(held)
         self.start()
         return True
 
     def _resume(self, map: ClusterMap) -> None:
-        """After a lost disk, the groups that have no other replica begin empty.
+        """After a lost disk, start empty replicas of the groups that have no other replica.
 
-        Only a map with the new disk tells which: an older one may lack replicas that came since.
-        The node stays lost on disk until then, so that no crash lets its cluster file decide.
+        Only a map with the new disk tells which these are: an older one may lack replicas that were
+        added since. The node stays recorded as lost until then, so that its cluster file does not
+        decide after a crash.
         """
-        if not self._part.disks.is_resuming or map.nodes[self.name].disk != self._disk:
+        if not self._admission.disks.is_resuming or map.nodes[self.name].disk != self._disk:
             return
         replicas, is_saved = self.agent.replicas, True
         for number, group in map.groups.items():
             if group.nodes == (self.name,) and number != MAP_GROUP and not group.move:
                 if number not in replicas.held:
-                    self._begin_empty(group)
+                    self._start_empty(group)
                 is_saved &= number in replicas.drivers
         if is_saved:
-            self._part.join()
+            self._admission.admit()
 
-    def _begin_empty(self, group: GroupDescriptor) -> None:
-        replicas, number, (only,) = self.agent.replicas, group.number, group.replicas
-
-        def bear() -> None:
-            state = StoreState(generation=group.generation, slots=group.slots)
-            keep = partial(replicas.keep, number, only.replica_id, self._wake)
-            self.prepare_split(number).finish(state, [only.member], keep)
-
+    def _start_empty(self, group: GroupDescriptor) -> None:
+        """Start the only replica of a group without any data."""
         if group.generation:  # an empty log would begin with the slots from before the split
-            replicas.reserve(number, bear)
+            assert self.agent.splitter is not None, "only a splitter raises the generation"
+            self.agent.splitter.start_empty(group, self._wake)
         else:
-            replicas.hold(number, only.replica_id, (only.member,))
+            (only,) = group.replicas
+            self.agent.replicas.hold(group.number, only.replica_id, (only.member,))
 
-    def _found(self) -> None:
-        own = self._part.disks
+    def _bootstrap_map(self) -> None:
+        """Offer the agent a first cluster map, which is made from the cluster file."""
+        own = self._admission.disks
         if not self._has_drafted:
             self._has_drafted = True
             seen = {name: id for name, id in own.seen.items() if id != disks.UNKNOWN}
             key = self.make_admin_key()
             ids = seen | {self.name: own.id}
             self.agent.bootstrap(
-                bootstrap.initial_map(self._part.written, ids, key, self.active_level())
+                bootstrap.initial_map(self._admission.written, ids, key, self.active_level())
             )
         if len(self._initial_members) == 2 and MAP_GROUP not in self.agent.replicas.held:
-            # If one of two founders lost its disk this early, the other founds the map alone.
+            # If one of two initial members lost its disk this early, the other bootstraps alone.
             for name in set(self._initial_members) - {self.name}:
                 self.send(name, messages.encode(messages.ReplicaLost(MAP_GROUP, 0)))
 
     def _describe(self, map: ClusterMap) -> None:
-        """Tell the coordinator where the map differs from this node."""
-        part, node, own = self._part, map.nodes[self.name], self._groups.config.node(self.name)
+        """Ask the coordinator to correct the map where it differs from this node's settings."""
+        admission, node, own = (
+            self._admission,
+            map.nodes[self.name],
+            self._registry.config.node(self.name),
+        )
         edits = {
             k: getattr(own, k) for k in node.file_fields if getattr(own, k) != getattr(node, k)
         }
         moved = relocation.new_values(self._overrides, map, self.name)
         edits = {key: value for key, value in edits.items() if key not in moved}
-        cell = None if CELL_GROUP in map.groups else part.wanted_cell()
+        reserved, cell = admission.services.reserved_group, None
+        if reserved and reserved.number not in map.groups:
+            cell = reserved.proposed_nodes(has_outgrown_file=admission.has_outgrown_file)
         disk = self._disk
         differs = (
             edits or moved or cell is not None or (node.disk, node.knows) != (disk, level.NEWEST)
         )
         absent = self._absent_at_former_addresses(map)
         if (differs or absent) and self.now_s() >= self._describe_due_s:
-            self._describe_due_s = self.now_s() + AGAIN_S
+            self._describe_due_s = self.now_s() + RETRY_S
             for each in absent:
-                self.agent.submit(each, self._described)
-            count = part.written.locks.replicas if part.written.locks else 0
+                self.agent.submit(each, self._on_described)
+            count = admission.written.locks.replicas if admission.written.locks else 0
             request = Describe(self.name, disk, level.NEWEST, edits, cell, count)
-            self.agent.submit(request, self._described)
+            self.agent.submit(request, self._on_described)
             if moved:
-                self.agent.submit(SetNode(self.name, **moved), self._described)
+                self.agent.submit(SetNode(self.name, **moved), self._on_described)
 
     def _absent_at_former_addresses(self, map: ClusterMap) -> list[Describe]:
-        """Describe the nodes that have moved with all others, but are not there to say so.
+        """Return requests that correct the addresses of absent nodes, after all nodes have moved.
 
         This may be a copy of a cluster, and then its map must not keep an address of the original.
         """
@@ -290,105 +309,113 @@ class AgentHost:
             for name, address in self._former.items()
             if (it := map.nodes.get(name)) and (it.host, it.peer_port) == address
         }
-        liveness, wishes = self.agent.liveness, list[Describe]()
+        liveness, requests = self.agent.liveness, list[Describe]()
         report = liveness.reports.get(liveness.coordinator() or "") if self._former else None
         if report is None or report.epoch > map.epoch:
-            return wishes  # an older map may have other disk ids
+            return requests  # an older map may have other disk ids
         for name in sorted(self._former.keys() - {self.name}):
-            node, now = map.nodes[name], self._groups.config.node(name)
+            node, now = map.nodes[name], self._registry.config.node(name)
             edits = {
                 k: getattr(now, k) for k in node.file_fields if getattr(now, k) != getattr(node, k)
             }
             if edits and name not in self._overrides and not self._peers.connected(name):
-                wishes.append(Describe(name, node.disk, node.knows, edits))
-        return wishes
+                requests.append(Describe(name, node.disk, node.knows, edits))
+        return requests
 
-    def _described(self, reply: AdminReply) -> None:
+    def _on_described(self, reply: AdminReply) -> None:
+        """Log it once if the coordinator refuses to record this node's settings."""
         if reply.outcome == "refused":
-            self._part.say("the cluster map refuses this node's settings", self.name, reply.reason)
-
-    def _join_cell(self, map: ClusterMap) -> None:
-        """Begin this node's replica of a new cell.  One that it may have had before is lost."""
-        lock_membership, initial_members = self._part.lock_membership, map.head.cell_initial_members
-        if not lock_membership.is_bootstrapped and lock_membership.replicas == sorted(
-            initial_members
-        ):
-            with contextlib.suppress(OSError, RingleaderError):  # the map is a record, too
-                lock_membership.bootstrap()
-                self._peers.announce()
-                self.log("the lock service begins", nodes=",".join(lock_membership.replicas))
-        is_initial_member = ReplicaDescriptor(self.name) in map.groups[CELL_GROUP].replicas
-        may_have_voted = lock_membership.may_have_voted or self._part.has_lost
-        if is_initial_member and self._part.has_adopted_map and not may_have_voted:
-            self.agent.replicas.hold(CELL_GROUP, 0, initial_members)
+            self._admission.log_once(
+                "the cluster map refuses this node's settings", self.name, reply.reason
+            )
 
     def _follow_refetch(self, map: ClusterMap) -> None:
-        """A replica is back when the map names its life, and it has all that was committed."""
-        if not self._part.refetch.shards:
+        """Track which replicas a refetch has rebuilt.
+
+        A replica is rebuilt when the map names its replica id, and it has all committed entries.
+        """
+        if not self._admission.refetch.shards:
             return
-        left = {n for n, group in map.groups.items() if self.name in group.nodes} - self._fetched
-        for number in left & self._groups.running.keys():
+        remaining = {
+            n for n, group in map.groups.items() if self.name in group.nodes
+        } - self._fetched
+        for number in remaining & self._registry.running.keys():
             replica_id = self.agent.replicas.held[number].replica_id
             if ReplicaDescriptor(self.name, replica_id) in map.groups[number].replicas:
-                self._groups.running[number].when_current(partial(self._fetched.add, number))
-        self._part.still_fetches(left, is_paused=map.policy.paused)
+                self._registry.running[number].when_current(partial(self._fetched.add, number))
+        self._admission.update_refetch(remaining, is_paused=map.policy.paused)
 
     # --- what the agent calls -------------------------------------------------------------------
 
     def make_admin_key(self) -> bytes:
+        """Return a new random admin key."""
         return secrets.token_bytes(admin_key.KEY_BYTES)
 
     def active_level(self) -> int:
+        """Return the feature level that is active on this node."""
         return self._peers.level.active
 
     def use_map(self, map: ClusterMap) -> None:
+        """Apply a newer cluster map to the node's settings, and pass both to `on_map`."""
         if not map.has(self.name, self._disk):
-            return  # it stops as soon as that is saved
-        part = self._part
-        has_grown = not self._is_outgrown and differs_from_file(part.written, map)
+            return  # this node was removed, and stops as soon as that is saved
+        admission = self._admission
+        has_grown = not self._is_outgrown and differs_from_file(admission.written, map)
         if has_grown or not self._has_advised:
             self._has_advised = True
             self._is_outgrown |= has_grown
-            self.advise(part.written)
-        if CELL_GROUP in map.groups and CELL_GROUP not in self.agent.replicas.held:
-            self._join_cell(map)
-        cell = part.cell if part.lock_membership.is_bootstrapped else None
+            self.warn_of_ignored_settings(admission.written)
+        reserved, replicas = admission.services.reserved_group, self.agent.replicas
+        if reserved and reserved.number in map.groups and reserved.number not in replicas.held:
+            may_vote = admission.has_adopted_map and not admission.has_lost_disk
+            reserved.join(map, replicas, may_vote=may_vote)
+        is_in_file = reserved and reserved.is_bootstrapped and not admission.written.is_local
+        cell = admission.written.cell if is_in_file else None
         readdressed = relocation.overridden(map, self._overrides)
-        self._on_map(map, effective(part.written, readdressed, self._born, cell))
+        self._on_map(map, effective(admission.written, readdressed, self._identity, cell))
 
     def send(self, node: str, data: bytes) -> None:
+        """Send data to the agent of another node, or drop it if that node is not connected."""
         if self._peers.connected(node):
-            self._peers.send_data(node, MARK + data)
+            self._peers.send_data(node, PREFIX + data)
             self._wake()
 
     def size(self, group: int) -> int:
-        machine = self._groups.running[group].machine
-        return machine.snapshot_size if isinstance(machine, Store) else machine.size
+        """Return the approximate bytes of a snapshot of a service's running replica."""
+        return self._registry.running[group].machine.snapshot_size
 
     def memory(self, group: int) -> int:
-        return self._groups.running[group].machine.size
+        """Return the approximate bytes that a service's running replica takes in memory."""
+        return self._registry.running[group].machine.size
 
     def log(self, event: str, **fields: object) -> None:
-        self._part.logger.info(event, **fields)
+        """Write an informational line to the node's log."""
+        self._admission.logger.info(event, **fields)
 
-    def save(self, kept: AgentState, done: Callable[[], None]) -> None:
-        if self._part.has_adopted_map:
-            self._saving = self._peers.loop.create_task(self._save(kept, done))
+    def save(self, state: AgentState, done: Callable[[], None]) -> None:
+        """Write the agent's state to `map.json` in a thread, and then call `done`.
+
+        Until the node has adopted the map, nothing is written, and `done` is called at once.
+        """
+        if self._admission.has_adopted_map:
+            self._saving = self._peers.loop.create_task(self._save(state, done))
         else:
-            self._saved(kept, done)
+            self._saved(state, done)
 
     async def _save(self, state: AgentState, done: Callable[[], None]) -> None:
+        """Write the agent's state, and retry until that succeeds or the node stops."""
         while not self._is_closed:
             try:
                 await asyncio.to_thread(self._write, state)
             except OSError as error:
-                self._part.say("cannot save the cluster map", self.name, str(error))
-                await asyncio.sleep(AGAIN_S)
+                self._admission.log_once("cannot save the cluster map", self.name, str(error))
+                await asyncio.sleep(RETRY_S)
             else:
                 self._peers.loop.call_soon(self._saved, state, done)
                 return
 
     def _saved(self, state: AgentState, done: Callable[[], None]) -> None:
+        """Tell the agent that its state is durable, and notice if this node was removed."""
         if not self._is_closed:
             self.enter()
             done()
@@ -396,28 +423,38 @@ class AgentHost:
                 self.removed.set()
 
     def _write(self, state: AgentState) -> None:
-        self._leave_mark(state.map)
-        map_file.write(self._part.directory, state)
+        """Write `map.json` and the files that follow from it. This blocks, and raises OSError."""
+        self._write_marker(state.map)
+        map_file.write(self._admission.directory, state)
         if state.map and self._overrides:
             self._overrides = relocation.active_overrides(self._overrides, state.map)
-            addresses.update(self._part.directory, overrides=self._overrides)
+            addresses.update(self._admission.directory, overrides=self._overrides)
         self._write_key(state.map)
 
-    def _leave_mark(self, map: ClusterMap | None) -> None:
-        if map is not None and differs_from_file(self._part.written, map):
+    def _write_marker(self, map: ClusterMap | None) -> None:
+        """Leave a file beside the data directory if the cluster has outgrown its cluster file.
+
+        If the directory is lost, that file keeps the node from bootstrapping a second cluster.
+        """
+        if map is not None and differs_from_file(self._admission.written, map):
             with contextlib.suppress(OSError):  # the directory may be all that it can write to
-                prior_cluster.write_marker(self._part.directory, self._born.cluster_id)
+                prior_cluster.write_marker(self._admission.directory, self._identity.cluster_id)
 
     def use_tls(self, tls: Tls) -> None:
-        """Name these files in `admin.key`.  Any thread may call it.  Raises OSError."""
+        """Record the paths of these TLS files in `admin.key`. Any thread may call this.
+
+        Raises:
+            OSError: the file cannot be written.
+        """
         self._tls = tls
-        if self._part.has_adopted_map:
+        if self._admission.has_adopted_map:
             self._write_key(self.agent.map)
 
     def _write_key(self, map: ClusterMap | None) -> None:
+        """Write `admin.key` with the map's admin key and the nodes' addresses, this node first."""
         if map is not None and admin_key.has_secrets(map):
-            config = self._groups.config
+            config = self._registry.config
             nodes = sorted(config.nodes, key=lambda node: node.name != self.name)
             addresses = [(node.host, node.peer_port) for node in nodes if node.name in map.nodes]
             with self._key_lock:
-                admin.write_key(self._part.directory, map.head.key, addresses, self._tls)
+                admin.write_key(self._admission.directory, map.head.key, addresses, self._tls)

@@ -1,9 +1,9 @@
-"""Looks at a running node for its operator.  It polls, so that commands pay nothing for it."""
+"""Watches a running node for its operator. It polls, so that commands pay nothing for it."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from ringleader.errors import StorageError
@@ -13,18 +13,18 @@ from ringleader.runtime.datadir import disks
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.monitor import state
-from ringleader.runtime.monitor.health import LocalNodeStatus
+from ringleader.runtime.monitor.health import LocalNodeStatus, ShardStatus, known_lag
 from ringleader.runtime.monitor.leaders import LeaderChangeLogger, group_label
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.space import DiskMonitor
-from ringleader.runtime.monitor.state import Fault
+from ringleader.runtime.monitor.state import Fault, describe_error
 from ringleader.runtime.monitor.turns import SlowTurns
 from ringleader.runtime.monitor.verdict import format_shards
 from ringleader.runtime.peers.peers import Peers
 
-#: Election timeouts without a leader before that is a warning.
+#: A group without a leader is a warning after this many election timeouts.
 ELECTIONS_QUIET = 10
-#: The log events of faults.  Elections, snapshots and refetches have events of their own.
+#: The log events of faults. Elections, snapshots and refetches have events of their own.
 _EVENTS = {
     state.FAILED: "replica failed",
     state.DAMAGED: "snapshot damaged",
@@ -33,13 +33,13 @@ _EVENTS = {
 
 
 class NodeObserver:
-    """See the module docstring."""
+    """Logs changes of leaders, replicas, memory and disk space, and guards disks from filling."""
 
     def __init__(self, config: ClusterConfig, logger: Logger, router: Router, peers: Peers) -> None:
         self.logger = logger
         self.router = router
         self.peers = peers
-        #: When the certificate in use, or its authority, expires; in seconds since 1970.
+        #: The time at which the certificate in use or its authority expires, in s since 1970.
         self.certificate_end_s: float | None = None
         self.turns = SlowTurns(logger, config.tick_ms / 1000)
         self.space = DiskMonitor(logger)
@@ -49,38 +49,46 @@ class NodeObserver:
             config.groups_of(peers.name), logger, self._absence, warn_after_s
         )
         self._own_absence = ""
-        # As last logged.
-        self._part = self._own_part()
+        # The following hold the state as it was last logged.
+        self._disk_state = self._own_disk_state()
         self._is_full = False
         self._faults: dict[int, Fault] = {}
         self._replicas: dict[int, tuple[object, int]] = {}
         self._snapshots: dict[int, int] = {}
 
     def use(self, config: ClusterConfig) -> None:
-        """Follow the cluster as it is now."""
+        """Follow this node's groups in the settings of a newer cluster map."""
         self._shards = config.layout.of(self.peers.name)
         self._leaders.use(config.groups_of(self.peers.name))
 
     def start(self, directory: Path) -> None:
+        """Start watching the free space of this directory's disk, and the length of turns."""
         self.space.start(directory)
         self.turns.start()
 
     def stop(self) -> None:
+        """Stop watching the disk and the turns."""
         self.space.stop()
         self.turns.stop()
 
     def poll(
         self, groups: Mapping[int, Replica], sizes: Iterable[int], *, is_ready: bool, hangs: bool
     ) -> None:
-        """Log what has changed, and keep disks from filling up.  Called several times a second,
-        with the groups that may have changed, and the sizes of all."""
+        """Log what has changed, and refuse writes if disks fill up. Call this periodically.
+
+        Args:
+            groups: the replicas that may have changed since the last call.
+            sizes: the bytes of all replicas.
+            is_ready: whether the node has started, and is not stopping.
+            hangs: whether the node's disk has stopped answering.
+        """
         self._own_absence = "has a disk that hangs" if hangs else "" if is_ready else "is stopping"
-        self._follow_groups(groups)
+        self._log_groups(groups)
         self.space.update(sizes)
         has_failed = any(isinstance(replica.failed, StorageError) for replica in groups.values())
-        self._guard_disks(has_failed=has_failed)
-        was, self._part = self._part, self._own_part()
-        if was != self._part == disks.MEMBER:
+        self._refuse_writes_without_space(has_failed=has_failed)
+        was, self._disk_state = self._disk_state, self._own_disk_state()
+        if was != self._disk_state == disks.MEMBER:
             why = "the refetch is complete" if was == disks.REFETCHING else "it lost no data"
             why = "no other replica has its data" if was == disks.LOST else why
             self.logger.info("this node takes part in all its shards", why=why)
@@ -105,9 +113,11 @@ class NodeObserver:
         if ended := sorted(before.keys() - self._faults.keys()):
             self.logger.info("replica fault has ended", shards=",".join(map(group_label, ended)))
 
-    def _guard_disks(self, *, has_failed: bool) -> None:
-        """Refuse more data for shards whose majority needs a disk without room.  One such disk of
-        three refuses nothing: that would be worse for clients than the loss of its node."""
+    def _refuse_writes_without_space(self, *, has_failed: bool) -> None:
+        """Refuse more data for the shards whose majority needs a disk that has no free space.
+
+        One such disk of three refuses nothing: for clients, that would be worse than losing it.
+        """
         peers = self.peers
         if peers.no_room != (self.space.is_short or has_failed):
             peers.no_room = not peers.no_room
@@ -134,10 +144,12 @@ class NodeObserver:
                 "no longer refusing writes for disk space", shards=format_shards(ended)
             )
 
-    def _own_part(self) -> str:
+    def _own_disk_state(self) -> str:
+        """Return whether this node is a member, new, lost or refetching, as `disks` names it."""
         return disks.MEMBER if self.peers.disks is None else self.peers.disks.state
 
-    def _follow_groups(self, groups: Mapping[int, Replica]) -> None:
+    def _log_groups(self, groups: Mapping[int, Replica]) -> None:
+        """Log the changes of leaders, and at debug level those of terms and snapshots."""
         replicas: dict[int, tuple[object, int]] = {}
         for number, replica in groups.items():
             if replica.failed is not None:
@@ -155,6 +167,7 @@ class NodeObserver:
         self._leaders.observe(replicas, time.monotonic())
 
     def _absence(self, name: str) -> str:
+        """Return why a node cannot lead now, as words that follow its name, or "" if it can."""
         peers = self.peers
         if name == peers.name:
             return self._own_absence
@@ -169,7 +182,7 @@ class NodeObserver:
         return "" if about.state == disks.MEMBER else "lacks its data"
 
     def status(self) -> LocalNodeStatus:
-        """Its part of the node's status."""
+        """Return the fields of the node's status on memory, disk, slow turns and certificate."""
         leaders = filter(None, map(self.router.known_leader, range(self.router.shard_count)))
         status = LocalNodeStatus(
             cut_off=not any(it == self.peers.name or self.peers.connected(it) for it in leaders),
@@ -186,3 +199,26 @@ class NodeObserver:
         if self.certificate_end_s is not None:
             status["certificate_left_s"] = self.certificate_end_s - time.time()
         return status
+
+
+def shard_status(replica: Replica, name: str, replicas: Sequence[str]) -> ShardStatus:
+    """Return the status of a shard's replica on the node `name`.
+
+    `replicas` are the nodes on which the cluster map places the shard.
+    """
+    status = replica.status()
+    return ShardStatus(
+        id=replica.number,
+        role=status.role,
+        leader=None if replica.leader is None else str(replica.leader),
+        term=status.term,
+        commit=status.commit,
+        applied=status.applied,
+        lag=known_lag(status.lag, replica.last_index, status.lag.keys() - replicas),
+        has_lease=status.has_lease,
+        rests=replica.is_quiesced,
+        keys=0 if replica.restoring else replica.machine.count,
+        bytes=0 if replica.restoring else replica.machine.size,
+        failed=None if replica.failed is None else describe_error(replica.failed),
+        moving=name not in replicas,
+    )

@@ -1,4 +1,4 @@
-"""The replicas that run on a node: of shards, of the lock service, and of the cluster map."""
+"""The replicas that run on a node: those of its services, and that of the cluster map."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ringleader.consensus.driver import Driver, StateMachine
 from ringleader.consensus.message import Message
 from ringleader.consensus.pacing import Pacer
 from ringleader.errors import RingleaderError
-from ringleader.limits import CELL_GROUP, DRAIN_SECONDS_MAX
+from ringleader.limits import DRAIN_SECONDS_MAX
 from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.layout import ShardLayout
@@ -27,24 +27,30 @@ from ringleader.runtime.groups.quiescence import NodeQuiescence
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.membership.inspector import snapshot_file
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
 from ringleader.runtime.peers.peers import Peers
-from ringleader.services.locks.hosting.group import CellMachine, ignore
-from ringleader.services.locks.hosting.service import LockService
-from ringleader.services.store.machine.store import Store
-from ringleader.services.store.split_log import SplitLog, skip_lease_wait
+from ringleader.runtime.service import is_shard
+from ringleader.runtime.service_set import ServiceSet
 from ringleader.storage.snapshot import SnapshotFile
 from ringleader.storage.wal import Wal
 
 
+def _ignore(*_: object) -> None:
+    """Discard the refused and unknown commands of a group that the router does not serve."""
+
+
 class ReplicaRegistry:
-    """Begins and drops replicas, all in one log.  `part` and `agent_host` say which.
+    """Starts, finds and drops a node's replicas, which share one write-ahead log.
+
+    The cluster file (`premap`) or the membership agent decides which replicas run.
+
+    Args:
+        on_dirty: is called with a replica that has commands to propose in the next turn.
 
     Attributes:
-        running: all of them, by number.
-        serving: those that clients use: all but the map's.
-        shards: those of shards, in order.
-        sizes: the bytes of each serving one, as of `changed`.
+        running: all replicas, by group number.
+        serving: the replicas of services, which are all but that of the cluster map.
+        shards: the replicas of shards, ordered by number.
+        sizes: the bytes in memory of each serving replica, as of the last call of `changed`.
     """
 
     def __init__(
@@ -54,7 +60,7 @@ class ReplicaRegistry:
         clock: NodeClock,
         peers: Peers,
         router: Router,
-        locks: LockService,
+        services: ServiceSet,
         pacer: Pacer,
         meter: CommandMeter,
         on_dirty: Callable[[Replica], None],
@@ -64,15 +70,15 @@ class ReplicaRegistry:
         self.clock = clock
         self.peers = peers
         self.router = router
-        self.locks = locks
         self.running: dict[int, Replica] = {}
         self.serving: dict[int, Replica] = {}
         self.shards: list[Replica] = []
+        self.sizes: dict[int, int] = {}
+        self._services = services
         self._pacer = pacer
         self._meter = meter
         self._on_dirty = on_dirty
-        self._born: dict[int, SplitLog] = {}
-        self.sizes: dict[int, int] = {}
+        #: The serving replicas that were not quiesced at the last call of `changed`.
         self._awake: set[int] = set()
         self.quiescence = NodeQuiescence(
             clock,
@@ -85,38 +91,42 @@ class ReplicaRegistry:
         clock.drivers += [ElectionGrace(self.running, wal, config.tick_ms), self.quiescence]
 
     def spec(self, number: int) -> ShardLayout:
-        """Where a group is now; nowhere, if the settings do not have it."""
+        """Return the nodes and slots of a group. Both are empty if the settings lack the group."""
         shards, cell = self.config.layout.shards, self.config.cell
         if 0 <= number < len(shards):
             return shards[number]
-        return cell if cell and number == CELL_GROUP else ShardLayout(number, range(0), (), {})
+        return cell if cell and number == cell.number else ShardLayout(number, range(0), (), {})
 
-    def begin(
+    def start(
         self,
         number: int,
-        members: Sequence[str],
+        initial_members: Sequence[str],
         replica_id: int = 0,
-        given: StateMachine | None = None,
+        map_machine: StateMachine | None = None,
     ) -> Replica:
-        """Start a replica, unless it runs.  `members` is its group until the log says otherwise.
-        Only the map's machine is `given`."""
+        """Start this node's replica of a group from its log, or return it if it runs already.
+
+        Args:
+            initial_members: the group's members until its log says otherwise.
+            map_machine: the state machine, if the group is that of the cluster map. Every other
+                machine comes from the service that owns the group.
+        """
         if number in self.running:
             return self.running[number]
-        is_cell, is_shard = number == CELL_GROUP, number < MAP_GROUP
-        born = self._born.pop(number, None)
-        machine: Any = given or (
-            CellMachine() if is_cell else born.store if born else self._store()
-        )
+        owner, is_routed = self._services.owner(number), is_shard(number)
+        machine: Any = owner.machine(number) if owner else map_machine
+        assert machine is not None, f"no service owns group {number}"
         driver = make_driver(
             self.config,
             member(self.peers.name, replica_id),
             self.spec(number),
-            members,
+            initial_members,
             self.wal.group(number),
-            self.locks if is_cell else ShardTransport(self.peers, number),
+            owner.transport(number) if owner else ShardTransport(self.peers, number),
             machine,
             self._pacer,
-            born.recovered if born else None,
+            owner.prepared_log(number) if owner else None,
+            eager_commit=owner is not None and owner.eager_commit,
         )
         replica = self.running[number] = Replica(
             number,
@@ -124,56 +134,45 @@ class ReplicaRegistry:
             machine,
             self.clock,
             on_dirty=self._on_dirty,
-            on_refused=self.router.refused if is_shard else ignore,
-            on_unknown=self.router.unknown if is_shard else ignore,
-            meter=self._meter if is_shard else None,
+            on_refused=self.router.refused if is_routed else _ignore,
+            on_unknown=self.router.unknown if is_routed else _ignore,
+            meter=self._meter if is_routed else None,
             has_time=self._pacer.has_time,
         )
-        if is_shard:
+        if is_routed:
             self.quiescence.add(replica)
-        else:
-            self.clock.drivers = [*self.clock.drivers, driver]  # it may be inside the old list
-        if number != MAP_GROUP:
-            self.serving[number] = replica
-        if is_cell:
-            self.locks.begin(replica)
-        elif is_shard:
             insort(self.shards, replica, key=attrgetter("number"))
             self.router.add(replica)
-        if born:
-            skip_lease_wait(driver)
+        else:
+            # The clock may be iterating over the old list.
+            self.clock.drivers = [*self.clock.drivers, driver]
+        if owner:
+            self.serving[number] = replica
+            owner.replica_started(replica)
         return replica
 
-    def _store(self) -> Store:
-        level, reply_bytes_max = self.peers.level, self.config.limits.client_output_bytes_max
-        return Store(lambda: level.active, reply_bytes_max, self._pacer.has_time)
-
-    def run(
+    def start_driver(
         self,
         group: int,
         replica_id: int,
         initial_members: Sequence[str],
         machine: StateMachine | None,
     ) -> Driver:
-        """As `elastic.host.LockService.begin`."""
-        return self.begin(group, initial_members, replica_id, machine).driver
-
-    def prepare_split(self, group: int) -> SplitLog:
-        """As in `elastic.host.LockService`."""
-        storage, consensus = self.wal.group(group), self.config.consensus
-        born = self._born[group] = SplitLog(self._store(), storage, self._pacer, consensus)
-        return born
+        """Start a replica for the membership agent, unless it runs, and return its driver."""
+        return self.start(group, initial_members, replica_id, machine).driver
 
     def drop(self, group: int, done: Callable[[], None]) -> None:
-        """As in `elastic.host.LockService`.  Commands that wait here go to the other replicas."""
+        """Stop a group's replica if it runs, delete its log and snapshots, and then call `done`.
+
+        Commands that wait in the replica go to the group's other replicas.
+        """
         self.serving.pop(group, None)
         self.sizes.pop(group, None)
-        self._born.pop(group, None)
+        if owner := self._services.owner(group):
+            owner.replica_dropped(group)
         if (replica := self.running.pop(group, None)) is not None:
             self.clock.drivers = [each for each in self.clock.drivers if each is not replica.driver]
-            if group == CELL_GROUP:
-                self.locks.end()
-            elif group != MAP_GROUP:
+            if is_shard(group):
                 self.shards.remove(replica)
                 self.quiescence.remove(group)
                 self.router.remove(replica)
@@ -182,59 +181,71 @@ class ReplicaRegistry:
         self.wal.drop(group, done)
 
     def drivers(self) -> dict[int, Driver]:
-        """Return the driver of each replica that runs."""
+        """Return the driver of each running replica, by group number."""
         return {number: replica.driver for number, replica in self.running.items()}
 
     def snapshot_files(self) -> dict[int, SnapshotFile]:
-        """Return the newest snapshot of each replica that has one."""
-        files = (
-            (number, snapshot_file(replica.driver)) for number, replica in self.running.items()
-        )
+        """Return the newest snapshot file of each running replica that has one."""
+        files = ((number, snapshot_file(each.driver)) for number, each in self.running.items())
         return {number: file for number, file in files if file is not None}
 
     def changed(self) -> dict[int, Replica]:
-        """The serving replicas that may have changed since the last call: the others rest."""
+        """Return the serving replicas that may have changed since the last call; update `sizes`.
+
+        A replica that was quiesced at both calls is left out, so that idle shards cost little.
+        """
         serving, before = self.serving, self._awake
         self._awake = {number for number, replica in serving.items() if not replica.is_quiesced}
         found = {it: serving[it] for it in sorted(before | self._awake) if it in serving}
         self.sizes.update((number, replica.machine.size) for number, replica in found.items())
         return found
 
+    def shard_bytes(self) -> int:
+        """Return the size of this node's shards, which counts towards `memory_bytes_max`."""
+        reserved = self._services.reserved_group
+        return sum(self.sizes.values()) - (self.sizes.get(reserved.number, 0) if reserved else 0)
+
     def receive(self, messages: Sequence[tuple[int, Message]]) -> None:
-        """Hand out a peer's messages.  Those for another life of a replica belong to nobody."""
+        """Deliver a peer's consensus messages to their replicas, in one batch for each group.
+
+        A message for a replica id that does not run here is dropped.
+        """
         running = self.running
-        by_shard: dict[Replica, list[Message]] = {}
+        by_replica: dict[Replica, list[Message]] = {}
         for number, message in messages:
             if (replica := running.get(number)) is not None and message.to == replica.core.id:
-                by_shard.setdefault(replica, []).append(message)
-        for replica, together in by_shard.items():
-            replica.receive(together)
+                by_replica.setdefault(replica, []).append(message)
+        for replica, batch in by_replica.items():
+            replica.receive(batch)
 
     def is_up(self, node: str) -> bool:
-        """Whether another node is connected, answers, and is not stopping."""
+        """Return whether another node is connected, answers, and is not stopping."""
         peers = self.peers
         return peers.connected(node) and not peers.silent(node) and not peers.draining(node)
 
     async def hand_over(self, wake: Callable[[], None]) -> None:
-        """Hand over each group that this node leads, if another node can lead it."""
+        """Transfer the leadership of each group that this node leads, if another node can lead it.
+
+        This gives up after `DRAIN_SECONDS_MAX`. `wake` schedules a turn.
+        """
         deadline_s = self.clock.now_s() + DRAIN_SECONDS_MAX
-        again_s = 2 * self.config.election_ms / 1000
+        retry_s = 2 * self.config.election_ms / 1000
         due_s: dict[Replica, float] = {}
         while (now_s := self.clock.now_s()) < deadline_s:
             led = [each for each in self.running.values() if each.leads and each.failed is None]
-            heirs = {replica: self._heir(replica) for replica in led}
-            if not any(heirs.values()):
+            transferees = {replica: self._transferee(replica) for replica in led}
+            if not any(transferees.values()):
                 return
-            for replica, heir in heirs.items():
-                if heir is not None and now_s >= due_s.get(replica, 0.0):
-                    due_s[replica] = now_s + again_s
-                    with contextlib.suppress(RingleaderError):  # no longer the leader
-                        replica.transfer(heir)
+            for replica, transferee in transferees.items():
+                if transferee is not None and now_s >= due_s.get(replica, 0.0):
+                    due_s[replica] = now_s + retry_s
+                    with contextlib.suppress(RingleaderError):  # it is no longer the leader
+                        replica.transfer(transferee)
             wake()
             await asyncio.sleep(self.config.tick_ms / 1000)
 
-    def _heir(self, replica: Replica) -> str | None:
-        """The next leader: preferred nodes first, then voters that only the group knows of."""
+    def _transferee(self, replica: Replica) -> str | None:
+        """Choose a group's next leader: preferred nodes first, then voters that only it knows."""
         return replica.best_transferee(
             filter(self.is_up, (*self.spec(replica.number).replicas, *replica.match_indexes()))
         )

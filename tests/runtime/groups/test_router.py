@@ -14,13 +14,13 @@ from ringleader.consensus.driver import Outcome
 from ringleader.consensus.membership import ConfChange
 from ringleader.errors import StorageError
 from ringleader.limits import SHARD_QUEUE_COMMANDS_MAX
-from ringleader.node import views
 from ringleader.runtime.base.replies import ReplyError, pack
 from ringleader.runtime.groups import replica as replica_module
 from ringleader.runtime.groups.replica import BUSY, Replica
 from ringleader.runtime.groups.router import UNCERTAIN
 from ringleader.runtime.groups.routing import PENDING, Origin
 from ringleader.runtime.groups.waits import ReplicationWaits
+from ringleader.runtime.observer import shard_status
 from ringleader.runtime.peers.codec import PeerResponse
 from ringleader.services.store.machine import internal
 from ringleader.services.store.redis.commands.table import TABLE
@@ -921,8 +921,8 @@ def test_a_new_leader_vouches_for_no_replica_before_it_answers(consensus: str) -
     assert node.router.wait(node.origin, 2, 100, Answer()) is PENDING
     assert replica.best_transferee("cb") == "b"
     assert replica.status().lag["c"] > 0
-    assert views.shard_status(replica, "a", ["a", "b", "c"])["lag"] == {"b": 0}
-    as_target = views.shard_status(replica, "a", ["a", "b"])
+    assert shard_status(replica, "a", ["a", "b", "c"])["lag"] == {"b": 0}
+    as_target = shard_status(replica, "a", ["a", "b"])
     assert as_target["lag"] == {"b": 0, "c": replica.core.log.last}
     group.cuts = set()
     group.tick(30)

@@ -33,7 +33,7 @@ def heir_of(progress: dict[str, Any], commit: int = 10, **peers: str) -> str | N
         silent=lambda name: peers.get(name) == "silent",
         draining=lambda name: peers.get(name) == "draining",
     )
-    return ReplicaRegistry._heir(groups, replica)
+    return ReplicaRegistry._transferee(groups, replica)
 
 
 def heir(held: dict[str, int], **peers: str) -> str | None:

@@ -66,12 +66,20 @@ class AgentEnvironment:
         self.drivers = {}
         self.boot = next(self.world.numbers)
         self.agent = Agent(
-            self, self.kept, boot=self.boot, election_s=5 * PERIOD_S, node_state=lambda: self.state
+            self,
+            self.kept,
+            boot=self.boot,
+            election_s=5 * PERIOD_S,
+            node_state=lambda: self.state,
+            make_splitter=self.make_splitter,
         )
         self.agent.executor._send = self.overhear
         self.agent.start()
         self.world.up[self.name] = self
         return self
+
+    def make_splitter(self, replicas, reports, send_report):
+        return None
 
     def overhear(self, node, message):
         if isinstance(message, messages.MoveOrderReply):

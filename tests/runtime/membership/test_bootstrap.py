@@ -33,6 +33,8 @@ from ringleader.runtime.membership.planner.requests import (
     SetNode,
     SetPolicy,
 )
+from ringleader.runtime.service_set import ServiceSet
+from ringleader.services.store.service import StoreService
 
 STORED = Path(__file__).parents[2] / "vectors" / "map-1.json"
 HELD = {0: LocalReplica(0, ("n1", "n2", "n3")), 1: LocalReplica(7, is_discarded=True)}
@@ -131,7 +133,15 @@ def test_a_removed_node_stays_out_when_its_name_is_used_again(tmp_path: Path) ->
     map_file.write(tmp_path / "n4", AgentState(map))
     with pytest.raises(IdentityError, match="n4 was removed"):
         config_at_start(config, "n4", tmp_path / "n4")
-    peer = Admission(config, "n1", tmp_path / "n1", Mock(), refetch=False, is_new=False)
+    peer = Admission(
+        config,
+        "n1",
+        tmp_path / "n1",
+        Mock(),
+        ServiceSet([StoreService()]),
+        refetch=False,
+        is_new=False,
+    )
     peer.use(map, effective(config, map))
     peer.disks.on_report = Mock()
     peer.disks.use_map({"n4": new})

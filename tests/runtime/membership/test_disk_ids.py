@@ -75,7 +75,7 @@ def test_a_map_that_has_a_bad_disk_id_still_works_and_can_be_corrected(disk):
     )
     node = MagicMock()
     node.name = "n1"
-    Node._use(node, old, effective(file(), old))
+    Node._use_map(node, old, effective(file(), old))
     assert node.peers.use.call_args.kwargs["disks"]["n2"] == b""
     drained = old.with_nodes(replace(old.nodes["n2"], drained_until_ms=1))
     assert machine.execute(cluster_map.encode(difference(old, drained)))

@@ -7,11 +7,11 @@ import pytest
 from runtime.membership import agents
 
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.membership import split
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
 from ringleader.runtime.membership.planner import requests
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.split_log import SplitLog
+from ringleader.services.store.splitter import PREPARED_S, StoreSplitter
 from ringleader.storage.memory import MemoryDisk
 from ringleader.storage.record import LogIdentity
 from ringleader.storage.wal import Wal
@@ -43,6 +43,9 @@ class AgentEnvironment(agents.AgentEnvironment):
     def start(self):
         self.calls = []
         return super().start()
+
+    def make_splitter(self, *args):
+        return StoreSplitter(*args, self.prepare_split)
 
     def prepare_split(self, group):
         def read(cut, give):
@@ -230,7 +233,7 @@ def test_writes_while_it_is_prepared_reach_the_child(make, event):
     if event == "restart":
         world.up["a"].start()
     elif event == "long wait":
-        world.run(split.PREPARED_S)
+        world.run(PREPARED_S)
         assert is_unprepared(world.up["a"])
     world.until(lambda: world.leader(0))
     write(*([b"SET", key, key] for key in KEYS))

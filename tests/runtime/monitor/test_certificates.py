@@ -13,7 +13,7 @@ import pytest
 from support.certificates import Authority
 
 from ringleader.errors import ClusterFileError
-from ringleader.node import serve
+from ringleader.runtime import runner
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.monitor.certificates import CertificateProblems, check_certificate
@@ -141,7 +141,7 @@ def test_the_recipe_of_the_page(tmp_path: Path) -> None:
 
 def test_a_running_node_warns_again(ca: Authority, monkeypatch: pytest.MonkeyPatch) -> None:
     """A certificate may come near its end years after the node was started."""
-    monkeypatch.setattr(serve, "CERTIFICATE_PERIOD_S", 0.001)
+    monkeypatch.setattr(runner, "CERTIFICATE_PERIOD_S", 0.001)
     told: list[str] = []
 
     async def wait() -> None:
@@ -154,7 +154,9 @@ def test_a_running_node_warns_again(ca: Authority, monkeypatch: pytest.MonkeyPat
 
         config = configured(ca, ca.issue("eu-1", SAN, to_days=20), clients=False)
         logger: Any = SimpleNamespace(warning=warning)
-        await asyncio.wait_for(serve.until(stop, lambda: config, "eu-1", logger, lambda: 1.0), 20)
+        await asyncio.wait_for(
+            runner.watch_certificate(stop, lambda: config, "eu-1", logger, lambda: 1.0), 20
+        )
 
     asyncio.run(wait())
     assert all("expires on 20" in words for words in told[::2])

@@ -23,7 +23,10 @@ class ConsoleHost(Protocol):
     metrics: Metrics
     peers: Peers
     router: Router
-    server: RedisServer
+
+    @property
+    def server(self) -> RedisServer:
+        """The server of the node's Redis clients."""
 
     def own_status(self) -> LocalNodeStatus: ...
     def shard_statuses(self) -> Iterator[ShardStatus]: ...

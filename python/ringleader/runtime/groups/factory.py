@@ -13,7 +13,6 @@ from ringleader.consensus.paxos.core import MultiPaxos
 from ringleader.consensus.raft.config import Config as RaftConfig
 from ringleader.consensus.raft.core import Raft
 from ringleader.limits import (
-    CELL_GROUP,
     PAXOS_WINDOW,
     SHARD_INFLIGHT_BYTES_MAX,
     SHARD_KEEP_ENTRIES,
@@ -46,6 +45,8 @@ def make_driver(
     machine: StateMachine,
     pacer: Pacer | None = None,
     recovered: Recovered | None = None,
+    *,
+    eager_commit: bool = False,
 ) -> Driver:
     """Recover a replica from its storage.  `members` is its group until the log says otherwise."""
     recovered = recovered or storage.load()
@@ -61,9 +62,7 @@ def make_driver(
         # Multi-Paxos answers a Fetch with this many blocks.
         "max_block_bytes": inflight_bytes // PaxosConfig().max_inflight_chunks,
         "max_uncommitted_bytes": config.limits.uncommitted_bytes_max,
-        # Followers of a shard learn of a commit from the next batch or heartbeat: this saves a
-        # message.  Those of the cell have clients that wait for it.
-        "eager_commit": spec.number == CELL_GROUP,
+        "eager_commit": eager_commit,
     }
     state: dict[str, Any] = {
         "log": recovered.log,

@@ -112,6 +112,11 @@ class ReplicaMachine(ABC):
         """Return the approximate bytes of the state. A larger state is snapshotted less often."""
         return 0
 
+    @property
+    def snapshot_size(self) -> int:
+        """Return the approximate bytes of a snapshot, from which moves are planned."""
+        return self.size
+
     # --- expiry --------------------------------------------------------------------------------
 
     @property

@@ -39,7 +39,7 @@ from ringleader.runtime.membership.moves.liveness import NodeLiveness
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
 from ringleader.runtime.membership.planner import goal
 from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, AdminRequest
-from ringleader.runtime.membership.split import Splitter
+from ringleader.runtime.membership.splitter import MakeSplitter
 from ringleader.runtime.monitor.state import NodeState, ReplicaStates
 
 #: Seconds between two calls of `Agent.tick`.
@@ -58,6 +58,8 @@ class Agent:
         election_s: the groups' election timeout.
         version: of this release, for the status.
         node_state: returns the state of the node, to which the agent adds that of its replicas.
+        make_splitter: makes the object that splits this node's shards. Without one, requests to
+            split are refused.
     """
 
     def __init__(
@@ -70,13 +72,14 @@ class Agent:
         version: str = "",
         setup: messages.NodeSetup | None = None,
         node_state: Callable[[], NodeState] = NodeState,
+        make_splitter: MakeSplitter = lambda *_: None,
     ) -> None:
         self.host = host
         self.gossip = MapGossip(kept.map, self._send, self._use)
         self.replicas = LocalReplicas(host, kept, boot, self._send, self._note_news)
         self.executor = MoveExecutor(host, self.replicas.drivers, self._send, election_s)
         self.liveness = NodeLiveness(host, REPORTS_MISSED * REPORT_PERIOD_S)
-        self.splitter = Splitter(self.replicas, self.liveness.up, self._report)
+        self.splitter = make_splitter(self.replicas, self.liveness.up, self._report)
         self.admin_relay = AdminRelay(self.gossip, self.liveness, boot, self._send)
         self.coordinator: Coordinator | None = None
         self._boot = boot
@@ -113,7 +116,8 @@ class Agent:
     def tick(self) -> None:
         """Do what is due."""
         self._follow_map_group()
-        self.splitter.tick()
+        if self.splitter:
+            self.splitter.tick()
         if self._has_news or self.host.now_s() >= self._report_due_s:
             self._report()
         if self.coordinator:
@@ -173,7 +177,8 @@ class Agent:
         match message:
             case messages.NodeReport():
                 self.liveness.record(node, message)
-                self.splitter.step()
+                if self.splitter:
+                    self.splitter.step()
                 self.gossip.on_peer_epoch(node, message.epoch, self.host.now_s())
             case messages.MoveOrder() if self.map:
                 self.executor.execute_order(node, message, self.map)
@@ -216,7 +221,12 @@ class Agent:
             self.coordinator = None
             if term:
                 self.coordinator = Coordinator(
-                    self.host, driver, self.liveness, self._send, self._publish
+                    self.host,
+                    driver,
+                    self.liveness,
+                    self._send,
+                    self._publish,
+                    can_split=self.splitter is not None,
                 )
 
     def _publish(self, map: ClusterMap) -> None:
@@ -238,7 +248,8 @@ class Agent:
         self.liveness.use(map)
         self.host.use_map(map)
         self.replicas.use(map)
-        self.splitter.use(map)
+        if self.splitter:
+            self.splitter.use(map)
         self._note_news()
 
     def _note_news(self) -> None:
@@ -268,9 +279,9 @@ class Agent:
             replicas.moving(),
             replicas.lost(),
             replicas.deleted(),
-            self.splitter.born(),
+            self.splitter.child_status() if self.splitter else {},
             self._setup,
-            self.splitter.prepared,
+            self.splitter.prepared if self.splitter else None,
             state=replace(state, replicas=self.replica_states(drivers)),
             saved=replicas.saved.map.epoch if replicas.saved.map else 0,
             memory={n: host.memory(n) for n in drivers if n != MAP_GROUP and leads(drivers[n])},

@@ -10,7 +10,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from ringleader.runtime.base.scheduler import Steps
-from ringleader.runtime.membership import split
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
     AdminJob,
@@ -24,7 +23,7 @@ from ringleader.runtime.membership.moves.liveness import NodeLiveness
 from ringleader.runtime.membership.moves.local_replicas import placed
 from ringleader.runtime.membership.moves.messages import NodeReport
 from ringleader.runtime.membership.moves.progress import STUCK_S, MoveProgress, TrackedMove
-from ringleader.runtime.membership.planner import goal, jobs, move_order
+from ringleader.runtime.membership.planner import goal, jobs, move_order, split
 from ringleader.runtime.membership.planner.balance import yield_point
 from ringleader.runtime.membership.planner.capacity import ProjectedUsage, current_usage
 from ringleader.runtime.membership.planner.forecast import seconds_after_copy
@@ -314,7 +313,7 @@ class _Tally:
         done, left, bytes_left = job.moves_done, self.moves_left[job.id], self.bytes_left[job.id]
         note = job.note
         if (job.kind, job.state) == ("split", "running"):
-            left, note = split.left(self.map), split.waits_for(self.map, self.up)
+            left, note = split.remaining(self.map), split.wait_reason(self.map, self.up)
         if job.state == "cancelled":
             left = max(0, job.moves - done)
             bytes_left = job.bytes * left // (job.moves or 1)

@@ -43,7 +43,6 @@ from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.peer import Peer, PeerNode
 from ringleader.runtime.peers.rpc import RpcCall, RpcHandler
 from ringleader.runtime.peers.seal import label
-from ringleader.services.locks.hosting.membership import LockMembership
 
 #: Reasons for refusal that may come from an old map, on either side.
 _MAP_REASONS = frozenset({"disk", "removed", "unknown"})
@@ -86,9 +85,10 @@ class Connections(Dialer):
         self.auth = Authenticator(name, secrets, self.level, peers, self._refuse, self._send_hello)
         #: See `About.restored`.
         self.restored: bytes | None = disks.restored if disks is not None else b""
-        #: The node sets them before `start`.
-        self.lock_membership: LockMembership | None = None
+        #: The node sets it before `start`.
         self.clock: NodeClock | None = None
+        #: Returns the fields that the node's services add to its `About`.
+        self.service_fields: Callable[[], dict[str, Any]] = dict
         self.incarnation = wall_ms() if incarnation is None else incarnation
         #: For `About`.  Call `announce` after a change.
         self.no_room = False
@@ -187,11 +187,7 @@ class Connections(Dialer):
         more = {} if disks is None else disks.about(peer.name)
         more |= {"no_room": self.no_room, "second_port": self._own.second_port}
         more["map"] = self._map_label
-        if self.lock_membership is not None:
-            more |= {
-                "cell": self.lock_membership.id,
-                "has_cell": self.lock_membership.is_bootstrapped,
-            }
+        more |= self.service_fields()
         if self.clock is not None:
             more["ahead_ms"] = self.clock.advertised_ahead_ms()
         return About(

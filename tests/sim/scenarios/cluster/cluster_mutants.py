@@ -18,13 +18,13 @@ from support.mutants import in_function as Mutant
 
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.splits import SplitRouting
-from ringleader.runtime.membership import inspector, split
+from ringleader.runtime.membership import inspector
 from ringleader.runtime.membership.map import relocation
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, Move, MoveStep
 from ringleader.runtime.membership.moves import leader, steps
 from ringleader.runtime.membership.moves.leader import MoveExecutor
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
-from ringleader.runtime.membership.planner import admin_key, goal, move_order, reconcile
+from ringleader.runtime.membership.planner import admin_key, goal, move_order, reconcile, split
 from ringleader.runtime.membership.planner.requests import Cancel, Split
 from ringleader.runtime.monitor import verdict
 from ringleader.sim.runner import Settings, run
@@ -187,7 +187,8 @@ MUTANTS = {
         "12", MoveExecutor.update_leadership, " or blocks_move", "", "none",
         HungDisk(is_idle=True)),
     "split-ends-before-the-child-is-saved": Mutant(
-        "12", split.advance, "_born(child, reports)", "[True] * len(child.replicas)", "none",
+        "12", split.advance, "child_statuses(child, reports)",
+        "[True] * len(child.replicas)", "none",
         Lagging),
     "a-copy-dials-its-original": Mutant(
         "3", relocation.peers_to_await, "[] if name in stayed else stayed", "[]", "crash"),

@@ -19,7 +19,6 @@ from msgspec.structs import replace
 from ringleader.consensus.driver import Driver
 from ringleader.consensus.paxos.ballot import number_of
 from ringleader.runtime.base.scheduler import Steps
-from ringleader.runtime.membership import split
 from ringleader.runtime.membership.map.cluster_map import (
     ClusterMap,
     GroupDescriptor,
@@ -41,7 +40,7 @@ from ringleader.runtime.membership.moves.messages import (
     WriteOff,
 )
 from ringleader.runtime.membership.moves.progress import STUCK_S, MoveProgress
-from ringleader.runtime.membership.planner import admin_key, goal, move_order, reconcile
+from ringleader.runtime.membership.planner import admin_key, goal, move_order, reconcile, split
 from ringleader.runtime.membership.planner.balance import yield_point
 from ringleader.runtime.membership.planner.capacity import ProjectedUsage, current_usage
 
@@ -67,6 +66,8 @@ class Coordinator:
         liveness: NodeLiveness,
         send: Send,
         on_commit: Callable[[ClusterMap], None],
+        *,
+        can_split: bool,
     ) -> None:
         core: Any = driver.core
         self.host = host
@@ -77,6 +78,7 @@ class Coordinator:
         self.postponed: dict[int, float] = {}
         self._liveness = liveness
         self._send = send
+        self._can_split = can_split
         self._is_editing = False
         self._tidy_due_s = host.now_s()
         self._tidied_epoch = 0
@@ -101,6 +103,7 @@ class Coordinator:
                 name: 1000 * (self.host.now_s() - it[1])
                 for name, it in self._pending_deletes.items()
             },
+            can_split=self._can_split,
         )
 
     def tick(self, draft: ClusterMap | None) -> None:

@@ -318,7 +318,7 @@ class _Draft:
                 f"{node.name} gets no shards until `ringleader cluster set replicas` names its "
                 f"datacenter {node.dc!r}"
             )
-        elif shards < LEADS_MIN * nodes:
+        elif shards < LEADS_MIN * nodes and self.observed.can_split:
             more = _doubled(shards, LEADS_MIN * nodes)
             self.notes.append(
                 f"there are few shards for {nodes} nodes: consider `ringleader cluster split "
@@ -523,6 +523,8 @@ class _Draft:
 
     def _split(self, shards: int) -> None:
         """Start a job that splits shards until there are `shards` of them."""
+        if not self.observed.can_split:
+            raise AdminRequestRefused("the service of this cluster cannot split its shards")
         current = len(self.map.shards)
         if shards < current:
             raise AdminRequestRefused(

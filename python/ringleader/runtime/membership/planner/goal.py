@@ -54,6 +54,7 @@ class Observations:
         capacity: the memory and disk space of the nodes.
         deleting_ms: for each leaving node, the milliseconds since it last deleted a former replica,
             or got another one to delete.
+        can_split: whether the service that owns the shards can split them.
     """
 
     now_ms: int = 0
@@ -64,6 +65,7 @@ class Observations:
     damaged_groups: Collection[int] = ()
     capacity: Capacity = field(default_factory=Capacity)
     deleting_ms: Mapping[str, float] = field(default_factory=dict)
+    can_split: bool = True
 
     def has_majority(self, nodes: Collection[str]) -> bool:
         """Return whether more than half of these nodes are up."""

@@ -1,8 +1,9 @@
-"""A node's part in the lock service: founding the cell, running a replica, and reporting on it.
+"""The lock service as a service of the runtime: its replica, its ZooKeeper port and its status.
 
-With a cluster map, the cell moves as a shard does.  Sessions and locks are in its log, so they move
-with it.  A node that gives up its replica closes its port, and its clients go on at another one.
-From the first move on, /zookeeper/config names the cell's nodes, and one that is about to join.
+With a cluster map, the lock service's group (the *cell*) moves as a shard does. Sessions and locks
+are in its log, so they move with it. A node that gives up its replica closes its port, and its
+clients reconnect to another node. From the first move on, /zookeeper/config names the cell's nodes,
+including one that is about to join.
 """
 
 from __future__ import annotations
@@ -10,48 +11,44 @@ from __future__ import annotations
 import asyncio
 import os
 import resource
-import ssl
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Final
+from pathlib import Path
+from typing import Any
 
+from ringleader.consensus.driver import Transport
 from ringleader.consensus.message import Message
 from ringleader.consensus.paxos.messages import Accept
 from ringleader.consensus.raft.messages import AppendEntries
-from ringleader.errors import FormatError
+from ringleader.errors import FormatError, RingleaderError
 from ringleader.limits import CELL_GROUP
 from ringleader.runtime.config.cluster import ClusterConfig, Locks, NodeConfig
-from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.datadir.replica_ids import node_of
 from ringleader.runtime.groups.replica import Replica
-from ringleader.runtime.monitor.health import LocksStatus
-from ringleader.runtime.monitor.logs import Logger
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
+from ringleader.runtime.monitor.health import LocalNodeStatus, LocksStatus
 from ringleader.runtime.monitor.state import describe_error
-from ringleader.runtime.peers.peers import Peers
+from ringleader.runtime.service import Service, ServiceContext
+from ringleader.runtime.start import listen
 from ringleader.services.locks.cell import Cell
 from ringleader.services.locks.commands import Bounds
 from ringleader.services.locks.group import CellSettings
-from ringleader.services.locks.hosting.group import CellGroup
-from ringleader.services.locks.hosting.membership import LockMembership
+from ringleader.services.locks.hosting.bootstrap import NOT_STARTED, CellBootstrap
+from ringleader.services.locks.hosting.group import CellGroup, CellMachine
 from ringleader.services.locks.hosting.port import LockListener
 
-#: Begins the node data of the cell.  No msgpack value does, so older releases drop it.
-MARK: Final = b"\xc1"
-#: `poll` is called this often.
-PERIOD_S: Final = 1.0
 
-
-def _is_notice(message: Message) -> bool:
-    """Whether it only announces a commit."""
+def _is_commit_notice(message: Message) -> bool:
+    """Return whether a consensus message does nothing but announce a commit."""
     if not isinstance(message, (AppendEntries, Accept)):
         return False
     return message.block is None and not message.round
 
 
-def _listed(nodes: Sequence[NodeConfig]) -> bytes:
-    """As in ZooKeeper's /zookeeper/config.  There is no port for elections."""
+def _config_text(nodes: Sequence[NodeConfig]) -> bytes:
+    """Return the content of ZooKeeper's /zookeeper/config for these nodes, with election port 0."""
     hosts = [f"[{node.host}]" if ":" in node.host else node.host for node in nodes]
     return "".join(
         f"server.{id}={host}:{node.peer_port}:0:participant;{host}:{node.locks_port}\n"
@@ -59,113 +56,126 @@ def _listed(nodes: Sequence[NodeConfig]) -> bytes:
     ).encode()
 
 
-class LockService:
-    """See the module docstring.  Without a `[locks]` table, it does nothing.
+class LockService(Service):
+    """Runs this node's replica of the lock service, and serves ZooKeeper clients from it.
 
-    `shard` and `cell` are None while this node runs no replica.
+    In a cluster without a lock service, and on a node that holds no replica, it opens no port.
+
+    Attributes:
+        replica, cell: the consensus replica and the server on it, or None while none runs here.
+        lock_membership: this node's record of the lock service's nodes, from `open` on.
     """
 
-    def __init__(
-        self,
-        config: ClusterConfig,
-        lock_membership: LockMembership,
-        peers: Peers,
-        logger: Logger,
-        wake: Callable[[], None],
-    ) -> None:
-        self.config = self._secrets = config
-        self.locks = config.locks or Locks()
-        self.lock_membership = lock_membership
-        self.peers = peers
-        self.logger = logger
-        self.wake = wake
-        self.is_replica = peers.name in lock_membership.replicas
-        self.port = LockListener(config, self.locks.clients_max)
+    #: No MessagePack value begins with this byte, so older releases drop the data.
+    prefix = b"\xc1"
+    #: Followers have clients that wait for each commit.
+    eager_commit = True
+    poll_period_s = 1.0
+
+    def __init__(self) -> None:
         self.replica: Replica | None = None
         self.cell: Cell | None = None
         self._group: CellGroup | None = None
-        self._said: str | None = None
-        self._logged: Counter[str] = Counter()
-        self._own = config.node(peers.name)
-        self._coming = ""
+        #: The obstacle to the bootstrap, and the counts of refusals, as they were last logged.
+        self._logged_obstacle: str | None = None
+        self._logged_refusals: Counter[str] = Counter()
+        #: The node that a replica is moving to, or "", and whether any replica ever began to move.
+        self._move_target = ""
         self._has_moved = False
-        self._context: ssl.SSLContext | None = None
         self._is_started = False
         self._opening: asyncio.Task[None] | None = None
-        #: The commit index at the last two calls of `poll`.  Followers with the older are synced.
+        #: The commit index at the last two polls. A follower that has the older one is synced.
         self._commits = 0, 0
-        #: Why the port is not open.
-        self._deaf: str | None = None
+        #: The reason why the port could not be opened, or None.
+        self._listen_error: str | None = None
 
-    def use(self, config: ClusterConfig, coming: str = "", *, has_moved: bool = False) -> None:
-        """Follow the cluster map.
+    # --- start and stop -------------------------------------------------------------------------
 
-        Args:
-            coming: the node that a replica is moving to, if any.
-            has_moved: whether one ever began to.
-        """
-        self.config, self.locks = config, config.locks or self.locks
-        self.port.clients_max = self.locks.clients_max
-        self._coming, self._has_moved = coming, has_moved
-        if config.epoch and config.cell:
-            self.lock_membership.replicas, self.lock_membership.is_bootstrapped = (
-                sorted(config.cell.replicas),
-                True,
-            )
-            self.is_replica = self.peers.name in config.cell.replicas
-        self._follow()
+    def open(self, written: ClusterConfig, name: str, directory: Path) -> None:
+        """Read the record of the lock service's nodes. Raise IdentityError if the file differs."""
+        self.reserved_group = self._bootstrap = CellBootstrap(written, name, directory)
+        self.lock_membership = self._bootstrap.membership
 
-    def _follow(self) -> None:
-        """Tell the replica where the cell is, and let clients in once it has the data."""
-        if self.replica is None or self.cell is None or self.replica.failed is not None:
-            return
-        names = tuple(sorted({*self.lock_membership.replicas, self._coming} - {""}))
-        nodes = [self.config.node(name) for name in names if self._has_moved]
-        self.cell.reconfigure(names, _listed(nodes), self.config.epoch)
-        # The cell's own log comes first: the map may stand still in the middle of a move.
-        is_whole = self._coming != self.peers.name or self.replica.is_voter
-        self.port.cell = self.cell if is_whole else self.port.cell
-        if self._is_started and not self.port.is_open and self._opening is None:
-            self._opening = asyncio.create_task(self._open())
-
-    async def _open(self) -> None:
-        self._own = self.config.node(self.peers.name)  # a port that was taken may have been changed
-        try:
-            await self.port.start(self._own.listen, self._own.locks_port, self._context)
-            self._deaf = None
-        except OSError as error:  # `poll` tries again
-            why = f"cannot listen at locks_port {self._own.locks_port}: {error.strerror}"
-            if why != self._deaf:
-                self.logger.error("the lock service takes no clients here", why=why)
-            self._deaf = why
-        self._opening = None
-        if self.cell is None or not self._is_started:
-            self.port.stop()
+    def attach(self, runtime: ServiceContext) -> None:
+        """Create the listener for ZooKeeper clients, without opening its port."""
+        super().attach(runtime)
+        self._bootstrap.runtime = runtime
+        self.peers, self.logger, self.wake = runtime.peers, runtime.logger, runtime.wake
+        self._passwords = runtime.config
+        self._locks = runtime.config.locks or Locks()
+        self._own = runtime.own
+        self._listener = LockListener(runtime.config, self._locks.clients_max)
 
     @property
-    def waiting(self) -> str | None:
-        """Why the cell is not founded yet."""
-        if self.lock_membership.is_bootstrapped or not self.lock_membership.replicas:
-            return None
-        doubts = self.lock_membership.obstacles(self.peers.level.active, self.peers.abouts())
-        return "; ".join(doubts) or None
+    def config(self) -> ClusterConfig:
+        """The node's settings, with the newest cluster map applied."""
+        return self.runtime.config
 
-    def bootstrap(self, refetch: Refetch) -> bool:
-        """Found the cell, if that has just become possible.  Raises as `LockMembership.found`."""
-        if self.lock_membership.is_bootstrapped:
-            return False
-        self.lock_membership.observe_peers(self.peers.abouts())
-        if not self.lock_membership.replicas or self.waiting:
-            return False
-        if self.lock_membership.may_have_voted and self.is_replica:
-            refetch.add(CELL_GROUP)
-        self.lock_membership.bootstrap()
-        self.peers.announce()
-        self.logger.info("the lock service begins", nodes=",".join(self.lock_membership.replicas))
-        return True
+    @property
+    def is_member(self) -> bool:
+        """True if the cluster file or the map puts a replica of the lock service on this node."""
+        return self.peers.name in self.lock_membership.replicas
 
-    def begin(self, replica: Replica) -> None:
-        locks = self.locks
+    async def start(self) -> None:
+        """Open the port for ZooKeeper clients, if this node holds the lock service."""
+        if self.is_member:
+            await listen(self._own, "locks_port", self._listen())
+        self._is_started = True
+
+    async def drain(self) -> None:
+        """Close the port and all connections for good. Clients keep their sessions elsewhere."""
+        self._is_started = False
+        self._listener.stop()
+
+    async def _listen(self) -> None:
+        """Open the port for ZooKeeper clients. Raise OSError if it is not available."""
+        context = self.runtime.contexts.locks
+        await self._listener.start(self._own.listen, self._own.locks_port, context)
+
+    async def _listen_later(self) -> None:
+        """Open the port on a running node that has got a replica, and log a failure once."""
+        self._own = self.config.node(self.peers.name)  # a port that was taken may have been changed
+        try:
+            await self._listen()
+            self._listen_error = None
+        except OSError as error:  # `poll` tries again
+            why = f"cannot listen at locks_port {self._own.locks_port}: {error.strerror}"
+            if why != self._listen_error:
+                self.logger.error("the lock service takes no clients here", why=why)
+            self._listen_error = why
+        self._opening = None
+        if self.cell is None or not self._is_started:
+            self._listener.stop()
+
+    def set_passwords(self, config: ClusterConfig) -> None:
+        """Accept the passwords in these settings from now on, or once the replica has started."""
+        self._passwords = config
+        if self.cell is not None:
+            self.cell.shared.settings = replace(
+                self.cell.shared.settings,
+                password=config.password.encode(errors="surrogateescape"),
+                second_password=config.second_password.encode(errors="surrogateescape"),
+                super_password=config.super_password.encode(),
+                second_super_password=config.second_super_password.encode(),
+            )
+
+    # --- the replica ----------------------------------------------------------------------------
+
+    def owns(self, group: int) -> bool:
+        """Return whether a group number is the one that is reserved for the lock service."""
+        return group == CELL_GROUP
+
+    def machine(self, group: int) -> CellMachine:
+        """Return a state machine with no sessions, and only ZooKeeper's built-in znodes."""
+        return CellMachine()
+
+    def transport(self, group: int) -> Transport:
+        """Return this service, whose `send` filters the group's consensus messages."""
+        return self
+
+    def replica_started(self, replica: Replica) -> None:
+        """Create the ZooKeeper server on the replica that has just started."""
+        locks = self._locks
         settings = CellSettings(
             name=self.peers.name,
             replicas=tuple(self.lock_membership.replicas),
@@ -181,102 +191,139 @@ class LockService:
             measure=self._measure,
         )
         self.replica = replica
-        self._group = CellGroup(settings, replica, self._send, self.wake)
+        self._group = CellGroup(settings, replica, self._send_data, self.wake)
         self.cell = self._group.cell
-        self.set_passwords(self._secrets)
-        self._follow()
+        self.set_passwords(self._passwords)
+        self._reconfigure()
 
-    def _measure(self) -> dict[str, int]:
-        """The values of `mntr` that the cell does not know, by ZooKeeper's names."""
-        values = {"max_file_descriptor_count": resource.getrlimit(resource.RLIMIT_NOFILE)[0]}
-        with suppress(OSError):
-            values["open_file_descriptor_count"] = len(os.listdir("/dev/fd")) - 1
-        if (
-            (replica := self.replica) is not None
-            and replica.leads
-            and len(self.lock_membership.replicas) > 1
-        ):
-            held = [
-                at for name, at in replica.match_indexes().items() if self.peers.connected(name)
-            ]
-            values["learners"] = values["followers"] = len(held)
-            values["synced_followers"] = sum(at >= self._commits[0] for at in held)
-        return values
+    def replica_dropped(self, group: int) -> None:
+        """Close the port and all connections, because this node gives up its replica."""
+        if self.replica is not None:
+            self._listener.stop("replica has moved")
+            self.replica = self.cell = self._group = self._listen_error = None
+            self._logged_refusals = self._listener.refused.copy()
 
-    def end(self) -> None:
-        """This node gives up its replica."""
-        self.port.stop("replica has moved")
-        self.replica = self.cell = self._group = self._deaf = None
-        self._logged = self.port.refused.copy()
+    def use_map(self, map: ClusterMap) -> None:
+        """Follow the lock service's nodes in a newer cluster map, and any move between them."""
+        config, group = self.config, map.groups.get(CELL_GROUP)
+        self._locks = config.locks or self._locks
+        self._listener.clients_max = self._locks.clients_max
+        target = group.move.target if group and group.move else None
+        self._move_target = target.node if target else ""
+        self._has_moved = group is not None and (
+            group.next_replica_id > 1 or len(group.replicas) < len(map.head.cell_initial_members)
+        )
+        if config.epoch and config.cell:
+            self.lock_membership.replicas = sorted(config.cell.replicas)
+            self.lock_membership.is_bootstrapped = True
+        self._reconfigure()
 
-    def set_passwords(self, config: ClusterConfig) -> None:
-        """Accept those of `config` from now on, or once the replica has begun."""
-        self._secrets = config
+    def _reconfigure(self) -> None:
+        """Tell the server which nodes the group has, and admit clients once it has the data."""
+        if self.replica is None or self.cell is None or self.replica.failed is not None:
+            return
+        names = tuple(sorted({*self.lock_membership.replicas, self._move_target} - {""}))
+        nodes = [self.config.node(name) for name in names if self._has_moved]
+        self.cell.reconfigure(names, _config_text(nodes), self.config.epoch)
+        # The group's own log counts first, because the map may stall in the middle of a move.
+        if self._move_target != self.peers.name or self.replica.is_voter:
+            self._listener.cell = self.cell
+        if self._is_started and not self._listener.is_open and self._opening is None:
+            self._opening = asyncio.create_task(self._listen_later())
+
+    # --- work -----------------------------------------------------------------------------------
+
+    def before_turn(self) -> None:
+        """Process the ZooKeeper requests that have arrived, so that this turn proposes them."""
         if self.cell is not None:
-            self.cell.shared.settings = replace(
-                self.cell.shared.settings,
-                password=config.password.encode(errors="surrogateescape"),
-                second_password=config.second_password.encode(errors="surrogateescape"),
-                super_password=config.super_password.encode(),
-                second_super_password=config.second_super_password.encode(),
-            )
+            self.cell.turn()
 
-    async def start(self, context: ssl.SSLContext | None) -> None:
-        if self.is_replica:
-            await self.port.start(self._own.listen, self._own.locks_port, context)
-        self._context, self._is_started = context, True
-
-    def stop(self) -> None:
-        """Close the port for good."""
-        self._is_started = False
-        self.port.stop()
-
-    def send(self, messages: Sequence[Message]) -> None:
-        """The cell's `Transport`.  A node without clients learns of a commit from the next batch or
-        heartbeat, so it gets no message that says nothing else."""
-        if self.cell is not None and (unused := self.cell.nodes_without_clients):
-            messages = [it for it in messages if not (_is_notice(it) and node_of(it.to) in unused)]
-        self.peers.send(CELL_GROUP, messages)
-
-    def _send(self, peer: str, data: bytes) -> None:
-        self.peers.send_data(peer, MARK + data)
-
-    def receive(self, peer: str, data: bytes) -> None:
-        """Node data that begins with `MARK`."""
-        # A new replica may lead before this node's map names it.
-        if self._group is not None and (self.config.epoch or peer in self.lock_membership.replicas):
-            try:
-                self._group.receive(peer, memoryview(data)[len(MARK) :])
-            except FormatError:
-                self._group.cell.shared.refused["invalid message of a peer"] += 1
+    def after_turn(self) -> None:
+        """Write the replies and watch events of this turn to the ZooKeeper clients."""
+        if self.cell is not None:
+            self.cell.flush()
 
     def poll(self) -> None:
-        if (waiting := self.waiting) and waiting != self._said:
-            self.logger.warning("the lock service cannot begin yet", why=waiting)
-        self._said = waiting
+        """Bound the log and the clients' memory, retry the port, and log waits and refusals."""
+        if (obstacle := self._bootstrap.waiting) and obstacle != self._logged_obstacle:
+            self.logger.warning("the lock service cannot begin yet", why=obstacle)
+        self._logged_obstacle = obstacle
         if self.replica is None or self.cell is None:
             return
         if self.replica.failed is not None:
-            self.port.stop()
-        self._follow()
+            self._listener.stop()
+        self._reconfigure()
         self._commits = self._commits[1], self.replica.status().commit
         self.replica.bound_log()
-        self.port.bound_memory()
-        refused = self.cell.shared.refused + self.port.refused
-        for why, count in (refused - self._logged).items():
+        self._listener.bound_memory()
+        refused = self.cell.shared.refused + self._listener.refused
+        for why, count in (refused - self._logged_refusals).items():
             self.logger.warning("the lock service refused clients", why=why, count=count)
-        self._logged = refused
+        self._logged_refusals = refused
 
-    def status(self) -> LocksStatus | None:
-        if not self.is_replica:
-            return None
+    # --- peers ----------------------------------------------------------------------------------
+
+    def hello(self) -> dict[str, Any]:
+        """Return the HELLO fields that identify the lock service's nodes and its bootstrap."""
+        return {"cell": self.lock_membership.id, "has_cell": self.lock_membership.is_bootstrapped}
+
+    def peer_connected(self) -> None:
+        """Record what the peers' HELLOs prove about this node's earlier votes in the group."""
+        with suppress(OSError, RingleaderError):  # `CellBootstrap.bootstrap` tries again
+            self.lock_membership.observe_peers(self.peers.abouts())
+
+    def send(self, messages: Sequence[Message]) -> None:
+        """Send the group's consensus messages, except commit notices to nodes without clients.
+
+        Such a node learns of a commit from the next batch or heartbeat.
+        """
+        if self.cell is not None and (idle := self.cell.nodes_without_clients):
+            messages = [
+                it for it in messages if not (_is_commit_notice(it) and node_of(it.to) in idle)
+            ]
+        self.peers.send(CELL_GROUP, messages)
+
+    def _send_data(self, peer: str, data: bytes) -> None:
+        """Send a message of the ZooKeeper server to the server on another node."""
+        self.peers.send_data(peer, self.prefix + data)
+
+    def receive(self, peer: str, data: bytes) -> None:
+        """Pass a message from the ZooKeeper server on another node to the one on this node."""
+        # Under a map any peer may send, because a new replica may lead before the map names it.
+        if self._group is not None and (self.config.epoch or peer in self.lock_membership.replicas):
+            try:
+                self._group.receive(peer, memoryview(data)[len(self.prefix) :])
+            except FormatError:
+                self._group.cell.shared.refused["invalid message of a peer"] += 1
+
+    # --- reports --------------------------------------------------------------------------------
+
+    def _measure(self) -> dict[str, int]:
+        """Return the values of ZooKeeper's `mntr` command that only the node knows."""
+        values = {"max_file_descriptor_count": resource.getrlimit(resource.RLIMIT_NOFILE)[0]}
+        with suppress(OSError):
+            values["open_file_descriptor_count"] = len(os.listdir("/dev/fd")) - 1
+        replica = self.replica
+        if replica is not None and replica.leads and len(self.lock_membership.replicas) > 1:
+            matches = replica.match_indexes()
+            indexes = [index for name, index in matches.items() if self.peers.connected(name)]
+            values["learners"] = values["followers"] = len(indexes)
+            values["synced_followers"] = sum(index >= self._commits[0] for index in indexes)
+        return values
+
+    def status(self) -> LocalNodeStatus:
+        """Return the field `locks` of the node's status: None if the node holds no replica."""
+        return LocalNodeStatus(locks=self._replica_status() if self.is_member else None)
+
+    def _replica_status(self) -> LocksStatus:
+        """Return the state and counters of this node's replica, or why it has not started."""
         port = self._own.locks_port
         if self.replica is None or self.cell is None:
-            return LocksStatus(port=port, waiting=self.waiting or "its replica has not begun")
+            return LocksStatus(port=port, waiting=self._bootstrap.waiting or NOT_STARTED)
         replica, machine, shared = self.replica, self.cell.machine, self.cell.shared
         return LocksStatus(
             port=port,
-            waiting=self._deaf,
+            waiting=self._listen_error,
             failed=None if replica.failed is None else describe_error(replica.failed),
             leader=self.cell.group.leadership()[0],
             term=replica.term,
@@ -288,5 +335,5 @@ class LockService:
             watches=self.cell.watches.count,
             requests=shared.requests,
             closed=dict(shared.closed),
-            refused=dict(shared.refused + self.port.refused),
+            refused=dict(shared.refused + self._listener.refused),
         )

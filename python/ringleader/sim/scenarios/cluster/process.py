@@ -1,9 +1,9 @@
-"""A running node: what `node.node.Node` assembles, on a simulated computer."""
+"""A running node: what `runtime.runtime.Runtime` assembles, on a simulated computer."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, Final
 
 import msgspec
@@ -28,6 +28,7 @@ from ringleader.runtime.monitor.state import NodeState
 from ringleader.services.store.machine import commands
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.split_log import SplitLog, skip_lease_wait
+from ringleader.services.store.splitter import StoreSplitter
 from ringleader.sim.paced import SimPacer
 from ringleader.sim.scenarios.cluster.checker import ClusterChecker
 from ringleader.sim.scenarios.cluster.computer import TICK_US, Computer
@@ -151,6 +152,7 @@ class Process:
             msgspec.json.decode(msgspec.json.encode(computer.saved_state), type=AgentState),
             boot=boot,
             node_state=self._state,
+            make_splitter=partial(StoreSplitter, prepare_split=self.prepare_split),
             election_s=site.election_us / 1e6,
         )
 

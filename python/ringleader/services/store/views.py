@@ -1,32 +1,28 @@
-"""A node's reports on itself and its cluster: CLUSTER, INFO, and `ringleader status`."""
+"""The store's reports on its node and cluster: for CLUSTER, INFO and `ringleader status`."""
 
 from __future__ import annotations
 
 import hashlib
 import sys
-from collections.abc import Sequence
 from typing import Any
 
 from ringleader import __version__
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.groups.routing import NodeView, ShardView, Topology
-from ringleader.runtime.monitor.health import ShardStatus, known_lag
 from ringleader.runtime.monitor.metrics import resident_bytes
-from ringleader.runtime.monitor.state import describe_error
 from ringleader.runtime.peers.peers import Peers
+from ringleader.runtime.service import ServiceContext
 from ringleader.services.store.redis.state import ServerState
-from ringleader.storage.wal import Wal
 
 
 def node_id(cluster_id: bytes, name: str) -> str:
-    """40 hexadecimal digits, as in Redis Cluster."""
+    """Return a node's id as Redis Cluster shows it: 40 hexadecimal digits that never change."""
     return hashlib.sha1(cluster_id + name.encode(), usedforsecurity=False).hexdigest()
 
 
 def topology(config: ClusterConfig, router: Router, peers: Peers) -> Topology:
-    """The cluster, as this node sees it."""
+    """Return the cluster's nodes, shards and leaders as this node sees them."""
     cluster_id = config.identity().cluster_id
     abouts = peers.abouts()
     return Topology(
@@ -60,30 +56,22 @@ def topology(config: ClusterConfig, router: Router, peers: Peers) -> Topology:
 
 
 def term_of(router: Router, number: int) -> int:
-    """The term of a shard's leader; 0 if this node does not know it."""
+    """Return the term of a shard's leader, or 0 if this node does not know it."""
     replica = router.local_replicas[number]
     if replica is not None:
         return replica.term
     return router.claimed_term(number)
 
 
-def info(
-    config: ClusterConfig,
-    router: Router,
-    shards: Sequence[Replica],
-    wal: Wal,
-    *,
-    level: int,
-    ready: bool,
-    failed: str | None,
-) -> dict[str, dict[str, Any]]:
-    """The node's sections of INFO."""
+def info(runtime: ServiceContext) -> dict[str, dict[str, Any]]:
+    """Return the sections of the INFO command that describe the node and its shards."""
+    config, router, shards, wal = runtime.config, runtime.router, runtime.shards, runtime.wal
     led = [replica for replica in shards if replica.leads]
     stores = [replica.machine for replica in shards if not replica.restoring]
     return {
         "Server": {
             "ringleader_version": __version__,
-            "ringleader_level": level,
+            "ringleader_level": runtime.level.active,
             "python_version": sys.version.split()[0],
             "run_id": node_id(config.identity().cluster_id, router.name),
         },
@@ -93,11 +81,11 @@ def info(
             "maxmemory": config.limits.memory_bytes_max,
         },
         "Persistence": {
-            "loading": int(not ready),
+            "loading": int(not runtime.ready),
             "wal_batches": wal.batch_count,
             "wal_bytes": wal.written_bytes,
             "wal_segments": wal.segment_count,
-            "wal_failed": failed or "",
+            "wal_failed": runtime.failed or "",
         },
         "Replication": {
             "role": "master" if led else "slave",
@@ -124,7 +112,7 @@ def info(
 
 
 def clients(state: ServerState[Any]) -> dict[str, Any]:
-    """The counters of clients, for the node's status."""
+    """Return the counters of Redis clients, for the node's status."""
     return {
         "connected": len(state.sessions),
         "held_bytes": state.held_bytes,
@@ -142,23 +130,3 @@ def clients(state: ServerState[Any]) -> dict[str, Any]:
             "protected mode": state.denied_connections,
         },
     }
-
-
-def shard_status(replica: Replica, name: str, replicas: Sequence[str]) -> ShardStatus:
-    """The replica on node `name`, for its status.  The map has the shard on `replicas`."""
-    status = replica.status()
-    return ShardStatus(
-        id=replica.number,
-        role=status.role,
-        leader=None if replica.leader is None else str(replica.leader),
-        term=status.term,
-        commit=status.commit,
-        applied=status.applied,
-        lag=known_lag(status.lag, replica.last_index, status.lag.keys() - replicas),
-        has_lease=status.has_lease,
-        rests=replica.is_quiesced,
-        keys=0 if replica.restoring else replica.machine.count,
-        bytes=0 if replica.restoring else replica.machine.size,
-        failed=None if replica.failed is None else describe_error(replica.failed),
-        moving=name not in replicas,
-    )

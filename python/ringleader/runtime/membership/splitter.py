@@ -1,0 +1,54 @@
+"""The interface through which the membership agent lets a service split its shards.
+
+`planner.split` lists the steps of a split, and decides when each begins. Only the service that owns
+the shards can divide their state, so it implements the steps that run on each node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Protocol, TypeAlias
+
+from ringleader.runtime.membership.map.cluster_map import ClusterMap, GroupDescriptor
+from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
+from ringleader.runtime.membership.moves.messages import NodeReport
+
+#: Returns the latest report of each node that is up.
+Reports: TypeAlias = Callable[[], Mapping[str, NodeReport]]
+
+
+class Splitter(Protocol):
+    """Carries out one node's share of the splits that the cluster map orders.
+
+    Attributes:
+        prepared: the numbers of the parent and the child whose split need not wait for this node
+            any longer, or None. The node's report carries it.
+    """
+
+    prepared: tuple[int, int] | None
+
+    def use(self, map: ClusterMap) -> None:
+        """Follow a newer cluster map."""
+
+    def step(self) -> None:
+        """Continue the split that is under way. Clients wait, so each report triggers this."""
+
+    def tick(self) -> None:
+        """Do periodic work: continue the split, prepare the next, and clean up after the last."""
+
+    def child_status(self) -> dict[int, bool]:
+        """Report whether the new shard runs here (True) or cannot start here (False).
+
+        The key is the new shard's number. The result is empty while neither is the case.
+        """
+
+    def start_empty(self, shard: GroupDescriptor, done: Callable[[], None]) -> None:
+        """Start the only replica of a shard that was once split, without data but with its slots.
+
+        A node needs this after it has lost its disk. `done` is called once the replica runs.
+        """
+
+
+#: Makes a node's `Splitter`, or returns None if its shards cannot be split. The arguments are the
+#: node's replicas, the nodes' reports, and a function that sends this node's report at once.
+MakeSplitter: TypeAlias = Callable[[LocalReplicas, Reports, Callable[[], None]], Splitter | None]

@@ -1,0 +1,681 @@
+"""One node's consensus groups on one disk, its peers, its services, and the turn that drives them.
+
+Everything runs on one event loop. An iteration of the loop first takes in all commands, messages
+and finished disk writes. Then one *turn* does the work that follows from them:
+
+1. The services queue the commands that they have held back (`Service.before_turn`).
+2. Each replica with new commands proposes them, as one batch.
+3. Each peer gets one frame. This comes first, because a follower's disk is farther than the own.
+4. The write-ahead log writes the records of all groups, with one append and one sync.
+5. The services send their replies to clients (`Service.after_turn`).
+
+Time is counted in ticks of a clock that also runs while the process is suspended. Before a node
+relies on a lease, it counts all ticks that have passed. So a node that was suspended for a while
+knows that its lease has expired.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+
+import msgspec
+
+from ringleader import __version__
+from ringleader.consensus.message import Message
+from ringleader.errors import FormatError, LogDamagedError, RingleaderError, StorageError
+from ringleader.limits import (
+    CLAIM_PERIOD_S,
+    DISK_SILENT_S,
+    POLL_PERIOD_S,
+    ROUND_TRIP_PERIOD_S,
+    SHARD_GATHER_S,
+)
+from ringleader.runtime import agent_host, premap
+from ringleader.runtime.admission import Admission
+from ringleader.runtime.agent_host import AgentHost
+from ringleader.runtime.base.clock import NodeClock
+from ringleader.runtime.base.pacer import LoopPacer
+from ringleader.runtime.base.scheduler import Scheduler
+from ringleader.runtime.config import outline
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.datadir import identity, level
+from ringleader.runtime.groups import quiescence, rejoin
+from ringleader.runtime.groups.claims import decode_claims, encode_claims
+from ringleader.runtime.groups.repair import RepairMonitor
+from ringleader.runtime.groups.replica import Replica
+from ringleader.runtime.groups.router import Router
+from ringleader.runtime.membership import agent, standalone
+from ringleader.runtime.membership.admin_server import AdminServer
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
+from ringleader.runtime.membership.moves.throttle import ThrottledSender
+from ringleader.runtime.monitor import verdict
+from ringleader.runtime.monitor.health import LocalNodeStatus, ShardStatus, node_state
+from ringleader.runtime.monitor.http_server import HealthServer
+from ringleader.runtime.monitor.leaders import group_label
+from ringleader.runtime.monitor.logs import Logger
+from ringleader.runtime.monitor.metrics import Metrics
+from ringleader.runtime.monitor.scrub import Scrubber
+from ringleader.runtime.monitor.state import NodeState, ReplicaStates
+from ringleader.runtime.net import tls
+from ringleader.runtime.observer import NodeObserver, shard_status
+from ringleader.runtime.peers.auth import Credentials
+from ringleader.runtime.peers.codec import PeerRequest
+from ringleader.runtime.peers.peer import Responder
+from ringleader.runtime.peers.peers import Peers
+from ringleader.runtime.registry import ReplicaRegistry
+from ringleader.runtime.service import Service, is_shard
+from ringleader.runtime.service_set import ServiceSet
+from ringleader.runtime.start import listen
+from ringleader.storage.directory import Directory
+from ringleader.storage.wal import Wal
+
+
+class Runtime:
+    """Runs one node of a cluster: it replicates, routes and moves the groups of its services.
+
+    Build it on a running event loop, in any thread. That opens the data directory and loads the
+    data. Then call `start`, and finally `stop`. `runner.Runner` does all of this, together with the
+    checks and waits that must come first.
+
+    Args:
+        config: the cluster's settings.
+        name: this node's name in the cluster.
+        directory: the data directory, which is created if it is missing.
+        logger: the node's log.
+        services: the services to host. Exactly one of them owns the shards.
+        refetch: move the log aside, and fetch all data from the other replicas.
+        is_new: the operator asserts that this node never held data, so it need not ask all peers.
+        on_step: is called with a description of each step that may take long.
+
+    Attributes:
+        loaded: the settings as they were last read, whose certificates and passwords are in use.
+        timing_warning, disk_warning: the current warning for the status, or None.
+
+    `ServiceContext` describes the attributes that services use.
+
+    Raises:
+        MisuseError: the services do not fit together.
+        SettingError: `refetch` is set but a group has no other replicas, or a group has no service.
+        ConfigError: the cluster has no node of this name.
+        StorageError: the directory is in use by another process, belongs to another node or
+            cluster, is damaged, or is missing.
+    """
+
+    def __init__(
+        self,
+        config: ClusterConfig,
+        name: str,
+        directory: Path,
+        logger: Logger,
+        services: Sequence[Service],
+        *,
+        refetch: bool = False,
+        is_new: bool = False,
+        on_step: Callable[[str], None] = lambda step: None,
+    ) -> None:
+        self.services = ServiceSet(services, (quiescence.MARK, agent_host.PREFIX))
+        self.admission = admission = Admission(
+            config, name, directory, logger, self.services, refetch=refetch, is_new=is_new
+        )
+        self.loaded = config
+        self.config = config = admission.config
+        self.own = config.node(name)
+        self.name = name
+        self.dc = self.own.dc
+        self.directory = directory
+        self.logger = logger
+        alone = admission.unreplicated_group() is not None
+        self.clock = NodeClock(config.tick_ms / 1000, nodes=len(config.nodes), leads_alone=alone)
+        self.ready = False
+        self.failed: str | None = None
+        self.timing_warning: str | None = None
+        self.disk_warning: str | None = None
+        self.sync_count = 0
+        self.sync_seconds = 0.0
+        self.loop = asyncio.get_running_loop()
+        self.level = admission.level
+        incarnation = admission.refetch.incarnation
+        self.metrics = Metrics(self.status)
+        self.metrics.set_datacenters({node.name: node.dc for node in config.nodes})
+        self.health = HealthServer(
+            self.status, self.metrics.page, layout=lambda: outline.encode(self.config)
+        )
+        self.contexts = tls.TlsContexts.of(config.tls)
+        self.peers = Peers(
+            config,
+            name,
+            self.loop,
+            self._on_messages,
+            self._on_requests,
+            on_data=self._on_data,
+            on_peer=self._on_peer,
+            on_call=self.wake,
+            scheduler=Scheduler(self.loop.call_soon, self.wake),
+            level=self.level,
+            disks=admission.disks,
+            credentials=Credentials.of(config, directory, refetches=bool(incarnation)),
+            queue_bytes_max=config.limits.peer_queue_bytes_max,
+            server_ssl=self.contexts.peers,
+            client_ssl=self.contexts.dial,
+            verify_names=config.tls.peers,
+        )
+        self.peers.dials_back = True
+        self.peers.service_fields = self.services.hello
+        self.peers.clock = self.clock
+        self.peers.on_bulk_frame = self._allow_for_large_frame
+        self.router = Router(
+            name,
+            [shard.replicas for shard in config.layout.shards],
+            config.layout.shard_of_slot,
+            self.services.commands,
+            self.peers,
+            self.clock,
+            config.limits.patience_ms / 1000,
+            self.peers.scheduler,
+            self.level,
+        )
+        self.observer = NodeObserver(config, logger, self.router, self.peers)
+        self._dirty: list[Replica] = []
+        #: The replicas to flush again after `SHARD_GATHER_S`.
+        self._late: set[Replica] = set()
+        #: The groups that hold old log segments and cannot take snapshots; each is logged once.
+        self._stuck: set[int] = set()
+        self._turn_due = False
+        self._before_turn = self.services.overrides(Service.before_turn)
+        self._after_turn = self.services.overrides(Service.after_turn)
+        self._timers: list[asyncio.TimerHandle] = []
+        self._stopping = False
+        self.pacer = LoopPacer(self.loop, self._try, self.wake)
+        recorded = identity.log_incarnation(directory)
+        self.disk = Directory(directory / "log")
+        self.disk.observe = self._on_sync
+        try:
+            self.wal = Wal(
+                self.disk,
+                config.identity().log_identity(name, incarnation),
+                manual=True,
+                on_failure=self._on_storage_failure,
+                on_pressure=self._on_log_pressure,
+                has_begun=recorded is not None and recorded >= incarnation,
+            )
+            on_step("reading and checking the log")
+            self._load_log()
+            # This must be on record before the node votes or acknowledges anything.
+            identity.record_log(directory, incarnation)
+            self.registry = ReplicaRegistry(
+                config,
+                self.wal,
+                self.clock,
+                self.peers,
+                self.router,
+                self.services,
+                self.pacer,
+                self.metrics,
+                self._on_dirty,
+            )
+            repairs = RepairMonitor(
+                self.registry.running, self.peers.level, logger, group_label, config.tick_ms
+            )
+            self.clock.drivers.append(repairs)
+            self.shards = self.registry.shards
+            self.scrubber = Scrubber(self.disk, self.wal.identity.tag)
+            for service in services:
+                service.attach(self)
+            self.agent_host = AgentHost(
+                admission, self.registry, self._use_map, self.wake, self._state
+            )
+            self.admin_server = AdminServer(
+                self.peers,
+                self.agent_host.agent,
+                self.contexts.dial,
+                lambda: standalone.settings(self.loaded, directory),
+                self.agent_host.enter,
+            )
+            self.snapshot_sender = ThrottledSender(self.peers, self.metrics.write_counts)
+            #: The handler of each kind of peer data, by its first byte.
+            self._receivers: dict[bytes, Callable[[str, bytes], None]] = {
+                quiescence.MARK: self._receive_heartbeat,
+                agent_host.PREFIX: self.agent_host.receive,
+                **{service.prefix: service.receive for service in services if service.prefix},
+            }
+            on_step("loading the data into memory")
+            admission.start(self.registry, self._on_storage_failure)
+            self.agent_host.start()
+        except BaseException:
+            self.disk.close()
+            raise
+
+    def _load_log(self) -> None:
+        """Read and check the write-ahead log. Errors name the directory, and damage its remedy."""
+        try:
+            self.wal.load()
+        except StorageError as error:
+            has_path = str(self.directory) in str(error)
+            text = str(error) if has_path else f"{self.directory / 'log'}: {error}"
+            if isinstance(error, LogDamagedError):
+                raise LogDamagedError(f"{text}. {self.admission.remedy()}") from error
+            if has_path:
+                raise
+            raise StorageError(text) from error
+
+    def _use_map(self, map: ClusterMap, config: ClusterConfig) -> None:
+        """Pass a newer cluster map, and the settings that follow from it, to all components."""
+        self.config = self.registry.config = config
+        self.dc = config.node(self.name).dc
+        self.admission.use(map, config)
+        ids = {name: node.disk_id for name, node in map.nodes.items()}
+        self.peers.use(
+            config, epoch=map.epoch, disks=ids, removed=map.removed, admin_key=map.head.admin_key
+        )
+        self.peers.auth.credentials.set_key(map.head.key)
+        shards, table = config.layout.shards, config.layout.shard_of_slot
+        self.router.use_map([it.replicas for it in shards], table, [it.generation for it in shards])
+        self.clock.set_nodes(map.nodes, leads_alone=self.admission.unreplicated_group() is not None)
+        for service in self.services.all:
+            service.use_map(map)
+        self.observer.use(config)
+        self.metrics.set_datacenters({node.name: node.dc for node in config.nodes})
+        self.snapshot_sender.use(map)
+        if self.admission.has_adopted_map:
+            self.admin_server.use(map, config)
+
+    @property
+    def waiting(self) -> str | None:
+        """The reason why this node does not vote in all its groups, with the remedy, or None."""
+        return self.admission.waiting
+
+    # --- start and stop -------------------------------------------------------------------------
+
+    async def start(self) -> None:
+        """Open all ports, connect to the peers, and start the periodic work.
+
+        Raises:
+            OSError: a port is not available. The caller must still call `stop`.
+        """
+        self.loop.add_reader(self.disk.fileno(), self._on_disk)
+        await listen(self.own, "peer_port", self.peers.start())
+        await listen(self.own, "http_port", self.health.start(self.own.listen, self.own.http_port))
+        for service in self.services.all:
+            await service.start()
+        self.observer.start(self.disk.path)
+        self.scrubber.start()
+        self._every(self.config.tick_ms / 1000, self._tick)
+        self._every(POLL_PERIOD_S, self._poll)
+        for service in self.services.all:
+            self._every(service.poll_period_s, service.poll)
+        self._every(CLAIM_PERIOD_S, self._send_claims)
+        self._every(rejoin.PERIOD_S, self.admission.step)
+        self._every(agent.PERIOD_S, self.agent_host.tick)
+        self._every(agent.REPORT_PERIOD_S, self._inspect)
+        self._every(ROUND_TRIP_PERIOD_S, self._adapt_to_round_trips)
+        self._raise_level_of_new_cluster()
+        self.ready = True
+
+    def _every(self, period_s: float, call: Callable[[], None]) -> None:
+        """Call a function every `period_s` seconds, until the node stops."""
+        place = len(self._timers)
+
+        def run() -> None:
+            if not self._stopping:
+                self._timers[place] = self.loop.call_later(period_s, run)
+                call()
+
+        self._timers.append(self.loop.call_later(period_s, run))
+
+    async def stop(self) -> None:
+        """Hand over leadership, answer pending commands, and close all ports and files."""
+        self.ready = False
+        self.router.is_removed = self.agent_host.removed.is_set()
+        self.peers.drain()
+        services = self.services.all[::-1]
+        for service in services:
+            await service.drain()
+        await self.registry.hand_over(self.wake)
+        for service in services:
+            await service.stop()
+        # Turns go on until no more requests can arrive, so that every accepted one is answered.
+        await self.peers.stop()
+        self._stopping = self.admission.is_stopped = True
+        self.admin_server.close()
+        await self.agent_host.close()
+        for timer in self._timers:
+            timer.cancel()
+        self.observer.stop()
+        self.scrubber.stop()
+        await self.health.stop()
+        for service in services:
+            service.close()
+        self.pacer.close()
+        self.loop.remove_reader(self.disk.fileno())
+        self.disk.close()
+
+    # --- a turn ---------------------------------------------------------------------------------
+
+    def _on_dirty(self, replica: Replica) -> None:
+        """Have the next turn flush a replica that has queued commands or reads."""
+        self._dirty.append(replica)
+        self.wake()
+
+    def wake(self) -> None:
+        """Schedule a turn, which proposes queued commands and sends queued messages."""
+        if not self._turn_due:
+            self._turn_due = True
+            self.loop.call_soon(self._turn)
+
+    def _turn(self) -> None:
+        """Propose, send and write everything that has queued up, and then answer the clients."""
+        if self._stopping:
+            return
+        for step in self._before_turn:
+            self._try(step)
+        self._turn_due = False
+        if self._dirty:
+            dirty, self._dirty = self._dirty, []
+            for replica in dirty:
+                self._try(self._propose, replica)
+        self._try(self.peers.flush)
+        self._try(self.wal.flush)
+        self._try(self.peers.flush)  # messages that waited only for earlier writes
+        for step in self._after_turn:
+            self._try(step)
+
+    def _try(self, step: Callable[..., object], *args: object) -> None:
+        """Run one step of a turn, and report its error without preventing the other steps."""
+        try:
+            step(*args)
+        except Exception as error:
+            self.loop.call_exception_handler(
+                {"message": f"a step of a turn failed: {error!r}", "exception": error}
+            )
+
+    def _propose(self, replica: Replica) -> None:
+        """Propose a replica's queued commands, and come back soon for any that it holds back."""
+        if replica.flush() and replica not in self._late:
+            self._late.add(replica)
+            self.loop.call_later(SHARD_GATHER_S, self._flush_late, replica)
+
+    def _flush_late(self, replica: Replica) -> None:
+        """Flush a replica again whose commands have waited for the batch before them."""
+        self._late.discard(replica)
+        self._on_dirty(replica)
+
+    def _tick(self) -> None:
+        """Advance the clocks of all groups, and retry the commands that wait for a leader."""
+        self.observer.turns.beat()
+        self.clock.catch_up()
+        self.router.tick()
+        self.wake()
+
+    def _on_disk(self) -> None:
+        """Handle the disk writes that have finished, and run a turn at once."""
+        self._turn_due = True  # the turn follows at once
+        self._try(self.disk.poll)
+        self._turn()
+
+    def _on_messages(self, peer: str, messages: Sequence[tuple[int, Message]]) -> None:
+        """Deliver a peer's consensus messages, once this node knows the cluster's time."""
+        if not self.clock.is_set:
+            return  # a message could make this node a leader, whose time enters the log
+        self.clock.catch_up()
+        self.registry.receive(messages)
+        self.wake()
+
+    def _on_requests(self, peer: str, requests: Sequence[PeerRequest], respond: Responder) -> None:
+        """Execute the commands that a peer has forwarded, and its requests to rejoin a group."""
+        for request in requests:
+            if request.args and request.args[0] in rejoin.REQUESTS:
+                premap.serve_rejoin(self.registry, peer, request, respond)
+        self.router.serve(
+            [each for each in requests if not each.args or each.args[0] not in rejoin.REQUESTS],
+            respond,
+        )
+        self.wake()
+
+    # --- periodic work --------------------------------------------------------------------------
+
+    def _poll(self) -> None:
+        """Do the periodic work of shards: expiry, timeouts, log sizes and the memory limit."""
+        jumped_ms = self.clock.slew()
+        if jumped_ms:
+            self.logger.warning("the system's clock has jumped", ms=round(jumped_ms))
+        self._watch_disk()
+        self.snapshot_sender.poll()
+        self.router.expiry.poll(self.shards)
+        changed, sizes = self.registry.changed(), self.registry.sizes
+        for replica in changed.values():
+            if not is_shard(replica.number) or replica.is_quiesced:
+                continue
+            replica.poll(expires=False)
+            replica.time_out_commands(self.router.timeout_s)
+            replica.report_reads()
+            replica.bound_log()
+            if replica.failed is not None:
+                self.router.remove(replica)
+        self.router.is_full = 0 < self.config.limits.memory_bytes_max <= self.registry.shard_bytes()
+        self.observer.poll(
+            changed, sizes.values(), is_ready=self.ready, hangs=bool(self.disk_warning)
+        )
+
+    def _inspect(self) -> None:
+        """Log the faults of replicas, and rewrite damaged snapshots from the state in memory."""
+        # Lag is measured between two inspections, so they go on while the agent reports nothing.
+        state = NodeState(replicas=self._replica_states())
+        self.observer.log_faults(verdict.own_faults(state, self._lagging()))
+        self.scrubber.files = self.registry.snapshot_files()
+        for number, file in self.scrubber.files.items():
+            if file.damage:
+                self.registry.running[number].take_snapshot()
+        self.wake()
+
+    def _replica_states(self) -> ReplicaStates:
+        """Return the faults of this node's replicas, and what its leaders know of followers."""
+        return self.agent_host.agent.replica_states(self.registry.drivers())
+
+    def _lagging(self) -> list[int]:
+        """Return the groups whose leaders report that this node's replica lags."""
+        return verdict.lagging(self.name, self.agent_host.agent.liveness.states().values())
+
+    @property
+    def disk_silent_s(self) -> float:
+        """The seconds for which the disk has had work and has completed none of it."""
+        # The writes of a failed replica never end, whatever the disk does.
+        working = (replica for replica in self.registry.running.values() if replica.failed is None)
+        ticks = max((replica.disk_silent_ticks for replica in working), default=0)
+        return max(ticks * self.config.tick_ms / 1000, self.observer.space.silent_s)
+
+    def _watch_disk(self) -> None:
+        """Warn when the disk stops answering or fails to write, and again when it recovers."""
+        silent_s = self.disk_silent_s
+        if silent_s >= max(DISK_SILENT_S, self.config.election_ms / 1000):
+            warning = f"the disk has not answered for {silent_s:.0f} s: {self.disk.path}"
+            if error := self.observer.space.probe_error:
+                warning = f"the disk has failed to write for {silent_s:.0f} s: {self.disk.path}"
+                warning += f": {error}"
+            if self.disk_warning is None:
+                self.logger.warning(warning)
+            self.disk_warning = warning
+        elif self.disk_warning is not None:
+            self.disk_warning = None
+            self.logger.warning(f"the disk answers again: {self.disk.path}")
+
+    def _send_claims(self) -> None:
+        """Tell all connected peers which shards this node leads."""
+        claims = encode_claims(self.router.claims())
+        for peer in self.peers.names:
+            if self.peers.connected(peer):
+                self.peers.send_data(peer, claims)
+        self.wake()
+
+    def _on_data(self, peer: str, data: bytes) -> None:
+        """Pass a peer's data to the handler of its first byte. Claims have no such prefix."""
+        self._receivers.get(data[:1], self._receive_claims)(peer, data)
+
+    def _receive_claims(self, peer: str, data: bytes) -> None:
+        """Learn which shards a peer leads. Data of an unknown kind is dropped here."""
+        with contextlib.suppress(msgspec.DecodeError):
+            self.router.learn_claims(peer, decode_claims(data))
+
+    def _receive_heartbeat(self, peer: str, data: bytes) -> None:
+        """Handle the heartbeat that a peer sends for all its quiesced shards, or its answer."""
+        with contextlib.suppress(FormatError):
+            self.registry.quiescence.receive(peer, data)
+        self.wake()
+
+    def _on_peer(self, peer: str, is_connected: bool) -> None:
+        """Send claims to a peer that has connected, and act on what its HELLO says."""
+        if is_connected:
+            self._send_claims()
+            self._raise_level_of_new_cluster()
+            self._record_cluster_age()
+            for service in self.services.all:
+                service.peer_connected()
+
+    def _record_cluster_age(self) -> None:
+        """Record it if the cluster predates feature levels, while a peer still knows that."""
+        if not self.level.is_old and not level.is_new_cluster(self.level, self.peers.abouts()):
+            with contextlib.suppress(OSError, RingleaderError):  # the next connection retries
+                identity.record_old_cluster(self.directory)
+                self.level.is_old = True
+                self.peers.announce()
+
+    def _raise_level_of_new_cluster(self) -> None:
+        """Raise the feature level without an operator, if the cluster was just bootstrapped."""
+        to = level.bootstrap_level(self.level, self.peers.abouts())
+        if to > self.level.active:
+            for why in self.raise_level(to):
+                self.logger.warning("the level cannot rise", to=to, why=why)
+
+    def raise_level(self, to: int) -> list[str]:
+        """Raise the feature level of the whole cluster. Return the obstacles, or [] on success.
+
+        If this level or a higher one is active already, nothing happens.
+        """
+        if to <= self.level.active:
+            return []
+        if reasons := level.blockers(to, self.peers.abouts()) or self.peers.auth.level_blockers(to):
+            return reasons
+        try:
+            self.peers.raise_level(to)
+        except (OSError, RingleaderError) as error:
+            return [f"{self.name} cannot record it: {error}"]
+        return []
+
+    def _adapt_to_round_trips(self) -> None:
+        """Lengthen the election timeout if the measured round trips to peers require it."""
+        config, peers = self.config, self.peers
+        measured = {peer: ms for peer in peers.names if (ms := peers.rtt_ms(peer)) is not None}
+        advisable_ms = config.advisable_election_ms(self.name, measured)
+        slack_ticks = max(0, advisable_ms - config.election_ms) // config.tick_ms
+        for replica in self.registry.running.values():
+            replica.set_election_slack(slack_ticks)
+        self._allow_for_large_frame("")
+        warning = config.timing_warning(self.name, measured)
+        if warning is not None and self.timing_warning is None:
+            self.logger.warning(warning)
+        self.timing_warning = warning
+        if self.wal.idle:
+            self.wal.mark()
+
+    def _allow_for_large_frame(self, sender: str) -> None:
+        """Extend election timeouts while heartbeats wait behind a very large frame of `sender`."""
+        ticks = self.peers.bulk_ms // self.config.tick_ms
+        self.registry.quiescence.quiescer.extend_timeout(sender, ticks)
+        for replica in self.registry.running.values():
+            replica.allow_for_large_frame(sender, ticks)
+
+    def _on_log_pressure(self, number: int) -> None:
+        """Take a snapshot of a group whose old entries keep the write-ahead log from shrinking."""
+        replica = self.registry.running.get(number)
+        if replica is not None and replica.failed is None:
+            replica.take_snapshot()
+        elif number not in self._stuck:
+            self._stuck.add(number)
+            self.logger.warning("the log cannot shrink: a shard takes no snapshots", shard=number)
+
+    def _on_storage_failure(self, error: StorageError) -> None:
+        """Mark the node as failed after an error of its disk, and log the first such error."""
+        if self.failed is None:
+            self.failed = str(error)
+            self.logger.error(
+                "the disk failed: this node acknowledges nothing until it is restarted",
+                error=str(error),
+            )
+
+    def _on_sync(self, count: int, seconds: float) -> None:
+        """Count a sync of the disk and its duration, for the status and the metrics."""
+        self.observer.space.note_sync()
+        self.sync_count += 1
+        self.sync_seconds += seconds
+        self.metrics.synced(seconds)
+
+    # --- status ---------------------------------------------------------------------------------
+
+    def status(self) -> LocalNodeStatus:
+        """Return the node's status with that of each local shard, as `/status` serves it."""
+        return self.own_status() | LocalNodeStatus(shards=list(self.shard_statuses()))
+
+    def shard_statuses(self) -> Iterator[ShardStatus]:
+        """Yield the status of each local shard. Turns may run between two of them."""
+        for replica in self.shards.copy():
+            if self.registry.running.get(replica.number) is replica:
+                yield shard_status(replica, self.name, self.registry.spec(replica.number).replicas)
+
+    def ask_coordinator(self, request: bytes, respond: Callable[[bytes], None]) -> None:
+        """Send an encoded admin request to the coordinator, and pass its answer to `respond`."""
+        self.agent_host.enter()
+        self.agent_host.agent.admin(request, respond)
+
+    def own_status(self) -> LocalNodeStatus:
+        """Return the node's status without the list of its shards."""
+        return self._status_with(self._replica_states()) | LocalNodeStatus(lagging=self._lagging())
+
+    def _state(self) -> NodeState:
+        """Return the node's state for the agent's report, which adds that of the replicas."""
+        return node_state(self._status_with(ReplicaStates()))
+
+    def _status_with(self, replicas: ReplicaStates) -> LocalNodeStatus:
+        """Return the status of the node and its services, given the state of its replicas."""
+        map, status = self.agent_host.agent.map, self.observer.status()
+        refused: dict[str, int] = {}
+        for service in self.services.all:
+            fields = service.status()
+            refused |= fields.get("refused", {})
+            status |= fields
+        refused |= {f"peer: {reason}": count for reason, count in self.peers.refused.items()}
+        return status | LocalNodeStatus(
+            name=self.name,
+            dc=self.dc,
+            pid=os.getpid(),
+            version=__version__,
+            level=self.level.active,
+            epoch=self.config.epoch,
+            moves=len(list(map.moves())) if map else 0,
+            knows=level.NEWEST,
+            host=self.own.host,
+            port=self.own.port,
+            started=self.admission.started_s,
+            ready=self.ready,
+            failed=self.failed,
+            waiting=self.waiting,
+            consensus=self.config.consensus,
+            data_bytes=self.registry.shard_bytes(),
+            memory_bytes_max=self.config.limits.memory_bytes_max,
+            replica_states=replicas,
+            peers={peer["name"]: peer for peer in self.peers.status()},
+            wal={
+                "batches": self.wal.batch_count,
+                "bytes": self.wal.written_bytes,
+                "syncs": self.sync_count,
+                "sync_seconds": self.sync_seconds,
+                "segments": self.wal.segment_count,
+            },
+            refused=refused,
+            clock_ahead_s=self.clock.behind_ms / 1000,
+            timing_warning=self.clock.warning or self.timing_warning,
+            disk_warning=self.disk_warning,
+            disk_silent_s=self.disk_silent_s,
+        )

@@ -1,0 +1,272 @@
+"""The interface between the runtime and the services that run on it.
+
+The runtime replicates, routes, moves and monitors consensus groups, but does not know what their
+commands mean. A *service* supplies that: the state machine, and the way in which clients reach it.
+The smallest service owns the shards:
+
+    class CounterService(Service):
+        commands = CounterCommands()            # a `CommandTable`
+
+        def owns(self, group):
+            return is_shard(group)
+
+        def machine(self, group):
+            return CounterMachine()             # a `ReplicaMachine`
+
+It executes a command with `runtime.router.execute(...)`, which finds the shard's leader on any
+node, and then calls `runtime.wake()`. `runner.Runner` runs a node with it.
+`tests/runtime/counter.py` is a complete example.
+
+A service object serves one `Runtime`, which calls it in this order:
+
+    open, attach        while the runtime is built; replicas may start right after `attach`
+    start               once the peer port and the HTTP port are open
+    (all other hooks)   while the node serves; `use_map` and `replica_started` also before `start`
+    drain, stop, close  when the node stops, also if `start` has failed or was never called
+
+Services are called in the order of their registration, except that `drain`, `stop` and `close` go
+in reverse. Every call comes from the thread of the runtime's event loop, which need not be the main
+thread. No hook may block. Another thread reaches the runtime through `loop.call_soon_threadsafe`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Protocol
+
+from ringleader.consensus.driver import Recovered, Transport
+from ringleader.limits import POLL_PERIOD_S
+from ringleader.runtime.base.clock import NodeClock
+from ringleader.runtime.base.pacer import LoopPacer
+from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
+from ringleader.runtime.datadir.level import Level
+from ringleader.runtime.datadir.refetch import Refetch
+from ringleader.runtime.groups.factory import ShardTransport
+from ringleader.runtime.groups.machine import CommandTable, ReplicaMachine
+from ringleader.runtime.groups.replica import Replica
+from ringleader.runtime.groups.router import Router
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap
+from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
+from ringleader.runtime.membership.splitter import Reports, Splitter
+from ringleader.runtime.monitor.health import LocalNodeStatus
+from ringleader.runtime.monitor.logs import Logger
+from ringleader.runtime.net.tls import TlsContexts
+from ringleader.runtime.peers.peers import Peers
+from ringleader.storage.wal import Wal
+
+
+def is_shard(group: int) -> bool:
+    """Return whether a group number is that of a shard, rather than a reserved one."""
+    return group < MAP_GROUP
+
+
+class ServiceContext(Protocol):
+    """The members of `Runtime` that a service may use.
+
+    Attributes:
+        name: this node's name.
+        own: this node's addresses and ports, as they were when it started.
+        config: the settings in effect. Each new cluster map replaces this object.
+        level: the cluster's feature level, which decides the formats that may be stored and sent.
+        contexts: the TLS contexts of this node's ports.
+        router: executes a command on the leader of its shard, here or on another node.
+        shards: this node's running replicas of shards, ordered by number. The list stays current.
+        pacer: limits the time that state machines take in one turn.
+        ready: whether the node has started, and is not stopping.
+        failed: the error of the disk that has stopped the node, or None.
+    """
+
+    name: str
+    own: NodeConfig
+    directory: Path
+    config: ClusterConfig
+    logger: Logger
+    loop: asyncio.AbstractEventLoop
+    clock: NodeClock
+    level: Level
+    contexts: TlsContexts
+    peers: Peers
+    router: Router
+    shards: list[Replica]
+    wal: Wal
+    pacer: LoopPacer
+    ready: bool
+    failed: str | None
+
+    def wake(self) -> None:
+        """Schedule a turn, which proposes queued commands and sends queued messages."""
+
+    def raise_level(self, to: int) -> list[str]:
+        """Raise the feature level of the whole cluster. Return the obstacles, or [] on success."""
+
+    def ask_coordinator(self, request: bytes, respond: Callable[[bytes], None]) -> None:
+        """Send an encoded admin request to the coordinator, and pass its answer to `respond`."""
+
+
+class ReservedGroup(Protocol):
+    """A service's group beside the shards, which the cluster may bootstrap later than those.
+
+    The cluster file, HELLO and the cluster map have fields for one such group, the lock service's.
+    The router does not reach it, and it is neither split nor quiesced. A service that only owns the
+    shards needs none of this.
+    """
+
+    @property
+    def number(self) -> int:
+        """The group's reserved number."""
+
+    @property
+    def nodes(self) -> Sequence[str]:
+        """The nodes that hold the group, or will hold it. Empty if it is not configured."""
+
+    @property
+    def is_bootstrapped(self) -> bool:
+        """True once this node knows that the group exists. Until then, no replica of it starts."""
+
+    def use_refetch(self, refetch: Refetch) -> None:
+        """Take the node's record of refetches, before any of the following methods is called."""
+
+    def bootstrap(self) -> bool:
+        """Bootstrap the group if the peers' cluster files agree. Return whether that happened now.
+
+        The runtime calls this periodically, as long as the cluster file names all nodes.
+        """
+
+    def proposed_nodes(self, *, has_outgrown_file: bool) -> tuple[str, ...] | None:
+        """Return the nodes to propose to a map that lacks the group: () for any, None for none."""
+
+    def join(self, map: ClusterMap, replicas: LocalReplicas, *, may_vote: bool) -> None:
+        """Add this node's replica to `replicas`, if the map makes the node an initial member.
+
+        The runtime calls this with each map that has the group, while the node has no replica of
+        it. `may_vote` is False if the node has lost a disk, or has not adopted the map yet.
+        """
+
+    def waiting_status(self, own: NodeConfig) -> LocalNodeStatus:
+        """Return the group's fields of the status of a node that waits before it opens its log."""
+
+
+class Service:
+    """A replicated application that a `Runtime` hosts. Subclasses override the hooks they need.
+
+    Attributes:
+        runtime: the node that hosts this service, from `attach` on.
+        commands: the table by which the router tells writes from reads. The service that owns the
+            shards must set it. The names in `rejoin.REQUESTS` are taken by the runtime.
+        eager_commit: whether a leader announces each commit at once. Otherwise followers learn of
+            it from the next batch or heartbeat, which saves a message but delays their reads.
+        prefix: the first byte of the data that this service sends with `peers.send_data`, or b"" if
+            it sends none. It must be unique, and must not begin a MessagePack array.
+        poll_period_s: the seconds between two calls of `poll`.
+        reserved_group: the service's group beside the shards, if any. `open` sets it.
+    """
+
+    runtime: ServiceContext
+    commands: CommandTable | None = None
+    eager_commit = False
+    prefix = b""
+    poll_period_s: float = POLL_PERIOD_S
+    reserved_group: ReservedGroup | None = None
+
+    # --- groups and their replicas --------------------------------------------------------------
+
+    def owns(self, group: int) -> bool:
+        """Return whether the consensus group with this number belongs to this service.
+
+        Exactly one service owns all shards (`is_shard`). The runtime itself owns the group of the
+        cluster map. A service that owns no group only uses the other hooks.
+        """
+        return False
+
+    def machine(self, group: int) -> ReplicaMachine:
+        """Return the state machine for a replica of one of this service's groups that starts here.
+
+        The machine is normally empty: the runtime restores the newest snapshot into it, and then
+        applies the log. A service that owns a group must override this method.
+        """
+        raise NotImplementedError(f"{type(self).__name__} has no state machine for group {group}")
+
+    def transport(self, group: int) -> Transport:
+        """Return the object through which a new replica sends its consensus messages."""
+        return ShardTransport(self.runtime.peers, group)
+
+    def prepared_log(self, group: int) -> Recovered | None:
+        """Return the log that a split has prepared for a new replica, or None to read the disk."""
+        return None
+
+    def splitter(
+        self, replicas: LocalReplicas, reports: Reports, send_report: Callable[[], None]
+    ) -> Splitter | None:
+        """Return the object that splits this node's shards, or None if shards cannot be split.
+
+        Only the owner of the shards is asked, once. With None, the cluster refuses requests to
+        split. The arguments are described at `splitter.MakeSplitter`.
+        """
+        return None
+
+    def replica_started(self, replica: Replica) -> None:
+        """Handle the start of a replica of this service. Its machine may not be restored yet."""
+
+    def replica_dropped(self, group: int) -> None:
+        """Forget this node's replica of a group, whose log is deleted next. It may not have run."""
+
+    def use_map(self, map: ClusterMap) -> None:
+        """Follow a newer cluster map. `runtime.config` and the router reflect it already."""
+
+    # --- start and stop -------------------------------------------------------------------------
+
+    def open(self, written: ClusterConfig, name: str, directory: Path) -> None:
+        """Read the service's own records in the data directory, and raise to refuse the start.
+
+        The log is not open yet, and this method must change nothing. `written` holds the settings
+        as they were given, without the cluster map. A node that waits for a refetch or at a new
+        address calls only `open` and `hello`, and later starts with new service objects.
+        """
+
+    def attach(self, runtime: ServiceContext) -> None:
+        """Bind the service to its runtime, before any replica starts. Overrides call this first."""
+        self.runtime = runtime
+
+    async def start(self) -> None:
+        """Open the service's ports. Wrap each in `start.listen`, whose error names the setting."""
+
+    async def drain(self) -> None:
+        """Stop accepting new work, before the node hands over leadership. Turns still run."""
+
+    async def stop(self) -> None:
+        """Close the clients' connections, after the hand-over. Turns and peers still run."""
+
+    def close(self) -> None:
+        """Release what is left, after the last turn and after the HTTP port has closed."""
+
+    # --- work -----------------------------------------------------------------------------------
+
+    def before_turn(self) -> None:
+        """Queue commands at the start of a turn, so that the same turn proposes them."""
+
+    def after_turn(self) -> None:
+        """Send replies to clients at the end of a turn, after the log and peers were flushed."""
+
+    def poll(self) -> None:
+        """Do periodic work, every `poll_period_s` seconds once the node has started."""
+
+    # --- peers and status -----------------------------------------------------------------------
+
+    def receive(self, peer: str, data: bytes) -> None:
+        """Handle data that a peer has sent to this service. `data` still begins with `prefix`.
+
+        Such data may be lost, and may be malformed: this method must not raise then.
+        """
+
+    def hello(self) -> Mapping[str, Any]:
+        """Return the service's fields of this node's HELLO. `About` must declare each of them."""
+        return {}
+
+    def peer_connected(self) -> None:
+        """Examine the HELLOs in `runtime.peers.abouts()`, because a peer has just connected."""
+
+    def status(self) -> LocalNodeStatus:
+        """Return the service's fields of the node's status. Its `refused` is added to others'."""
+        return LocalNodeStatus()

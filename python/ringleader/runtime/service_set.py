@@ -1,0 +1,82 @@
+"""The services of one node, checked against each other and against the cluster's settings."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from pathlib import Path
+from typing import Any
+
+from ringleader.errors import MisuseError, SettingError
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.groups.claims import FIRST_BYTES
+from ringleader.runtime.membership.map.cluster_map import title
+from ringleader.runtime.service import ReservedGroup, Service
+
+
+class ServiceSet:
+    """Finds the service that owns a group, and asks all services on behalf of the runtime.
+
+    Args:
+        taken_prefixes: the first bytes of the peer data that the runtime itself sends.
+
+    Attributes:
+        all: the services, in the order of their registration.
+        shard_owner, commands: the service that owns the shards, and its table of commands.
+        reserved_group: the group that a service has beside the shards, if any; set by `open`.
+
+    Raises:
+        MisuseError: not exactly one service owns the shards, it has no table of commands, or a
+            service's prefix cannot be told from other peer data.
+    """
+
+    def __init__(self, services: Sequence[Service], taken_prefixes: Collection[bytes] = ()) -> None:
+        self.all = tuple(services)
+        owners = [service for service in services if service.owns(0)]
+        if len(owners) != 1:
+            raise MisuseError(f"exactly one service must own the shards, but {len(owners)} do")
+        (self.shard_owner,) = owners
+        if self.shard_owner.commands is None:
+            raise MisuseError(f"{type(owners[0]).__name__} owns the shards, but has no `commands`")
+        self.commands = self.shard_owner.commands
+        self.reserved_group: ReservedGroup | None = None
+        taken = {*taken_prefixes, *FIRST_BYTES}
+        for service in services:
+            if len(service.prefix) > 1 or service.prefix in taken:
+                raise MisuseError(
+                    f"the prefix of {type(service).__name__} must be one byte that no other peer "
+                    f"data begins with, not {service.prefix!r}"
+                )
+            if service.prefix:
+                taken.add(service.prefix)
+
+    def check_groups(self, config: ClusterConfig) -> None:
+        """Raise SettingError if the cluster has a group that none of the services owns."""
+        if config.cell and not any(service.owns(config.cell.number) for service in self.all):
+            raise SettingError(
+                f"the cluster {config.name!r} has {title(config.cell.number)}, which this program "
+                "does not run: remove [locks] from the cluster file"
+            )
+
+    def open(self, written: ClusterConfig, name: str, directory: Path) -> None:
+        """Let each service read its records in the data directory. Any of them may raise."""
+        for service in self.all:
+            service.open(written, name, directory)
+            self.reserved_group = service.reserved_group or self.reserved_group
+
+    def owner(self, group: int) -> Service | None:
+        """Return the service that owns a group, or None for the group of the cluster map."""
+        return next((service for service in self.all if service.owns(group)), None)
+
+    def is_bootstrapped(self, group: int) -> bool:
+        """Return whether a configured group exists yet. Shards exist from the start."""
+        reserved = self.reserved_group
+        return reserved is None or group != reserved.number or reserved.is_bootstrapped
+
+    def hello(self) -> dict[str, Any]:
+        """Return the fields that the services add to this node's HELLO."""
+        return {key: value for service in self.all for key, value in service.hello().items()}
+
+    def overrides(self, hook: Callable[[Service], None]) -> list[Callable[[], None]]:
+        """Return the services' own versions of a hook, so that turns do not call empty defaults."""
+        methods = (getattr(service, hook.__name__) for service in self.all)
+        return [method for method in methods if getattr(method, "__func__", None) is not hook]

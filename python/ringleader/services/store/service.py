@@ -1,0 +1,169 @@
+"""The key-value store as a service of the runtime: its shards, their splits, and its Redis port."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from ringleader.consensus.driver import Recovered
+from ringleader.runtime.datadir import level
+from ringleader.runtime.groups.replica import Replica
+from ringleader.runtime.groups.routing import Backups, Topology
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
+from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
+from ringleader.runtime.membership.splitter import Reports
+from ringleader.runtime.monitor.health import LocalNodeStatus
+from ringleader.runtime.service import Service, ServiceContext, is_shard
+from ringleader.runtime.start import listen
+from ringleader.services.store import views
+from ringleader.services.store.machine import commands as store_commands
+from ringleader.services.store.machine.keys import sweeping
+from ringleader.services.store.machine.store import Store
+from ringleader.services.store.redis.requests import RequestLimits
+from ringleader.services.store.redis.server import ClientSettings, RedisServer
+from ringleader.services.store.split_log import SplitLog, skip_lease_wait
+from ringleader.services.store.splitter import StoreSplitter
+
+
+class StoreService(Service):
+    """Runs a `Store` in each shard, and serves Redis clients.
+
+    The Redis server also asks this object about the node and its cluster, for INFO and CLUSTER.
+
+    Attributes:
+        server: the Redis server, from `attach` on.
+        backups: serves CLUSTER BACKUP. The node sets it, because a backup covers all services.
+    """
+
+    commands = store_commands
+    backups: Backups
+
+    def __init__(self) -> None:
+        #: The logs of the new shards that a split has prepared, until their replicas start.
+        self._split_logs: dict[int, SplitLog] = {}
+
+    # --- shards ---------------------------------------------------------------------------------
+
+    def owns(self, group: int) -> bool:
+        """Return whether a group is a shard, because the store owns all of them."""
+        return is_shard(group)
+
+    def machine(self, group: int) -> Store:
+        """Return an empty store for a shard, or the store that a split has prepared for it."""
+        split_log = self._split_logs.get(group)
+        return split_log.store if split_log else self._new_store()
+
+    def prepared_log(self, group: int) -> Recovered | None:
+        """Return the first log of a shard that was just split off, or None for any other shard."""
+        split_log = self._split_logs.get(group)
+        return split_log.recovered if split_log else None
+
+    def replica_started(self, replica: Replica) -> None:
+        """Let the replica of a shard that was just split off vote without the usual delay."""
+        if self._split_logs.pop(replica.number, None):
+            skip_lease_wait(replica.driver)
+
+    def replica_dropped(self, group: int) -> None:
+        """Forget the log that a split has prepared for this shard, if there is one."""
+        self._split_logs.pop(group, None)
+
+    def splitter(
+        self, replicas: LocalReplicas, reports: Reports, send_report: Callable[[], None]
+    ) -> StoreSplitter:
+        """Return the object that divides this node's stores when the cluster map orders a split."""
+        return StoreSplitter(replicas, reports, send_report, self._prepare_split)
+
+    def _prepare_split(self, group: int) -> SplitLog:
+        """Create the initial log of a shard that is being split off."""
+        runtime = self.runtime
+        storage, consensus = runtime.wal.group(group), runtime.config.consensus
+        self._split_logs[group] = SplitLog(self._new_store(), storage, runtime.pacer, consensus)
+        return self._split_logs[group]
+
+    def _new_store(self) -> Store:
+        level, reply_bytes_max = self.level, self.runtime.config.limits.client_output_bytes_max
+        return Store(lambda: level.active, reply_bytes_max, self.runtime.pacer.has_time)
+
+    # --- Redis clients --------------------------------------------------------------------------
+
+    def attach(self, runtime: ServiceContext) -> None:
+        """Create the Redis server from the node's settings, without opening its ports."""
+        super().attach(runtime)
+        self.name, self.dc, self.level = runtime.name, runtime.own.dc, runtime.level
+        config, limits = runtime.config, runtime.config.limits
+        settings = ClientSettings(
+            host=runtime.own.listen,
+            port=runtime.own.port,
+            password=config.password,
+            second_password=config.second_password,
+            is_protected=self._is_protected,
+            tls=runtime.contexts.clients,
+            readonly_lag_s=config.readonly_bound_ms / 1000,
+            clients_max=limits.clients_max,
+            clients_bytes_max=limits.clients_bytes_max,
+            command_timeout_s=limits.patience_ms / 1000,
+            unanswered_max=limits.client_pending_max,
+            output_bytes_max=limits.client_output_bytes_max,
+            idle_s_max=limits.client_idle_s_max,
+            requests=RequestLimits(
+                limits.command_args_max, limits.value_bytes_max, limits.command_bytes_max
+            ),
+        )
+        self.server = RedisServer(settings, runtime.router, self, logger=runtime.logger)
+
+    def _is_protected(self) -> bool:
+        """Return whether only clients on this machine are served while no password is set.
+
+        A cluster that was created before protected mode existed does not have it.
+        """
+        is_new = level.is_new_cluster(self.level, self.runtime.peers.abouts())
+        return self.runtime.config.protected_mode and is_new
+
+    def use_map(self, map: ClusterMap) -> None:
+        """Follow this node's datacenter, and the addresses to which clients are redirected."""
+        self.dc = self.runtime.config.node(self.name).dc
+        self.server.state.redirects.use(self.runtime.config)
+
+    async def start(self) -> None:
+        """Open the port for Redis clients, and the second port for cluster clients if it is set."""
+        own = self.runtime.own
+        await listen(own, "port", self.server.start())
+        await listen(own, "second_port", self.server.listen_on_second_port(own.second_port))
+
+    async def drain(self) -> None:
+        """Stop accepting Redis clients and commands, and let pending commands finish."""
+        await self.server.drain()
+
+    async def stop(self) -> None:
+        """Close the connections of all Redis clients."""
+        await self.server.stop()
+
+    def after_turn(self) -> None:
+        """Write the replies of this turn to the Redis clients, with one write for each."""
+        self.server.flush()
+
+    def poll(self) -> None:
+        """Update the redirects of cluster clients, and free the memory of deleted keys."""
+        self.server.state.redirects.poll()
+        self.runtime.router.scheduler.add(sweeping())
+
+    # --- reports --------------------------------------------------------------------------------
+
+    def status(self) -> LocalNodeStatus:
+        """Return the counters of Redis clients, for the node's status."""
+        state = self.server.state
+        return LocalNodeStatus(
+            clients=views.clients(state), refused={"client: no RESP": state.protocol_errors}
+        )
+
+    def topology(self) -> Topology:
+        """Return the cluster's nodes, shards and leaders as this node sees them, for CLUSTER."""
+        return views.topology(self.runtime.config, self.runtime.router, self.runtime.peers)
+
+    def info(self) -> dict[str, dict[str, Any]]:
+        """Return the sections of the INFO command that describe the node and its shards."""
+        return views.info(self.runtime)
+
+    def raise_level(self, to: int) -> list[str]:
+        """Raise the feature level of the whole cluster. Return the obstacles, or [] on success."""
+        return self.runtime.raise_level(to)

@@ -1,0 +1,134 @@
+"""The runtime hosts a service that it has never heard of, and refuses services that do not fit."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from runtime import counter
+from runtime.counter import CounterService
+from support.ports import free_ports
+
+from ringleader.errors import MisuseError, SettingError
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.runtime import Runtime
+from ringleader.runtime.service import Service
+
+
+@pytest.mark.parametrize("consensus", ["raft", pytest.param("paxos", marks=pytest.mark.soak)])
+def test_a_counter_on_three_runtimes_survives_the_replacement_of_one(
+    tmp_path: Path, consensus: str
+) -> None:
+    """The counter runs in a process of its own, which shows what the runtime imports."""
+    command = [sys.executable, "-P", counter.__file__, str(tmp_path), consensus]
+    command += map(str, free_ports(12))
+    done = subprocess.run(command, capture_output=True, encoding="utf-8", timeout=180, check=False)
+    assert done.returncode == 0, done.stderr
+    assert "Traceback" not in done.stderr, done.stderr
+    seen = json.loads(done.stdout.splitlines()[-1])
+    modules = seen.pop("modules")
+    assert "ringleader.runtime.runtime" in modules
+    assert not [name for name in modules if name.split(".")[1] in ("services", "node")]
+    assert seen == {
+        "sums": [1, 21, 321],
+        "split": "the service of this cluster cannot split its shards",
+        "replace": "done",
+        "removed node ended": True,
+        "replicas": ["a", "b", "d"],
+        "moved value": 321,
+        "sum without a": 4321,
+        "value": 4321,
+        "stopped": [True, True, True],
+    }
+
+
+def single_node(**more: Any) -> ClusterConfig:
+    ports = dict(zip((*counter.PORT_KINDS, "locks_port"), free_ports(4), strict=True))
+    if "locks" not in more:
+        del ports["locks_port"]
+    node = {"name": "a", "host": counter.HOST, **ports}
+    return parse_config({"name": "c", "shards": 1, "replicas": 1, "nodes": [node], **more})
+
+
+def having(kind: type[Service] = Service, **attributes: Any) -> Service:
+    service = kind()
+    vars(service).update(attributes)
+    return service
+
+
+@pytest.mark.parametrize(
+    ("services", "error"),
+    [
+        ([Service()], "but 0 do"),
+        ([CounterService(), CounterService()], "but 2 do"),
+        ([having(CounterService, commands=None)], "has no `commands`"),
+        ([having(CounterService, prefix=b"x"), having(prefix=b"x")], "not b'x'"),
+        *(([having(CounterService, prefix=it)], "prefix") for it in (b"m", b"r", b"\x91", b"xy")),
+    ],
+)
+def test_services_that_do_not_fit_change_nothing(
+    tmp_path: Path, services: list[Service], error: str
+) -> None:
+    with pytest.raises(MisuseError, match=error):
+        Runtime(single_node(), "a", tmp_path / "a", Mock(), services)
+    assert not list(tmp_path.iterdir())
+
+
+def test_a_group_without_a_service_changes_nothing(tmp_path: Path) -> None:
+    with pytest.raises(SettingError, match=r"remove \[locks\]"):
+        Runtime(single_node(locks={}), "a", tmp_path / "a", Mock(), [CounterService()])
+    assert not list(tmp_path.iterdir())
+
+
+def test_hooks_are_called_in_the_documented_order(tmp_path: Path) -> None:
+    calls: list[str] = []
+
+    class Recorder(Service):
+        def __init__(self, name: str) -> None:
+            self.note = lambda hook: calls.append(f"{name} {hook}")
+            self.prefix = name.encode()
+
+        def open(self, *args: Any) -> None:
+            self.note("open")
+
+        def attach(self, runtime: Any) -> None:
+            self.note("attach")
+
+        async def start(self) -> None:
+            self.note("start")
+
+        def receive(self, peer: str, data: bytes) -> None:
+            self.note(data.decode())
+
+        async def drain(self) -> None:
+            self.note("drain")
+
+        async def stop(self) -> None:
+            self.note("stop")
+
+        def close(self) -> None:
+            self.note("close")
+
+    async def run() -> None:
+        services = [CounterService(), Recorder("1"), Recorder("2")]
+        runtime = Runtime(single_node(), "a", tmp_path, Mock(), services)
+        try:
+            await runtime.start()
+            for data in (b"2 for the second", b"3 for nobody", b""):
+                runtime._on_data("b", data)
+        finally:
+            await runtime.stop()
+
+    asyncio.run(run())
+    assert calls == [
+        *(f"{name} {hook}" for hook in ("open", "attach", "start") for name in "12"),
+        "2 2 for the second",
+        *(f"{name} {hook}" for hook in ("drain", "stop", "close") for name in "21"),
+    ]
