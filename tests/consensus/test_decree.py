@@ -448,7 +448,7 @@ def test_a_proposer_that_restarts_uses_a_higher_number() -> None:
         step.saved()
         assert proposer.tick(99).state is None  # the same ballot again: it is durable
     assert used == sorted(set(used))
-    # Answers to its earlier life mean nothing to it.
+    # Answers to its earlier run mean nothing to it.
     idle = Proposer(1, THREE, state=state)
     assert sent(idle, DecreePromise(2, 1, used[-1]), DecreePromise(3, 1, used[-1])) == []
     assert idle.phase == "idle"

@@ -55,7 +55,7 @@ class Pickled(MemoryStorage):
 
 @dataclass
 class OnDisk:
-    """A log of `ringleader.storage`, of one group or shared, read anew at each `load()`."""
+    """A log of `ringleader.storage`, of one group or shared, read again at each `load()`."""
 
     shared: bool
     disk: MemoryDisk
@@ -141,7 +141,7 @@ def test_a_log_without_a_record_gets_one(family: Any) -> None:
         restarted(family, storage, [3])
 
 
-def test_a_node_that_promised_nothing_may_begin_anew(family: Any) -> None:
+def test_a_node_that_promised_nothing_may_begin_again(family: Any) -> None:
     assert restarted(family, MemoryStorage(), [3]).membership == Membership([3])
 
 

@@ -484,7 +484,7 @@ def test_a_node_comes_back_and_is_brought_up_to_date() -> None:
 
 @pytest.mark.parametrize("downtime", [0, 3])
 def test_a_leader_that_restarts_unnoticed(downtime: int) -> None:
-    """Sooner than anybody would take it for dead: its groups rest under a follower."""
+    """Sooner than anybody would take it for dead: its groups quiesce on a follower."""
     cluster = Cluster(100)
     cluster.make_lead(1)
     cluster.kill(1)

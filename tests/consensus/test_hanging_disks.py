@@ -108,7 +108,7 @@ def test_it_asks_for_votes_again_once_the_disk_is_back(family: str) -> None:
     group.tick(2 * ELECTION_TICKS)
     with pytest.raises(ProposalRefused, match="its disk has finished no write for"):
         group.cores[1].campaign()
-    # It is told to by the leader: in vain.
+    # The leader tells it to, and it ignores that.
     (leader,) = leaders(group)
     group.cores[leader].transfer(1)
     group.tick(2 * ELECTION_TICKS)

@@ -91,7 +91,7 @@ def test_ballots_of_two_proposers_are_never_the_same() -> None:
 def test_a_proposer_never_uses_a_ballot_twice() -> None:
     """PMS §2.5: "Each proposer remembers (in stable storage) the highest-numbered proposal it has
     tried to issue, and begins phase 1 with a higher proposal number than any it has already used":
-    what asks for promises leaves after the own one is durable, and a new life goes higher."""
+    what asks for promises leaves after the own one is durable, and a restarted node goes higher."""
     storage = stored()
     core = paxos(storage=storage)
     core.campaign()
@@ -367,7 +367,7 @@ def test_a_refused_leader_steps_down() -> None:
 
 def test_a_distinguished_proposer() -> None:
     """PMS §2.4: "If enough of the system ... is working properly, liveness can therefore be
-    achieved by electing a single distinguished proposer": timeouts drawn anew each time part
+    achieved by electing a single distinguished proposer": timeouts drawn again each time part
     duelling ones."""
     seen = set()
     core = paxos(seed=7)

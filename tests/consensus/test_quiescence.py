@@ -1,4 +1,4 @@
-"""Resting groups, simulated: leases stay safe, failures are noticed in time, rest costs little."""
+"""Quiesced groups, simulated: leases stay safe, failures are noticed in time, and cost is low."""
 
 from __future__ import annotations
 
@@ -134,7 +134,7 @@ class World:
         self.cuts |= {pair for it in self.names for pair in ((name, it), (it, name))}
 
     @property
-    def all_rest(self) -> bool:
+    def all_quiesced(self) -> bool:
         return all(each.count == len(self.groups) for each in self.quiescers.values())
 
 
@@ -175,7 +175,7 @@ def simulate(family: Any, seed: int, module: Any = quiescence) -> None:
         world.run(random.choice([3, 100]))
     world.delay, world.loss = 1, 0.0
     world.run(600)
-    assert world.all_rest, "no rest"
+    assert world.all_quiesced, "no rest"
     for (_, group), driver in world.drivers.items():
         leader = world.leader(group)
         assert driver.core.commit == leader.core.commit, "left behind"
@@ -191,7 +191,7 @@ def test_under_faults(family: Any, seed: int) -> None:
 
 
 @both
-def test_a_resting_group_repairs_a_member_that_lost_its_last_entry(family: Any) -> None:
+def test_a_quiesced_group_repairs_a_member_that_lost_its_last_entry(family: Any) -> None:
     world = World(family, groups=1)
     name = next(it for it in world.names if it not in world.leaders())
     image, found = MemoryStorage(), world.disks[name, 0].load()
@@ -200,17 +200,17 @@ def test_a_resting_group_repairs_a_member_that_lost_its_last_entry(family: Any) 
     image.write(old, ignore)
     world.leader().propose([b"last"], ignore)
     world.run(300)
-    assert world.all_rest
+    assert world.all_quiesced
     world.disks[name, 0] = image
     world.start(name)
     world.run(300)
     core = world.drivers[name, 0].core
     assert core.losses == {name: 1}
     assert (core.repairing, core.commit) == (False, world.leader().core.commit)
-    assert world.all_rest
+    assert world.all_quiesced
 
 
-def test_an_acceptor_rests_with_a_value_that_was_never_chosen() -> None:
+def test_an_acceptor_quiesces_with_a_value_that_was_never_chosen() -> None:
     simulate(paxos, 72)
 
 
@@ -235,11 +235,11 @@ def test_a_write_wakes_its_group_only(family: Any) -> None:
     assert outcomes, "one round trip"
     assert [each.count for each in world.quiescers.values()] == [2, 2, 2]
     world.run(150)
-    assert world.all_rest
+    assert world.all_quiesced
 
 
 @both
-def test_a_group_rests_after_a_failed_transfer_but_its_reads_ask_a_quorum(family: Any) -> None:
+def test_a_group_quiesces_after_a_failed_transfer_but_its_reads_ask_a_quorum(family: Any) -> None:
     world = World(family, groups=1)
     leader, outcomes = world.leader(), []
     transferee = min(leader.core.progress)
@@ -249,7 +249,7 @@ def test_a_group_rests_after_a_failed_transfer_but_its_reads_ask_a_quorum(family
     world.cuts.clear()
     for _ in range(2):
         world.run(200)
-        assert (world.leader(), world.all_rest, leader.reads_now()) == (leader, True, False)
+        assert (world.leader(), world.all_quiesced, leader.reads_now()) == (leader, True, False)
         leader.read(outcomes.append)
     world.run(200)
     assert [each.kind for each in outcomes] == ["applied"] * 2
@@ -266,7 +266,7 @@ def test_failover_takes_no_longer(family: Any) -> None:
         for each in world.quiescers.values():
             each.allow(is_allowed)
         world.run(20 + seed)
-        assert world.all_rest == is_allowed
+        assert world.all_quiesced == is_allowed
         (old,), began = world.leaders(), world.now
         world.cut(old)
         while world.leaders() in ([], [old]) or old in world.leaders():
@@ -279,7 +279,7 @@ def test_failover_takes_no_longer(family: Any) -> None:
 
 
 @both
-def test_a_group_rests_without_a_member_and_finds_it_again(family: Any) -> None:
+def test_a_group_quiesces_without_a_member_and_finds_it_again(family: Any) -> None:
     world = World(family, groups=1)
     leader = world.leader()
     away = min(leader.core.progress)
@@ -305,17 +305,17 @@ def test_stalls_and_large_frames_cost_no_leader(family: Any) -> None:
     world.run(2)
     world.quiescers[follower].extend_timeout(leader.core.id, 100)
     world.run(90)
-    assert (world.all_rest, world.terms) == (True, terms)
+    assert (world.all_quiesced, world.terms) == (True, terms)
 
 
 @both
-def test_priorities_and_members_change_at_rest(family: Any) -> None:
+def test_priorities_and_members_change_while_quiesced(family: Any) -> None:
     world = World(family, groups=1)
     transferee, other = world.leader().core.progress
     for driver in world.drivers.values():
         driver.core.set_priorities({transferee: 1})
     world.run(250)
-    assert (world.leaders(), world.all_rest) == ([transferee], True)
+    assert (world.leaders(), world.all_quiesced) == ([transferee], True)
     world.leader().change_config(ConfChange(remove=[other]))
     world.drivers[other, 0].close()
     world.quiescers[other].remove(0)
@@ -325,7 +325,7 @@ def test_priorities_and_members_change_at_rest(family: Any) -> None:
 
 
 @both
-def test_only_fresh_echoes_extend_a_lease(family: Any, module: Any) -> None:
+def test_only_fresh_responses_extend_a_lease(family: Any, module: Any) -> None:
     world = World(family, groups=1, module=module)
     leader = world.leader()
     own = world.quiescers[leader.core.id]
@@ -344,7 +344,7 @@ def test_only_fresh_echoes_extend_a_lease(family: Any, module: Any) -> None:
 
 
 @both
-def test_a_follower_of_another_term_does_not_rest(family: Any, module: Any) -> None:
+def test_a_follower_of_another_term_does_not_quiesce(family: Any, module: Any) -> None:
     world = World(family, groups=1, module=module)
     core = world.leader().core
     follower = min(core.progress)
@@ -354,7 +354,7 @@ def test_a_follower_of_another_term_does_not_rest(family: Any, module: Any) -> N
 
 
 @both
-def test_a_leader_goes_while_its_node_beats_on(family: Any, module: Any) -> None:
+def test_a_leader_goes_while_its_node_sends_heartbeats(family: Any, module: Any) -> None:
     world = World(family, groups=12, module=module)
     old = world.leader()
     old.close()
@@ -382,18 +382,20 @@ MUTANTS = {
     "ticks are not caught up": _mutant(
         "group.core.tick(self.now + group.offset - group.core.now)", "pass", under_faults
     ),
-    "an echo's groups are ignored": _mutant("link.groups & ~echo.groups", "0", under_faults),
-    "a beat's groups are ignored": _mutant(
-        "link.groups & ~beat.groups", "0", test_a_leader_goes_while_its_node_beats_on
+    "a response's groups are ignored": _mutant("link.groups & ~response.groups", "0", under_faults),
+    "a heartbeat's groups are ignored": _mutant(
+        "link.groups & ~heartbeat.groups", "0", test_a_leader_goes_while_its_node_sends_heartbeats
     ),
-    "a late echo counts as fresh": _mutant(
-        "= echo.tick, self.now", "= self.now, self.now", test_only_fresh_echoes_extend_a_lease
+    "a late response counts as fresh": _mutant(
+        "= response.tick, self.now",
+        "= self.now, self.now",
+        test_only_fresh_responses_extend_a_lease,
     ),
-    "an echo from before a restart counts": _mutant(
-        "message.boot == self._boot and ", "", test_only_fresh_echoes_extend_a_lease
+    "a response from before a restart counts": _mutant(
+        "message.boot == self._boot and ", "", test_only_fresh_responses_extend_a_lease
     ),
     "the term is not compared": _mutant(
-        "request == own and ", "", test_a_follower_of_another_term_does_not_rest
+        "request == own and ", "", test_a_follower_of_another_term_does_not_quiesce
     ),
 }
 

@@ -233,7 +233,7 @@ def test_a_candidate_follows_the_leader_of_its_term() -> None:
 
 def test_election_timeouts_are_random() -> None:
     """§5.2: "Raft uses randomized election timeouts to ensure that split votes are rare": chosen
-    from a fixed interval, drawn anew at each election."""
+    from a fixed interval, drawn again at each election."""
     seen = set()
     core = raft(seed=7)
     for _ in range(300):
@@ -1044,7 +1044,7 @@ def test_chunks_are_written_in_order() -> None:
     assert reply.installed
 
 
-def test_another_snapshot_begins_anew() -> None:
+def test_another_snapshot_begins_again() -> None:
     """§7: chunks of two snapshots are never mixed."""
     core = raft(term=3)
     answer(core, chunk(5, 2, b"ab", 0, b"abcd"))
@@ -1233,7 +1233,7 @@ def test_a_lease_ends_with_a_transfer() -> None:
 
 
 def test_who_granted_a_lease_keeps_it_over_a_restart() -> None:
-    """D§6.4.1: what an earlier life promised holds: a restarted server votes for nobody before an
+    """D§6.4.1: what an earlier run promised holds: a restarted server votes for nobody before an
     election timeout has passed."""
     core = raft(term=1, config=LEASE)
     assert answer(core, RequestVote(2, 1, 2, 0, 0)) == []

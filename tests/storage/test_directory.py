@@ -399,7 +399,7 @@ def test_a_name_that_may_come_back_is_a_failure(tmp_path: Path) -> None:
         assert os.listdir(tmp_path) == [LOCK_NAME]
 
 
-def test_a_spare_segment_of_an_earlier_life_is_made_anew(tmp_path: Path) -> None:
+def test_a_spare_segment_of_an_earlier_run_is_made_again(tmp_path: Path) -> None:
     """It may have been the next segment, with records, before a crash took its name back."""
     Directory(tmp_path, segment_bytes=SMALL).close()
     (tmp_path / SPARE_NAME).write_bytes(b"x" * SMALL)

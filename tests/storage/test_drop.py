@@ -164,7 +164,7 @@ def test_a_drop_where_none_can_be() -> None:
 
 
 def test_a_stored_segment_opens(tmp_path: Path) -> None:
-    """Group 7 had an entry of term 9, was dropped, and began anew in term 2."""
+    """Group 7 had an entry of term 9, was dropped, and began again in term 2."""
     (tmp_path / layout.log_name(2)).write_bytes(FIXTURE.read_bytes())
     assert [(it.group, it.term, it.last) for it in examine.verify(tmp_path).groups] == [(7, 2, 1)]
     assert "drop" in [told.kind for told in examine.dump(tmp_path, 7)]

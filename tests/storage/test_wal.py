@@ -511,7 +511,7 @@ def test_a_snapshot_arrives_in_pieces_and_is_installed() -> None:
     assert len(disk.names()) == 2
 
 
-def test_another_snapshot_begins_anew() -> None:
+def test_another_snapshot_begins_again() -> None:
     disk = grown()
     storage, _ = opened(disk)
     storage.write(ready(chunks=chunks_of(snapshot_of(50, 2, b"x" * 99), 50)[:1]), lambda _: None)

@@ -365,11 +365,11 @@ class CoreBase:
         if failed:
             self._end_transfer()
         if self.transferee is None and self._disk_hangs() and self._is_dispensable():
-            heir = None if failed else self._successor(-NEVER, True)
-            if heir is None:
+            successor = None if failed else self._successor(-NEVER, True)
+            if successor is None:
                 self._become_follower(self.term, None)
                 return
-            self.transfer(heir.id)
+            self.transfer(successor.id)
         self._prefer_leader()
         self.deadline = self.now + config.heartbeat_ticks
         self._round_wanted = True

@@ -96,6 +96,6 @@ cdef class Driver:
     @cython.locals(proposal=_Proposal)
     cdef _place(self, Placed placed)
     cdef _answer(self, ReadState read)
-    cdef _lose_patience(self)
+    cdef _time_out_requests(self)
     cdef _refuse_behind(self, int64_t old)
     cdef int64_t _snapshot_index(self) except? -1

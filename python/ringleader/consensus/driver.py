@@ -281,7 +281,7 @@ class Driver:
         core = self.core
         core.tick(count)
         if core.now >= self._patience_due:
-            self._lose_patience()
+            self._time_out_requests()
         if self._reads_ready and core.leader != core.id and getattr(core, "disk_hangs", False):
             # A hanging disk blocks applying, so another node can answer sooner.
             self._refuse_behind(core.now)
@@ -572,7 +572,7 @@ class Driver:
             self._sequence += 1
             heapq.heappush(self._reads_ready, (read.index, self._sequence, asked, done))
 
-    def _lose_patience(self) -> None:
+    def _time_out_requests(self) -> None:
         now = self.core.now
         self._patience_due = now + self.patience_ticks
         old = now - self.patience_ticks
@@ -649,7 +649,10 @@ class Driver:
                 self._steps = machine.applying(index, payload)
             if self._steps is None:
                 # Control entries go together: a change of members in Multi-Paxos has a thousand.
-                end = next(iter(log.entries(first, end, APPLY_SLICE_BYTES)), (end,))[0]
+                # Iteration skips them, so the run ends at the first entry that it yields.
+                for index, _ in log.entries(first, end, APPLY_SLICE_BYTES):
+                    end = index
+                    break
                 self._apply(log.entries(first, end, APPLY_SLICE_BYTES))
                 return
         try:

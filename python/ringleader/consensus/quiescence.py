@@ -1,25 +1,24 @@
-"""Idle groups rest: they get no ticks, and share one heartbeat for each pair of nodes.
+"""Quiesces idle groups: they get no ticks, and share one heartbeat for each pair of nodes.
 
-A leader's node sends a `CoalescedHeartbeat` in place of the heartbeats of all its resting
-groups, one bit for
-each. The `CoalescedResponse` has the bits of the followers that still rest under it.
-Neither touches a core.
-Before a core is used again, its `Driver` calls back, and the core learns what it missed. So leases
-go on, and followers campaign when they would have. Raft and Multi-Paxos rest alike.
+A leader's node sends a `CoalescedHeartbeat` in place of the heartbeats of all its quiesced groups,
+with one bit for each. The `CoalescedResponse` has the bits of the followers that are still quiesced
+under that node. Neither message touches a core. Before a core is used again, its `Driver` calls
+back, and the core learns what it missed. So leases go on, and followers campaign when they would
+have. Raft and Multi-Paxos quiesce alike.
 
- 1. A follower begins to rest at a `QuiesceRequest` that names its leader, term and commit
- index. Beats
-    repeat the lull until one is echoed, so a bit never speaks of an earlier term.
- 2. A follower that wakes has heard its leader at the last beat. It votes for nobody for an election
-    timeout after that, as after a heartbeat (dissertation §6.4.1).
- 3. A lease counts from when a beat was sent, and only for the groups whose bit came back.
- 4. A follower wakes at any request or message, at a beat without its bit, and when beats stop.
- 5. A leader wakes when it has work, when it hears no quorum, and at an echo without its bit. That
-    also finds a member that was away. A read under the lease is no work.
+ 1. A follower quiesces at a `QuiesceRequest` that names its leader, term and commit index.
+    Heartbeats repeat the request until one is answered, so a bit never refers to an earlier term.
+ 2. A follower that wakes has heard its leader at the last heartbeat. It votes for nobody for an
+    election timeout after that, as after an ordinary heartbeat (dissertation §6.4.1).
+ 3. A lease counts from when a heartbeat was sent, and only for the groups whose bit came back.
+ 4. A follower wakes at any client request or consensus message, at a heartbeat without its bit, and
+    when heartbeats stop.
+ 5. A leader wakes when it has work, when it hears no quorum, and at a response without its bit.
+    That also finds a member that was away. A read under the lease does not count as work.
 
-Echoes that are in flight when a leader wakes are lost to it. If round trips are long, its next
+Responses that are in flight when a leader wakes are lost to it. If round trips are long, its next
 reads may have to ask a quorum. So do all reads of a leader that a failed transfer has left without
-a lease. It rests between them.
+a lease. Such a leader quiesces between reads.
 
 `raft.groups` serves far more groups, but without leases, drivers or Multi-Paxos.
 """
@@ -38,7 +37,7 @@ from ringleader.limits import QUIESCE_CHECKS_MAX, QUIESCE_TIMEOUTS
 
 
 class QuiesceRequest(NamedTuple):
-    """Asks the member `to` to rest."""
+    """Asks the follower `to` to quiesce, if it has this leader, term and commit index."""
 
     group: int
     leader: str
@@ -48,7 +47,10 @@ class QuiesceRequest(NamedTuple):
 
 
 class CoalescedHeartbeat(NamedTuple):
-    """`boot` and `tick` name the beat. Bit n of `groups` stands for group n."""
+    """Replaces the heartbeats of all quiesced groups that one node leads and another follows.
+
+    `boot` and `tick` identify the heartbeat. Bit n of `groups` stands for group n.
+    """
 
     boot: int
     tick: int
@@ -57,7 +59,10 @@ class CoalescedHeartbeat(NamedTuple):
 
 
 class CoalescedResponse(NamedTuple):
-    """The answer to the beat of this name."""
+    """Answers the coalesced heartbeat with this `boot` and `tick`.
+
+    `groups` has a bit for each group whose follower is quiesced under the heartbeat's sender.
+    """
 
     boot: int
     tick: int
@@ -66,12 +71,16 @@ class CoalescedResponse(NamedTuple):
 
 @dataclass(slots=True)
 class _Link:
-    """Another node, either as a leader or as a follower of the resting `groups`.
+    """Tracks another node, either as the leader or as a follower of the quiesced `groups`.
 
-    proven      the tick at which its last beat came, or the last beat that it echoed left.
-    heard       when it was last heard, plus the delays that are excused. No lease depends on it.
-    asked       follower: the groups in which it was asked to rest. In the others it was away.
-    lulls       follower: those not echoed yet.
+    Attributes:
+        groups: a bit for each quiesced group that the two nodes share in these roles.
+        proven: for a leader's node, the tick at which its last heartbeat arrived. For a follower's
+            node, the tick at which the last heartbeat that it answered was sent.
+        heard: the tick at which the node was last heard, plus the delays that are allowed for. No
+            lease depends on it.
+        asked: the groups in which a follower was asked to quiesce. In the others it was away.
+        requests: the quiesce requests that a follower has not answered yet.
     """
 
     groups: int = 0
@@ -84,12 +93,14 @@ class _Link:
 
 @dataclass(slots=True)
 class _Group:
-    """One replica.
+    """Holds the quiescence state of one local replica.
 
-    state, since    what it was at the last visit, and since which tick; or since when it rests.
-    links           at rest: to its leader, or to all other members, by their id.
-    offset          at rest: the core's time minus `Quiescer.now`.
-    timeout         at rest: a follower's election timeout, without slack.
+    Attributes:
+        state: the replica's term, commit index and priorities at the last check.
+        since: the tick since which `state` is unchanged, or at which the replica quiesced.
+        links: while quiesced, the link to its leader or those to all other members, by member id.
+        offset: while quiesced, the core's time minus `Quiescer.now`.
+        timeout: while quiesced, a follower's election timeout without slack.
     """
 
     number: int
@@ -103,15 +114,16 @@ class _Group:
 
 
 class Quiescer:
-    """Ticks the drivers of one node, and lets the idle ones rest. Groups need `Config.lease`.
+    """Ticks the drivers of one node, and quiesces the idle ones. The groups need `Config.lease`.
 
     Args:
-        election_ticks, heartbeat_ticks: as in the groups' `Config`. No lease depends on them.
+        election_ticks, heartbeat_ticks: the same as in the groups' `Config`. No lease depends on
+            them.
         boot: a number that no earlier start of this node had.
-        node_of: the node on which a member runs.
-        send: sends to a node. It may lose, delay, duplicate or reorder.
-        on_current: is told a group and a tick. The group's machine has every write that was
-            acknowledged before the beats of that tick left.
+        node_of: returns the node on which a member runs.
+        send: sends a message to a node. It may lose, delay, duplicate or reorder messages.
+        on_current: is called with a group and a tick. The group's machine has every write that was
+            acknowledged before the heartbeats of that tick were sent.
     """
 
     def __init__(
@@ -134,76 +146,86 @@ class Quiescer:
         self._is_allowed = False
         self._groups: dict[int, _Group] = {}
         self._awake: dict[int, Driver] = {}
-        #: Resting leaders that were used in this tick. Their cores are up to date.
+        #: The quiesced leaders that were used in this tick. Their cores are up to date.
         self._used: dict[int, _Group] = {}
         self._leaders: defaultdict[str, _Link] = defaultdict(_Link)
         self._followers: defaultdict[str, _Link] = defaultdict(_Link)
-        self._unvisited: list[int] = []
-        self._beaten = 0
+        self._unchecked: list[int] = []
+        self._heartbeat_tick = 0
 
     @property
     def count(self) -> int:
-        """How many groups rest."""
+        """Return the number of groups that are quiesced."""
         return len(self._groups) - len(self._awake)
 
     def add(self, number: int, driver: Driver) -> None:
-        """Tick this driver from now on. A beat has as many bits as the highest number."""
+        """Tick a group's driver from now on.
+
+        Keep `number` small, because a heartbeat has as many bits as the highest group number.
+        """
         self._groups[number] = _Group(number, driver, driver.core)
         self._awake[number] = driver
 
     def remove(self, number: int) -> None:
+        """Wake a group, and stop ticking its driver."""
         self._wake(self._groups[number])
         del self._groups[number], self._awake[number]
 
     def allow(self, is_allowed: bool) -> None:
-        """Whether groups may rest. At first they may not."""
+        """Set whether groups may quiesce, and wake all of them if not. At first they may not."""
         if self._is_allowed and not is_allowed:
             for group in self._groups.values():
                 self._wake(group)
         self._is_allowed = is_allowed
 
     def extend_timeout(self, node: str, ticks: int) -> None:
-        """Wait at least this long for the next beat of `node`."""
+        """Wait at least `ticks` for the next heartbeat of `node` before its followers here wake."""
         if (link := self._leaders.get(node)) is not None:
             link.heard = max(link.heard, self.now + ticks - self._election_ticks)
 
     def tick(self, count: int = 1) -> None:
+        """Advance by `count` ticks: tick the groups that are awake, and send heartbeats if due.
+
+        The groups that depend on a node that has fallen silent are woken.
+        """
         while self._used:
             _, group = self._used.popitem()
-            if group.state == _state(group) and _leads_idly(group):
+            if group.state == _state(group) and _is_idle_leader(group):
                 group.driver.on_wake = partial(self._use, group)
             else:
                 self._wake(group)
         self.now += count
         links = [*self._leaders.values(), *self._followers.values()]
         if count > self._heartbeat_ticks:
-            for link in links:  # while this node stood still, their messages waited
+            for link in links:  # their messages waited while this node was stalled
                 link.heard += count - self._heartbeat_ticks
         for driver in list(self._awake.values()):
             driver.tick(count)
         for link in links:
-            # One tick early, so that the shortest timeout ends in a core that is awake.
+            # Wake one tick early, so that the shortest timeout ends in a core that is awake.
             if not link.is_silent and self.now + 1 - link.heard >= self._election_ticks:
                 link.is_silent = True
-                for group in self._among(link.groups):
+                for group in self._groups_in(link.groups):
                     group.driver.wake()
-        if self._is_allowed and self.now - self._beaten >= self._heartbeat_ticks:
-            self._beat()
+        if self._is_allowed and self.now - self._heartbeat_tick >= self._heartbeat_ticks:
+            self._send_heartbeats()
 
     def receive(self, node: str, message: CoalescedHeartbeat | CoalescedResponse) -> None:
-        """Report all elapsed ticks first."""
+        """Handle a coalesced heartbeat or response. Deliver all elapsed ticks first."""
         if isinstance(message, CoalescedHeartbeat):
-            self._on_beat(node, message)
+            self._on_heartbeat(node, message)
         elif message.boot == self._boot and node in self._followers:
-            self._on_echo(self._followers[node], message)
+            self._on_response(self._followers[node], message)
 
-    def _among(self, bits: int) -> Iterator[_Group]:
+    def _groups_in(self, bits: int) -> Iterator[_Group]:
+        """Yield the groups whose bits are set."""
         while bits:
             number = bits.bit_length() - 1
             bits ^= 1 << number
             yield self._groups[number]
 
-    def _begin(self, group: _Group, on_wake: Callable[[_Group], None]) -> None:
+    def _suspend(self, group: _Group, on_wake: Callable[[_Group], None]) -> None:
+        """Stop ticking a group. Its driver calls `on_wake` before its core is used again."""
         del self._awake[group.number]
         group.since, group.offset = self.now, group.core.now - self.now
         group.driver.on_wake = partial(on_wake, group)
@@ -216,6 +238,7 @@ class Quiescer:
         group.core.tick(self.now + group.offset - group.core.now)
 
     def _wake(self, group: _Group) -> None:
+        """End a group's quiescence, so that it gets ticks again."""
         group.driver.wake()
         for link in group.links.values():
             link.groups &= ~(1 << group.number)
@@ -227,14 +250,15 @@ class Quiescer:
 
     # --- leaders -----------------------------------------------------------------------------
 
-    def _beat(self) -> None:
-        share = len(self._groups) * (self.now - self._beaten) // self._idle_ticks + 1
-        self._beaten = self.now
-        self._unvisited = self._unvisited or list(self._groups)
-        for _ in range(min(share, QUIESCE_CHECKS_MAX, len(self._unvisited))):
-            group = self._groups.get(self._unvisited.pop())
+    def _send_heartbeats(self) -> None:
+        """Check some of the leaders for idleness, and send a heartbeat to each follower's node."""
+        share = len(self._groups) * (self.now - self._heartbeat_tick) // self._idle_ticks + 1
+        self._heartbeat_tick = self.now
+        self._unchecked = self._unchecked or list(self._groups)
+        for _ in range(min(share, QUIESCE_CHECKS_MAX, len(self._unchecked))):
+            group = self._groups.get(self._unchecked.pop())
             if group is not None and group.core.leader == group.core.id:
-                self._visit(group)
+                self._check_leader(group)
         for node, link in self._followers.items():
             if link.groups:
                 self._send(
@@ -242,7 +266,8 @@ class Quiescer:
                     CoalescedHeartbeat(self._boot, self.now, link.asked, [*link.requests.values()]),
                 )
 
-    def _visit(self, group: _Group) -> None:
+    def _check_leader(self, group: _Group) -> None:
+        """Quiesce a leader that has been idle for long enough, or re-examine a quiesced one."""
         if group.number not in self._awake:
             group.driver.wake()  # the next tick checks its quorum and its priorities
         elif group.state != (state := _state(group)):
@@ -251,18 +276,22 @@ class Quiescer:
             self._quiesce(group)
 
     def _quiesce(self, group: _Group) -> None:
+        """Quiesce a leader, and ask its followers to do the same.
+
+        Nothing happens unless each active follower has caught up, and none has a higher priority.
+        """
         core = group.core
-        if core.now < core.config.election_ticks or not _leads_idly(group):
+        if core.now < core.config.election_ticks or not _is_idle_leader(group):
             return
         members, rank = core.membership.members, core.config.priorities
         if core.is_changing or len({*map(self._node_of, core.membership.voters)}) < len(members):
-            return  # a learner is on its way, or one bit would speak for two members
+            return  # the group has a learner, or one bit would stand for two members
         present = [peer for peer in core.progress.values() if peer.active]
         for peer in present:
             if peer.held() < core.commit or rank.get(peer.id, 0) > rank.get(core.id, 0):
                 return
         group.links = {peer: self._followers[self._node_of(peer)] for peer in core.progress}
-        self._begin(group, self._use)
+        self._suspend(group, self._use)
         for peer in present:
             link = group.links[peer.id]
             if not link.asked:
@@ -272,18 +301,22 @@ class Quiescer:
                 group.number, core.id, peer.id, core.term, core.commit
             )
 
-    def _on_echo(self, link: _Link, echo: CoalescedResponse) -> None:
-        if not link.proven < echo.tick <= self.now:
+    def _on_response(self, link: _Link, response: CoalescedResponse) -> None:
+        """Record a follower node's response, and wake the leaders whose bit is missing in it."""
+        if not link.proven < response.tick <= self.now:
             return
-        for group in self._among(link.groups & ~echo.groups):
-            if group.since <= echo.tick:
+        for group in self._groups_in(link.groups & ~response.groups):
+            if group.since <= response.tick:
                 self._wake(group)
-        link.proven, link.heard, link.is_silent = echo.tick, self.now, False
-        for number in [it for it in link.requests if self._groups[it].since <= echo.tick]:
+        link.proven, link.heard, link.is_silent = response.tick, self.now, False
+        for number in [it for it in link.requests if self._groups[it].since <= response.tick]:
             del link.requests[number]
 
     def _use(self, group: _Group) -> None:
-        """Bring a resting leader up to date. The next tick decides whether it goes on resting."""
+        """Update a quiesced leader's clock and lease, because its core is about to be used.
+
+        The next tick decides whether the leader stays quiesced.
+        """
         self._catch_up(group)
         core = group.core
         core.deadline = core.now + 1
@@ -303,28 +336,31 @@ class Quiescer:
 
     # --- followers ---------------------------------------------------------------------------
 
-    def _on_beat(self, node: str, beat: CoalescedHeartbeat) -> None:
+    def _on_heartbeat(self, node: str, heartbeat: CoalescedHeartbeat) -> None:
+        """Answer a leader node's heartbeat, after waking or quiescing followers as it asks."""
         link = self._leaders[node]
-        for group in self._among(link.groups & ~beat.groups):
+        for group in self._groups_in(link.groups & ~heartbeat.groups):
             self._wake(group)
         link.proven, link.heard, link.is_silent = self.now, self.now, False
-        for request in beat.requests:
+        for request in heartbeat.requests:
             if self._is_allowed and request.group in self._groups:
                 self._on_request(self._groups[request.group], link, request)
-        self._send(node, CoalescedResponse(beat.boot, beat.tick, link.groups))
+        self._send(node, CoalescedResponse(heartbeat.boot, heartbeat.tick, link.groups))
 
     def _on_request(self, group: _Group, link: _Link, request: QuiesceRequest) -> None:
+        """Quiesce a follower, if it is idle and has the request's leader, term and commit index."""
         self._wake(group)
         core = group.core
         own = QuiesceRequest(group.number, core.leader, core.id, core.term, core.commit)
         if request == own and core.leader != core.id and _is_idle(group):
-            # The deadline may include the excuse for a stall, which must not last.
+            # The deadline may include the allowance for a stall, which must not last.
             longest = 3 * (core.config.election_ticks + core.slack_ticks)
             group.timeout = min(core.deadline - core.heard, longest) - core.slack_ticks
             group.links = {request.leader: link}
-            self._begin(group, self._wake_follower)
+            self._suspend(group, self._wake_follower)
 
     def _wake_follower(self, group: _Group) -> None:
+        """Wake a follower, with the election deadline that ordinary heartbeats would have set."""
         self._catch_up(group)
         core, (link,) = group.core, group.links.values()
         core.heard = link.proven + group.offset
@@ -334,19 +370,24 @@ class Quiescer:
 
 
 def _state(group: _Group) -> object:
+    """Return the values that must stay unchanged for a group to count as idle."""
     core = group.core
     return core.term, core.commit, core.config.priorities
 
 
 def _is_idle(group: _Group) -> bool:
+    """Return whether a replica is healthy, has applied all committed entries, and has no work."""
     core, driver = group.core, group.driver
     if core.repairing:
         return False
     return driver.failed is None and driver.is_idle and 0 < core.last_applied == core.commit
 
 
-def _leads_idly(group: _Group) -> bool:
-    """This asks for no lease: a short stall ends all leases, and the next echo renews them."""
+def _is_idle_leader(group: _Group) -> bool:
+    """Return whether a replica is an idle leader that has committed its log and hears a quorum.
+
+    It need not hold a lease: a short stall ends all leases, and the next response renews them.
+    """
     core = group.core
     if core.leader != core.id or core.transferee is not None:
         return False

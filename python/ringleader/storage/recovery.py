@@ -120,7 +120,7 @@ class GroupState:
         if self.log.base < first <= self.log.last:
             self.log.truncate(first)
         elif first <= self.log.base:
-            self.log = self._begun_anew(block)
+            self.log = self._new_log(block)
         if first > self.log.base:
             self.log.append_block(block)
         layout.live_after(self.live, number, first)
@@ -144,10 +144,12 @@ class GroupState:
             raise FormatError("blocks are forgotten, but the segment version does not allow that")
         self.aside = {number: block for number, block in self.aside.items() if number >= below}
 
-    def _begun_anew(self, block: Block) -> Log:
-        """A new log for a block that overwrites entries of deleted segments. If the term before the
-        block is unknown, its first entry only supplies a term, and a later snapshot must cover that
-        entry."""
+    def _new_log(self, block: Block) -> Log:
+        """Return a new log for a block that overwrites entries of deleted segments.
+
+        If the term before the block is unknown, its first entry only supplies a term, and a later
+        snapshot must cover that entry.
+        """
         first = block.first
         if first == 1:
             return Log()

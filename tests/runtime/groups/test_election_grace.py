@@ -71,7 +71,7 @@ def test_a_stall_is_not_blamed_on_the_disk(group: Any) -> None:
     assert 100 <= replica.disk_silent_ticks < 150
 
 
-def test_a_group_that_begins_later_bears_the_disk(group: Any) -> None:
+def test_a_group_that_begins_later_allows_for_a_busy_disk(group: Any) -> None:
     groups: dict[int, Any] = {}
     patience = ElectionGrace(groups, group.wal, 10)
     group.wal.is_saving = True

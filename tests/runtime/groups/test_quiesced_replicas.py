@@ -1,4 +1,4 @@
-"""Clients cannot tell that a shard rests."""
+"""Clients cannot tell that a shard is quiesced."""
 
 from __future__ import annotations
 
@@ -22,17 +22,17 @@ class Group(NodeGroup):
         super().__init__(consensus=consensus)
         self.is_allowed = True
         self.data: list[tuple[str, str, bytes]] = []
-        self.quiescence = {name: self._resting(name) for name in self.nodes}
+        self.quiescence = {name: self._quiescence(name) for name in self.nodes}
 
-    def _resting(self, name: str) -> NodeQuiescence:
+    def _quiescence(self, name: str) -> NodeQuiescence:
         def send(to: str, data: bytes) -> None:
             self.data.append((name, to, data))
 
         time: Any = self[name].time
-        resting = NodeQuiescence(time, 15, 5, 1, send, lambda: self.is_allowed)
-        resting.add(self[name].shards[0])
-        time.drivers = [resting]
-        return resting
+        quiescence = NodeQuiescence(time, 15, 5, 1, send, lambda: self.is_allowed)
+        quiescence.add(self[name].shards[0])
+        time.drivers = [quiescence]
+        return quiescence
 
     def settle(self) -> None:
         super().settle()
@@ -87,7 +87,7 @@ def test_keys_expire(group: Group) -> None:
     assert not any(node.shards[0].machine.expires for node in group.nodes.values())
 
 
-def test_nothing_rests_unless_allowed(group: Group) -> None:
+def test_nothing_quiesces_unless_allowed(group: Group) -> None:
     group.is_allowed = False
     group.tick(200)
     assert (group.count, group.leader()) == (0, "a")

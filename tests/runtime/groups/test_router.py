@@ -827,7 +827,7 @@ def test_stale_reads_are_answered_by_a_leader_without_a_lease(group: NodeGroup) 
 
 
 def test_reads_that_wait_are_given_back_in_order(group: NodeGroup) -> None:
-    """The first was asked of the old leader in vain; the second, of the same connection and not yet
+    """The first was refused by the old leader; the second, of the same connection and not yet
     asked, must not see less than it."""
     old = group["a"]
     old.ask("SET", "k", "1")
@@ -876,9 +876,9 @@ def test_stale_reads_that_were_given_back_are_answered(group: NodeGroup) -> None
     group.cut("a")
     origin = Origin(5.0)
     origin.readonly = True
-    pendings = [("GET", "k")] * 2
+    commands = [("GET", "k")] * 2
     node.router._parked[0] = []
-    replies = [node.ask(*args, origin=Origin(5.0)) for args in pendings]
+    replies = [node.ask(*args, origin=Origin(5.0)) for args in commands]
     for pending in node.router._parked[0]:
         pending.origin = origin
     group.tick(25)

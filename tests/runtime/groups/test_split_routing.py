@@ -77,7 +77,7 @@ class Splitting(NodeGroup):
     def tell(self, name: str) -> None:
         self[name].router.use_map(self.hosts, SHARD_OF_SLOT, [1, 1])
 
-    def bear(self) -> None:
+    def prepare_split(self) -> None:
         for node in self.nodes.values():
             parent: Any = node.router.local_replicas[0]
             if parent and parent.machine.child_state and not node.router.local_replicas[1]:
@@ -88,7 +88,7 @@ class Splitting(NodeGroup):
     def split(self, told: tuple[str, ...] = NAMES) -> None:
         self.propose()
         self.tick(6)
-        self.bear()
+        self.prepare_split()
         for name in told:
             self.tell(name)
         self.lead("b", 1)
@@ -144,7 +144,7 @@ def test_pipelines_get_the_replies_of_a_shard_that_is_not_split(seed: int, conse
         due.setdefault(next(iter(due)) + random.randint(1, 6), partial(group.parent.transfer, "b"))
     sent: dict[str, list[str]] = defaultdict(list)
     for turn in range(2000):
-        due.get(turn, group.bear)()
+        due.get(turn, group.prepare_split)()
         for name, client in clients.items():
             for _ in range(random.randint(0, 2) if turn < 90 else 0):
                 x, y = (f"{{{random.choice((LOW, HIGH))}}}{name}" for _ in range(2))

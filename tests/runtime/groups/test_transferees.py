@@ -15,8 +15,8 @@ from ringleader.runtime.registry import ReplicaRegistry
 from ringleader.services.store.machine.store import Store
 
 
-def heir_of(progress: dict[str, Any], commit: int = 10, **peers: str) -> str | None:
-    """The heir of "a" among replicas a, b, c, d, by what their leader knows of them."""
+def transferee_of(progress: dict[str, Any], commit: int = 10, **peers: str) -> str | None:
+    """The transferee of "a" among replicas a, b, c, d, by what ttransferee leader knows of them."""
     core = SimpleNamespace(
         progress=progress, commit=commit, membership=Membership(["a", *progress])
     )
@@ -36,33 +36,33 @@ def heir_of(progress: dict[str, Any], commit: int = 10, **peers: str) -> str | N
     return ReplicaRegistry._transferee(groups, replica)
 
 
-def heir(held: dict[str, int], **peers: str) -> str | None:
-    """The heir, when these hold so much."""
+def transferee(held: dict[str, int], **peers: str) -> str | None:
+    """The transferee, when these hold so much."""
     progress = {name: RaftProgress(name, match + 1, witness=False) for name, match in held.items()}
     for name, match in held.items():
         progress[name].match = match
         progress[name].active = peers.get(name) != "mute"
-    return heir_of(progress, **peers)
+    return transferee_of(progress, **peers)
 
 
 @pytest.mark.parametrize("state", ["gone", "silent", "draining", "mute"])
-def test_who_cannot_lead_for_long_is_no_heir(state: str) -> None:
+def test_who_cannot_lead_for_long_is_no_transferee(state: str) -> None:
     everything = dict.fromkeys("bcd", 12)
-    assert heir(everything) == "b"
-    assert heir(everything, b=state) == "c"
-    assert heir(everything, b=state, c=state, d=state) is None
+    assert transferee(everything) == "b"
+    assert transferee(everything, b=state) == "c"
+    assert transferee(everything, b=state, c=state, d=state) is None
 
 
 def test_the_most_preferred_of_those_that_are_up_to_date() -> None:
-    assert heir({"b": 9, "c": 10, "d": 12}) == "c"
-    assert heir({"b": 3, "c": 7, "d": 5}) == "c"
-    assert heir({"c": 12, "d": 12}) == "c"  # b is no member now
-    assert heir({"b#7": 12, "c": 12}) == "b"
-    assert heir({"b": 3, "e#2": 12}) == "e"  # the map has yet to hear of e
+    assert transferee({"b": 9, "c": 10, "d": 12}) == "c"
+    assert transferee({"b": 3, "c": 7, "d": 5}) == "c"
+    assert transferee({"c": 12, "d": 12}) == "c"  # b is no member now
+    assert transferee({"b#7": 12, "c": 12}) == "b"
+    assert transferee({"b": 3, "e#2": 12}) == "e"  # the map has yet to hear of e
 
 
 def test_of_multi_paxos_what_it_held_before_counts() -> None:
     """`match` begins at the leader's commit index, whatever a member has."""
     progress = {"b": PaxosProgress("b", 10), "c": PaxosProgress("c", 10)}
     progress["c"].known = 10
-    assert heir_of(progress) == "c"
+    assert transferee_of(progress) == "c"

@@ -1344,7 +1344,7 @@ class MultiPaxos(RepairingCore):
     def write_off(self, node: NodeId) -> None:
         """Do without `node` where it is one of two voters. Read `consensus.survivor` first."""
         self.config = without(self.config, node)
-        self.quorum = Nobody()  # so that the quorums are made anew
+        self.quorum = Nobody()  # so that the quorums are computed again
         self._use_memberships()
         if self.role_number == LEADER:
             self._newcomer_promised()  # the promises so far may be enough now
@@ -1462,13 +1462,13 @@ class MultiPaxos(RepairingCore):
         in_force = self._in_force()
         if len(in_force) == 1 and self.id not in in_force[0][1].voters:
             # This node is no longer a voter. Announce the commit, then step down.
-            heir: Progress | None = None
+            successor: Progress | None = None
             for peer in self._peers:
                 self._accept_to(peer, None)
                 if peer.held() >= self.commit and peer.id in in_force[0][1].voters:
-                    heir = peer
-            if heir is not None:
-                self._early.append(TimeoutNow(self.id, heir.id, self.term))
+                    successor = peer
+            if successor is not None:
+                self._early.append(TimeoutNow(self.id, successor.id, self.term))
             self._become_follower(self.term, None)
             return
         self._update_ceiling()

@@ -99,7 +99,7 @@ cdef class Raft(RepairingCore):
     @cython.locals(peer=Progress)
     cdef _on_snapshot_reply(self, SnapshotReply message)
     cdef int64_t _append_membership(self, membership)
-    @cython.locals(peer=Progress, heir=CoreProgress)
+    @cython.locals(peer=Progress, successor=CoreProgress)
     cdef _on_membership_committed(self)
     @cython.locals(peer=Progress)
     cdef _meet(self, node)

@@ -1073,9 +1073,9 @@ class Raft(RepairingCore):
                 if peer.state != SNAPSHOT and peer.next > self._base:
                     self._append_to(peer, None)
             # Name a successor, to save an election timeout.
-            heir = self._successor(-NEVER, True)
-            if heir is not None:
-                self._early.append(TimeoutNow(self.id, heir.id, self.term))
+            successor = self._successor(-NEVER, True)
+            if successor is not None:
+                self._early.append(TimeoutNow(self.id, successor.id, self.term))
             self._become_follower(self.term, None)
 
     def _meet(self, node: NodeId) -> None:

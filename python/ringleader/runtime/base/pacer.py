@@ -17,17 +17,20 @@ from ringleader.limits import REPLICAS_TURN_S, REPLICAS_WAITING_S_MIN, SNAPSHOT_
 
 
 class LoopPacer:
-    """A `consensus.pacing.Pacer`.  Replicas that wait take turns, one slice each.
+    """Spreads the long work of a node's replicas, such as applying and restoring, over turns.
 
-    They get as much time as the rest of the last turn took, within the budget.  A write needs
-    several turns, so a restore that used the whole budget of each would multiply its wait.
+    It implements `consensus.pacing.Pacer` on an asyncio event loop. Replicas that wait run one
+    slice each, in rotation. Within the budget, they get as much time as the rest of the last turn
+    took. A write needs several turns, so a restore that used the whole budget of each would
+    multiply its latency.
 
     Args:
-        run: runs a call as an event of the node.  It must not raise.
-        flush: has the writes and messages of that call sent.
-        now_s: the clock of the budget.
+        run: runs a call as an event of the node. It must not raise.
+        flush: sends the disk writes and messages that such a call has produced.
+        now_s: the clock that measures the budget.
     """
 
+    #: The types of messages that take long to handle.
     costly = (Fetch, SnapshotReply)
 
     def __init__(
@@ -41,7 +44,7 @@ class LoopPacer:
         self._run = run
         self._flush = flush
         self._now_s = now_s
-        #: The end of this turn's budget.  Unless it is None, `_next_turn` is scheduled.
+        #: The end of this turn's budget. Unless it is None, `_next_turn` is scheduled.
         self._until_s: float | None = None
         self._served_s = -math.inf
         self._waiting: deque[Callable[[], None]] = deque()
@@ -49,33 +52,42 @@ class LoopPacer:
         self._closed = False
 
     def has_time(self) -> bool:
+        """Return whether this turn of the event loop has budget left for long work."""
         if self._until_s is None:
             self._begin_turn()
             return True
         return self._now_s() < self._until_s
 
     def soon(self, call: Callable[[], None]) -> None:
+        """Queue a call, to run in a later turn of the event loop that has budget for it."""
         self._waiting.append(call)
         if self._until_s is None:
             self._begin_turn()
 
     def read(self, cut: Cut, done: Callable[[list[bytes] | Exception], None]) -> None:
+        """Serialize the next pieces of a snapshot in a thread, and call `done` on the event loop.
+
+        `done` gets the pieces, or the exception that reading raised.
+        """
+
         def work() -> None:
-            self._loop.call_soon_threadsafe(self.soon, partial(done, _some_pieces(cut)))
+            self._loop.call_soon_threadsafe(self.soon, partial(done, _read_pieces(cut)))
 
         if not self._closed:
             self._thread.submit(work)
 
     def close(self) -> None:
-        """Wait for the read in progress, and call nothing any more."""
+        """Wait for the snapshot read in progress, and run no further calls."""
         self._closed = True
         self._thread.shutdown(cancel_futures=True)
 
     def _begin_turn(self) -> None:
+        """Start the budget of this turn, and schedule its end."""
         self._until_s = self._now_s() + REPLICAS_TURN_S
         self._loop.call_soon(self._next_turn)
 
     def _next_turn(self) -> None:
+        """End the last turn's budget, and run queued calls for as long as the new one allows."""
         self._until_s = None
         now_s = self._now_s()
         until_s = now_s + max(now_s - self._served_s, REPLICAS_WAITING_S_MIN)
@@ -85,8 +97,8 @@ class LoopPacer:
         self._served_s = self._now_s()
 
 
-def _some_pieces(cut: Cut) -> list[bytes] | Exception:
-    """Enough pieces to be worth a sync."""
+def _read_pieces(cut: Cut) -> list[bytes] | Exception:
+    """Return enough pieces of a snapshot to be worth a sync, or the exception that was raised."""
     pieces, size = [], 0
     try:
         while size < SNAPSHOT_PIECE_BYTES // 2 and (piece := cut.read()):

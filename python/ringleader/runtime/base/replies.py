@@ -1,4 +1,4 @@
-"""Replies to commands: as Python values, in RESP2 and RESP3, and between nodes.
+"""Represents replies as Python values, and encodes them in RESP2, RESP3 and for other nodes.
 
     bytes               bulk string             int      integer
     str                 simple string ("OK")    None     null
@@ -7,7 +7,7 @@
     set, frozenset      set (RESP2: an array)   Push     push (RESP2: an array)
     ReplyError          error                   NULL_ARRAY   null (in RESP2 the null array)
 
-The two protocols: https://redis.io/docs/latest/develop/reference/protocol-spec.
+Both protocols are specified at https://redis.io/docs/latest/develop/reference/protocol-spec.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from ringleader.errors import FormatError, RingleaderError
 from ringleader.limits import REPLY_DEPTH_MAX
 from ringleader.runtime.base.scheduler import DeferredReply, Steps
 
-#: One of the values above.
+#: A reply is a value of one of the types in the module's table.
 Reply: TypeAlias = Any
 
 INT64_MIN: Final = -(2**63)
@@ -39,7 +39,7 @@ def _one_line(text: str) -> str:
 
 @final
 class ReplyError:
-    """An error reply; `text` begins with its code, "ERR ..." or "WRONGTYPE ...", in one line."""
+    """Holds an error reply. `text` is one line that begins with a code, such as ERR."""
 
     __slots__ = ("text",)
 
@@ -57,13 +57,14 @@ class ReplyError:
 
 
 class CommandError(RingleaderError, ValueError):
-    """Carries an error reply out of a command; nothing has been changed."""
+    """Aborts a command that has changed nothing, and carries the error reply for its client."""
 
     def __init__(self, text: str) -> None:
         super().__init__(text)
 
     @property
     def reply(self) -> ReplyError:
+        """Return the error reply to send to the client."""
         return ReplyError(self.args[0])
 
 
@@ -83,18 +84,21 @@ NULL_ARRAY: Final = _NullArray()
 
 @final
 class Push(list[Any]):
-    """An unsolicited message.  Its first element names its kind."""
+    """Holds a RESP3 push message, which no command asked for. Its first element names its kind."""
 
     __slots__ = ()
 
 
 class ReplyStream:
-    """A long string, or array or map of strings, read once; `streams.py` encodes it.
+    """The base class of long replies that are produced piece by piece, and can be read once.
+
+    A stream is a string, or an array or map of strings. `streams.py` has the local kinds.
 
     Attributes:
         kind: b"$", b"*" or b"%", as in RESP3.
-        count: its bytes or items, two for each pair of a map; None: not known yet.
-        args: its command, for SLOWLOG.
+        count: the number of its bytes or items, with two items for each pair of a map. It is None
+            until they are counted.
+        args: the command that it answers, for SLOWLOG.
     """
 
     def __init__(self, count: int | None, kind: bytes) -> None:
@@ -103,21 +107,25 @@ class ReplyStream:
         self.args: list[bytes] = []
 
     def counted(self) -> Steps[int]:
-        """Find `count`.  Like `pieces`, it raises `CommandError` if the source is lost."""
+        """Count the stream's bytes or items in short steps, and return their number.
+
+        Raises:
+            CommandError: the source of the stream is lost. `pieces` raises it too.
+        """
         raise NotImplementedError
 
     def pieces(self) -> Iterator[bytes | DeferredReply | None]:
-        """The encoded items, between the steps of a job."""
+        """Yield the RESP bytes of the items, mixed with the yield points of a scheduler job."""
         raise NotImplementedError
 
     def whole(self) -> Reply:
-        """All items at once, if they are on this node."""
+        """Return the whole reply as an ordinary value. Only local streams support this."""
         raise NotImplementedError
 
 
 @final
 class StreamHandle(bytes):
-    """Stands for a stream in a packed reply."""
+    """Identifies a stream in a reply for another node, which then pulls the stream's pieces."""
 
     __slots__ = ()
 
@@ -162,6 +170,7 @@ def encode(value: Reply, protocol: int, out: list[bytes]) -> None:
 
 
 def _encode_rare(value: Reply, protocol: int, out: list[bytes]) -> None:
+    """Encode the types of replies that `encode` does not handle on its fast path."""
     kind = value.__class__
     if kind is list or kind is tuple:
         out.append(b"*%d\r\n" % len(value))
@@ -200,14 +209,14 @@ def _encode_rare(value: Reply, protocol: int, out: list[bytes]) -> None:
 
 
 def encoded(value: Reply, protocol: int) -> bytes:
-    """The bytes of one reply, in one piece."""
+    """Return one reply as RESP bytes, in protocol version 2 or 3."""
     out: list[bytes] = []
     encode(value, protocol, out)
     return b"".join(out)
 
 
 def format_double(value: float) -> bytes:
-    """A double as Redis 7.2 and later print it: the shortest text that reads back the same."""
+    """Format a double as Redis 7.2 and later do: as the shortest text that reads back the same."""
     if math.isinf(value):
         return b"inf" if value > 0 else b"-inf"
     if math.isnan(value):
@@ -229,7 +238,7 @@ _Ext = msgspec.msgpack.Ext
 
 
 def pack(value: Reply, export: Callable[[ReplyStream], Reply] | None = None) -> bytes:
-    """A reply in msgpack, for another node.  `export` replaces each stream.
+    """Encode a reply in msgpack for another node. `export` returns what replaces each stream.
 
     Raises:
         TypeError: `value` is not a reply, or is a `Push`.
@@ -240,6 +249,7 @@ def pack(value: Reply, export: Callable[[ReplyStream], Reply] | None = None) -> 
 
 
 def _to_wire(value: Reply, export: Callable[[ReplyStream], Reply] | None = None) -> Any:
+    """Convert a reply to values that msgpack can encode, with extension types where needed."""
     kind = value.__class__
     if kind in _PLAIN:
         return value
@@ -267,6 +277,7 @@ def _to_wire(value: Reply, export: Callable[[ReplyStream], Reply] | None = None)
 def _from_ext(
     code: int, data: memoryview, open_remote: Callable[[bytes], ReplyStream] | None = None
 ) -> Reply:
+    """Decode a msgpack extension value: an error, the null array, a set or a stream handle."""
     if code == _EXT_STREAM and open_remote is not None:
         return open_remote(bytes(data))
     if code == _EXT_ERROR:
@@ -294,7 +305,9 @@ _decode = msgspec.msgpack.Decoder(ext_hook=_from_ext).decode
 def unpack(
     data: bytes | bytearray, open_remote: Callable[[bytes], ReplyStream] | None = None
 ) -> Reply:
-    """The inverse of `pack`.  Tuples come back as lists.  `open_remote` replaces each handle.
+    """Decode a reply that another node encoded with `pack`.
+
+    Tuples come back as lists. `open_remote` returns the stream that replaces each handle.
 
     Raises:
         FormatError: the bytes are not a packed reply.
@@ -316,7 +329,7 @@ def unpack(
 
 
 def _check(value: Any, depth: int) -> None:
-    """Refuse values that are valid msgpack, but not valid replies."""
+    """Raise `FormatError` for a value that is valid msgpack, but not a valid reply."""
     kind = value.__class__
     if kind is bytes or value is None or kind is bool or kind is float or kind is ReplyError:
         return

@@ -1,8 +1,7 @@
-"""Long work in short steps, with one time budget for the whole node.
+"""Runs long work in short steps on the event loop, with one time budget for the whole node.
 
-A *job* is a generator.  It yields None after about a millisecond of work, or a
-`DeferredReply` to sleep
-until that is resolved.  Jobs take turns, for `SCHEDULER_TURN_SECONDS` in each turn of the
+A *job* is a generator. It yields None after about a millisecond of work, or a `DeferredReply` to
+sleep until that is resolved. Jobs run in rotation, for `SCHEDULER_TURN_SECONDS` in each turn of the
 event loop.
 """
 
@@ -21,7 +20,10 @@ T = TypeVar("T")
 
 @final
 class DeferredReply:
-    """A reply that one job waits for.  It serves as a command's waiter."""
+    """A future for one reply. A job yields it to sleep until the reply arrives.
+
+    It can serve as a command's waiter.
+    """
 
     __slots__ = ("is_done", "reply", "wake")
 
@@ -31,6 +33,7 @@ class DeferredReply:
         self.wake: Callable[[], None] | None = None
 
     def resolve(self, reply: Any) -> None:
+        """Store the reply, and wake the job that sleeps on it, if there is one."""
         self.is_done, self.reply = True, reply
         wake, self.wake = self.wake, None
         if wake is not None:
@@ -44,11 +47,12 @@ Steps: TypeAlias = Generator[DeferredReply | None, None, T]
 
 @final
 class Scheduler:
-    """The queue of jobs.
+    """Runs generator jobs in rotation, within a time budget for each turn of the event loop.
 
     Args:
-        call_soon: calls a function in the next turn; None: jobs run at once, until they sleep.
-        after: called after the steps of a turn, to send what they have queued.
+        call_soon: calls a function in the next turn. If it is None, jobs run at once, until they
+            sleep or end.
+        after: is called after the steps of a turn, to send what they have queued.
     """
 
     def __init__(
@@ -64,11 +68,12 @@ class Scheduler:
         self._is_due = False
 
     def add(self, job: Job) -> None:
-        """Run a job.  An exception ends only that job, and goes to the event loop."""
+        """Queue a job. If it raises, only that job ends, and the event loop gets the error."""
         self._jobs.append(job)
         self._schedule()
 
     def _schedule(self) -> None:
+        """Arrange for `_run` to be called, if there are jobs and that is not arranged already."""
         if self._jobs and not self._is_due:
             self._is_due = True
             if self._call_soon is None:
@@ -77,6 +82,7 @@ class Scheduler:
                 self._call_soon(self._run)
 
     def _run(self) -> None:
+        """Run steps of the queued jobs until none is left or this turn's budget is spent."""
         jobs = self._jobs
         ends_s = self.clock_s() + SCHEDULER_TURN_SECONDS
         try:
@@ -90,22 +96,23 @@ class Scheduler:
             self._schedule()
 
     def _step(self, job: Job) -> None:
+        """Run one step of a job, and then queue it again or let it sleep."""
         try:
-            later = next(job)
+            deferred = next(job)
         except StopIteration:
             return
-        if later is None or later.is_done:
+        if deferred is None or deferred.is_done:
             self._jobs.append(job)
         else:
-            later.wake = partial(self.add, job)
+            deferred.wake = partial(self.add, job)
 
 
 @final
 class SerialQueue:
-    """Runs jobs that never sleep, strictly in order.
+    """Runs jobs that never sleep one after another, strictly in the order of their arrival.
 
-    Most are short and urgent, so they run at once.  Whenever that has added up to half of a turn's
-    budget, the lane goes through the queue of `scheduler` until it is empty.
+    Most jobs are short and urgent, so they run at once. Whenever they have added up to half of a
+    turn's budget, further jobs run through `scheduler` until this queue is empty.
     """
 
     def __init__(self, scheduler: Scheduler) -> None:
@@ -114,6 +121,10 @@ class SerialQueue:
         self._spent_s = 0.0
 
     def add(self, job: Iterator[None]) -> None:
+        """Run a job at once, or queue it behind those that wait.
+
+        If the queue is full, its oldest job is first run to its end.
+        """
         if len(self._jobs) >= SCHEDULER_LANE_JOBS_MAX:
             deque(self._jobs.popleft(), 0)  # slows down the sender
         if self._jobs:
@@ -130,11 +141,15 @@ class SerialQueue:
                 return
 
     def finish(self) -> None:
-        """Run all that waits, now."""
+        """Run all queued jobs to their end, now."""
         deque(self._steps(), 0)
 
     def _steps(self) -> Job:
-        """Short steps add up to one of the usual length, or other jobs would starve the lane."""
+        """Run the queued jobs in order, as one job of the scheduler.
+
+        Their short steps are combined into steps of the usual length. Otherwise the scheduler's
+        other jobs would starve this queue.
+        """
         jobs, clock_s = self._jobs, self._scheduler.clock_s
         since_s = clock_s()
         while jobs:

@@ -1,8 +1,7 @@
-"""Long replies, made and encoded piece by piece.
+"""Produces and encodes long replies piece by piece, so that none blocks the event loop.
 
-A `ReplyStream` shows the state at the moment of its command, however late it is read.
-Nothing is made
-before the reader asks for it.  Dropping the last reference frees what a stream holds.
+A `ReplyStream` shows the state at the moment of its command, however late it is read. Nothing is
+produced before the reader asks for it. Dropping the last reference frees what a stream holds.
 """
 
 from __future__ import annotations
@@ -30,21 +29,27 @@ _FLAT: Final = frozenset((bytes, int, str, type(None)))
 
 
 class ItemSource(Protocol):
-    """A store's long read: lists of items, and their total number if it is known."""
+    """Yields the strings of a long read from a state machine, such as KEYS, in short lists.
+
+    If `is_map` is true, keys and values alternate.
+    """
 
     is_map: bool
 
     @property
-    def count(self) -> int | None: ...
+    def count(self) -> int | None:
+        """Return the total number of strings, or None if it is not known in advance."""
+        ...
+
     def __iter__(self) -> Iterator[list[bytes]]: ...
 
 
 @final
 class ListingStream(ReplyStream):
-    """A long read of a local store.
+    """Streams the result of a long read, such as KEYS or HGETALL, from a local state machine.
 
-    RESP sends the number of items first.  If that is not known, a second source is opened at once:
-    one counts, and the other sends.  So the reply is never in memory as a whole.
+    RESP sends the number of items first. If that is not known, `again` opens a second source at
+    once: one source counts, and the other sends. So the reply is never in memory as a whole.
     """
 
     def __init__(self, source: ItemSource, again: Callable[[], ItemSource | None]) -> None:
@@ -57,6 +62,7 @@ class ListingStream(ReplyStream):
             self._sources.append(second)
 
     def counted(self) -> Steps[int]:
+        """Return the number of items, after counting them in steps if it is not known."""
         if self.count is None:
             count = size = 0
             kept = []
@@ -73,38 +79,46 @@ class ListingStream(ReplyStream):
         return self.count
 
     def pieces(self) -> Iterator[bytes | DeferredReply | None]:
+        """Yield the items as RESP bulk strings, with a yield point before each list of them."""
         for items in self._items:
             yield None
             yield from _bulks(items)
 
     def whole(self) -> Reply:
+        """Read all items at once, and return them as a list or a dictionary."""
         items = chain.from_iterable(self._items)
         return dict(zip(items, items, strict=True)) if self.kind == b"%" else list(items)
 
 
 @final
 class StringStream(ReplyStream):
-    """One long string."""
+    """Streams one long string in pieces."""
 
     def __init__(self, value: bytes) -> None:
         super().__init__(len(value), b"$")
         self._value = value
 
     def counted(self) -> Steps[int]:
+        """Return the length of the string in bytes."""
         yield None
         return len(self._value)
 
     def pieces(self) -> Iterator[bytes]:
+        """Yield the string and its closing line break in pieces of bounded size."""
         return in_pieces([self._value, b"\r\n"])
 
     def whole(self) -> Reply:
+        """Return the whole string."""
         return self._value
 
 
 @final
 class PackedStream(ReplyStream):
-    """A list or map of strings, kept as one object.  Millions of separate strings would hold up the
-    event loop whenever they are freed, or the garbage collector visits them."""
+    """Streams a list or map of strings that it keeps packed in a single bytes object.
+
+    Millions of separate strings would block the event loop whenever they are freed, or whenever the
+    garbage collector visits them.
+    """
 
     def __init__(self, strings: list[bytes] | dict[bytes, bytes]) -> None:
         is_map = isinstance(strings, dict)
@@ -113,43 +127,50 @@ class PackedStream(ReplyStream):
         self.data = pack(items)
 
     def counted(self) -> Steps[int]:
+        """Return the number of strings, with two for each pair of a map."""
         yield None
         return self.count or 0
 
     def pieces(self) -> Iterator[bytes]:
+        """Unpack the strings, and yield them as RESP bulk strings in pieces of bounded size."""
         yield from _bulks(unpack(self.data))
 
     def whole(self) -> Reply:
+        """Unpack the strings, and return them as a list or a dictionary."""
         items = unpack(self.data)
         return dict(zip(items[::2], items[1::2], strict=True)) if self.kind == b"%" else items
 
 
 @final
 class JoinedStream(ReplyStream):
-    """The items of several streams and lists, as one array."""
+    """Streams the items of several streams and lists as one array."""
 
     def __init__(self, parts: Iterable[ReplyStream | list[bytes]]) -> None:
         super().__init__(None, b"*")
         self._parts = deque(parts)
 
     def counted(self) -> Steps[int]:
+        """Count the items of all parts in steps, and return their total."""
         count = 0
         for part in self._parts:
             count += len(part) if isinstance(part, list) else (yield from part.counted())
         return count
 
     def pieces(self) -> Iterator[bytes | DeferredReply | None]:
+        """Yield the RESP bytes of each part in order, and release each part when it is done."""
         while self._parts:
             part = self._parts.popleft()
             yield from _bulks(part) if isinstance(part, list) else part.pieces()
 
 
 def _bulks(items: list[bytes]) -> Iterator[bytes]:
+    """Yield strings as RESP bulk strings, in pieces of bounded size."""
     for at in range(0, len(items), SCHEDULER_STEP_ITEMS):
         yield from in_pieces(_without_head(items[at : at + SCHEDULER_STEP_ITEMS], 2))
 
 
 def _without_head(items: list[Reply], protocol: int) -> list[bytes]:
+    """Encode replies as the items of a RESP array, without the array's header."""
     out: list[bytes] = []
     encode(items, protocol, out)
     del out[0]
@@ -157,7 +178,7 @@ def _without_head(items: list[Reply], protocol: int) -> list[bytes]:
 
 
 def in_pieces(out: list[bytes]) -> Iterator[bytes]:
-    """The same bytes, in pieces of at most twice `STREAM_PIECE_BYTES`."""
+    """Yield the concatenation of `out` in pieces of at most twice `STREAM_PIECE_BYTES`."""
     if sum(map(len, out)) <= 2 * STREAM_PIECE_BYTES:
         yield b"".join(out)
     elif len(out) > 1:
@@ -169,7 +190,10 @@ def in_pieces(out: list[bytes]) -> Iterator[bytes]:
 
 
 def room_after(reply: Reply, room: int = SCHEDULER_STEP_ITEMS) -> int:
-    """`room` less the items of a reply, at all depths.  Below 0, it is too long for one step."""
+    """Return `room` minus the number of items in a reply, at all depths.
+
+    A negative result means that the reply is too long to handle in one step. Counting stops there.
+    """
     kind = reply.__class__
     if kind not in _NESTED:
         return -1 if isinstance(reply, ReplyStream) else room
@@ -183,7 +207,7 @@ def room_after(reply: Reply, room: int = SCHEDULER_STEP_ITEMS) -> int:
 
 
 def held_bytes(reply: Reply) -> int:
-    """The bytes of the strings that a reply holds in memory, at all depths."""
+    """Return the total size of the strings that a reply holds in memory, at all depths."""
     kind = reply.__class__
     if kind is bytes or kind is str:
         return len(reply)
@@ -196,7 +220,10 @@ def held_bytes(reply: Reply) -> int:
 
 
 def too_large(size: int, most: int) -> ReplyError:
-    """The error instead of a reply.  Any other code would promise that nothing was written."""
+    """Return the error that replaces a reply of `size` bytes, which exceeds the limit `most`.
+
+    Its code is UNCERTAIN, because any other code would promise that nothing was written.
+    """
     return ReplyError(
         f"UNCERTAIN the command was executed, but its reply of at least {size} bytes is too large: "
         f"limits.client_output_bytes_max is {most}"
@@ -204,14 +231,14 @@ def too_large(size: int, most: int) -> ReplyError:
 
 
 def is_long(reply: Reply, items_max: int = SCHEDULER_STEP_ITEMS) -> bool:
-    """Whether a reply has too many items or bytes to be copied in one step."""
+    """Return whether a reply has too many items or bytes to be copied in one step."""
     return room_after(reply, items_max) < 0 or held_bytes(reply) > STREAM_VALUE_BYTES
 
 
 def portions(items: Iterable[Reply]) -> Iterator[list[Reply]]:
-    """The items in lists that each take one step, unless a single item takes more.
+    """Yield the items in lists that each take one step to encode, unless a single item takes more.
 
-    Each list is let go before the next is made.  So if the caller keeps no other reference to
+    Each list is released before the next is made. So if the caller keeps no other reference to
     `items`, a long reply is also freed in steps.
     """
     rest, count = deque(items), SCHEDULER_STEP_ITEMS
@@ -224,13 +251,17 @@ def portions(items: Iterable[Reply]) -> Iterator[list[Reply]]:
 
 
 def _head(count: int, kind: bytes, protocol: int) -> bytes:
+    """Return the RESP header of a string, array or map. RESP2 sends a map as a flat array."""
     if kind == b"%":
         kind, count = (kind, count // 2) if protocol == 3 else (b"*", count)
     return b"%b%d\r\n" % (kind, count)
 
 
 def parts_of(reply: Reply, protocol: int) -> Iterator[list[bytes] | ReplyStream]:
-    """`encode` in steps.  Streams are left as they are."""
+    """Encode a reply in RESP step by step, and yield each step's bytes as a list.
+
+    A stream within the reply is yielded as it is, for the caller to encode.
+    """
     if isinstance(reply, ReplyStream):
         yield reply
     elif room_after(reply) >= 0:
@@ -248,10 +279,10 @@ def parts_of(reply: Reply, protocol: int) -> Iterator[list[bytes] | ReplyStream]
 
 
 def bytes_of(stream: ReplyStream, protocol: int) -> Iterator[bytes | DeferredReply | None]:
-    """A stream with its head, or the error that came before its first byte.
+    """Yield a stream's RESP header and bytes, or an error reply if it fails before its first byte.
 
     Raises:
-        CommandError: it broke off later.
+        CommandError: the stream failed after its header was yielded.
     """
     try:
         count = yield from stream.counted()

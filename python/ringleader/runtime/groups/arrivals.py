@@ -1,4 +1,4 @@
-"""Since when a shard's commands wait, without a look at the clock for each."""
+"""Tracks how long a replica's commands have waited, without reading the clock for each command."""
 
 from __future__ import annotations
 
@@ -6,14 +6,17 @@ from collections import deque
 
 
 class ArrivalTimes:
-    """Marks that say: all commands up to this number had arrived by this time."""
+    """Records occasional marks: all commands up to a sequence number had arrived by a time."""
 
     def __init__(self) -> None:
         #: Invariant: numbers and times both grow.
         self._marks: deque[tuple[int, float]] = deque()
 
     def note(self, last: int, by_s: float, settled: int) -> None:
-        """Add a mark, and forget the commands up to `settled`."""
+        """Record that all commands up to sequence number `last` had arrived by `by_s`.
+
+        The marks of the commands up to `settled`, which have an outcome, are dropped.
+        """
         marks = self._marks
         while marks and marks[-1][1] >= by_s:
             marks.pop()
@@ -23,5 +26,5 @@ class ArrivalTimes:
             marks.popleft()
 
     def of(self, number: int, latest_s: float) -> float:
-        """A time by which this command had arrived."""
+        """Return a time, at most `latest_s`, by which the command with this number had arrived."""
         return next((min(at_s, latest_s) for last, at_s in self._marks if last >= number), latest_s)

@@ -1,7 +1,7 @@
-"""Keeps leaders through delays that are no failures.
+"""Keeps leaders in place through delays that are not failures: process stalls and busy disks.
 
-Each allowance only puts off an election or a handover.  Leases, and the promise not to vote while a
-leader is heard, run on the ticks alone.
+Each allowance only postpones an election or a leadership transfer. Leases, and the promise not to
+vote while a leader is heard, depend on the ticks alone.
 """
 
 from __future__ import annotations
@@ -16,38 +16,48 @@ from ringleader.storage.wal import Wal
 
 @final
 class ElectionGrace:
-    """A `clock.Ticking` that must get the ticks before the drivers of `groups` do."""
+    """Extends the timeouts of a node's replicas after a stall, and while its disk is busy.
+
+    The node's clock must tick this object before it ticks the drivers of `groups`.
+    """
 
     def __init__(self, groups: Mapping[int, Replica], wal: Wal, tick_ms: int) -> None:
         self._groups = groups
         self._wal = wal
         self._period_ticks = max(1, int(DISK_SILENT_S * 1000 / tick_ms))
         self._written_bytes = wal.written_bytes
-        #: Bytes written lately.  `DISK_BUSY_BYTES` drain away in a period.
+        #: The bytes written recently. The figure falls by `DISK_BUSY_BYTES` in each period.
         self._recent_bytes = 0
         self._is_busy = False
         self._groups_count = 0
 
     def tick(self, count: int = 1) -> None:
+        """Extend the replicas' timeouts as needed, now that `count` ticks have passed."""
         if count > 1:
-            self._bear_stall(count)
-        self._bear_disk(count)
+            self._allow_for_stall(count)
+        self._allow_for_busy_disk(count)
 
-    def _bear_stall(self, count: int) -> None:
-        """While this node stood still, heartbeats waited in its sockets.  So a stall counts as one
-        missed heartbeat at most.  A node that always stalls still campaigns in the end."""
+    def _allow_for_stall(self, count: int) -> None:
+        """Postpone the followers' elections after this node was stalled for `count` ticks.
+
+        During the stall, heartbeats waited in the node's sockets. So a stall counts as one missed
+        heartbeat at most. A node that stalls all the time still campaigns in the end.
+        """
         for replica in self._groups.values():
             core = replica.core
-            is_awake = replica.driver.on_wake is None  # `Quiescer` excuses the others
+            is_awake = replica.driver.on_wake is None  # `Quiescer` does the same for quiesced ones
             if is_awake and not replica.leads and count > core.config.heartbeat_ticks:
                 core.deadline += count - core.config.heartbeat_ticks
                 # The core would learn of the stall from a late timer, and excuse its disk.
                 if count > core.config.election_ticks and core.deadline > core.now + count:
                     replica.stall = range(core.now, core.now + count)
 
-    def _bear_disk(self, count: int) -> None:
-        """Beside a snapshot or heavy writes, a sound disk can take longer than an election timeout
-        for a sync.  The other replicas write the same, so a handover would not help."""
+    def _allow_for_busy_disk(self, count: int) -> None:
+        """Give syncs more time while the node saves a snapshot or writes heavily.
+
+        Under such load, a healthy disk can take longer than an election timeout for a sync. The
+        other replicas write the same data, so a leadership transfer would not help.
+        """
         wal = self._wal
         left = max(0, self._recent_bytes - count * DISK_BUSY_BYTES // self._period_ticks)
         most = 2 * DISK_BUSY_BYTES

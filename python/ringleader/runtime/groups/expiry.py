@@ -1,4 +1,4 @@
-"""Removes due keys with one budget for all shards that a node leads."""
+"""Removes expired keys, with one time budget for all shards that a node leads."""
 
 from __future__ import annotations
 
@@ -12,19 +12,26 @@ from ringleader.runtime.groups.replica import Replica
 
 @final
 class KeyExpiry:
-    """Visits the shards in turn, and waits for a batch that may be large before the next one."""
+    """Runs a background job that proposes the removal of expired keys, shard by shard.
+
+    If a batch may remove many keys, the job waits for its outcome before it proposes the next one.
+    """
 
     def __init__(self, scheduler: Scheduler) -> None:
         self._scheduler = scheduler
         self._is_running = False
 
     def poll(self, replicas: Sequence[Replica]) -> None:
-        """Begin, if keys are due.  Called several times a second."""
+        """Start the job that removes expired keys, if there are any and it is not running.
+
+        Call this several times a second.
+        """
         if not self._is_running and any(replica.has_expired_keys for replica in replicas):
             self._is_running = True
-            self._scheduler.add(self._rounds(list(replicas)))
+            self._scheduler.add(self._expire_all(list(replicas)))
 
-    def _rounds(self, replicas: list[Replica]) -> Job:
+    def _expire_all(self, replicas: list[Replica]) -> Job:
+        """Go through the shards repeatedly, until none of them removes many keys."""
         try:
             is_behind = True
             while is_behind:
@@ -32,19 +39,22 @@ class KeyExpiry:
                 for replica in replicas:
                     if replica.has_expired_keys:
                         before = len(replica.machine.expires)
-                        yield from _visit(replica)
+                        yield from _expire_shard(replica)
                         is_behind |= before - len(replica.machine.expires) >= EXPIRY_KEYS_MANY
         finally:
             self._is_running = False
 
 
-def _visit(replica: Replica) -> Job:
-    """Followers apply a batch when the next one comes, else all shards' at the next heartbeat.  So
-    a shard gets several in a row, up to one that removes little."""
+def _expire_shard(replica: Replica) -> Job:
+    """Propose several removals on one shard in a row, until one removes few keys.
+
+    A follower applies a batch when the next one arrives. With only one batch for each shard, it
+    would apply those of all shards together at the next heartbeat.
+    """
     for _ in range(EXPIRY_BATCHES_IN_A_ROW):
         before = len(replica.machine.expires)
-        later = DeferredReply()
-        replica.propose_expiry(later.resolve)
-        yield later if before >= EXPIRY_KEYS_MANY else None
+        outcome = DeferredReply()
+        replica.propose_expiry(outcome.resolve)
+        yield outcome if before >= EXPIRY_KEYS_MANY else None
         if before - len(replica.machine.expires) < EXPIRY_KEYS_MANY or not replica.leads:
             return

@@ -1,4 +1,4 @@
-"""Makes the consensus core and the driver of one replica, as the cluster file says."""
+"""Builds the consensus core and the driver of one replica from the cluster's configuration."""
 
 from __future__ import annotations
 
@@ -25,13 +25,14 @@ from ringleader.runtime.peers.peers import Peers
 
 
 class ShardTransport:
-    """The `consensus.driver.Transport` of one shard."""
+    """Sends one group's consensus messages to other nodes, as a `consensus.driver.Transport`."""
 
     def __init__(self, peers: Peers, number: int) -> None:
         self.peers = peers
         self.number = number
 
     def send(self, messages: Sequence[Any]) -> None:
+        """Queue consensus messages for the nodes that they are addressed to."""
         self.peers.send(self.number, messages)
 
 
@@ -48,7 +49,16 @@ def make_driver(
     *,
     eager_commit: bool = False,
 ) -> Driver:
-    """Recover a replica from its storage.  `members` is its group until the log says otherwise."""
+    """Recover a replica from its storage, and return the driver of its Raft or Multi-Paxos core.
+
+    Args:
+        name: the replica's member id.
+        members: the members of the group, until its log says otherwise.
+        pacer: spreads long work, such as restoring a snapshot, over turns of the event loop.
+        recovered: the result of `storage.load()`, if the caller has it already.
+        eager_commit: whether the leader announces each commit at once. Otherwise followers learn of
+            it from the next batch or heartbeat, which saves a message.
+    """
     recovered = recovered or storage.load()
     is_wan = len({node.dc for node in config.nodes}) > 1
     inflight_bytes = SHARD_WAN_INFLIGHT_BYTES_MAX if is_wan else SHARD_INFLIGHT_BYTES_MAX

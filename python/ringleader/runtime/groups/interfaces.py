@@ -1,4 +1,4 @@
-"""What a `Replica` needs from its node, and what it reports."""
+"""Defines what a `Replica` needs from its node, and the status that it reports."""
 
 from __future__ import annotations
 
@@ -6,43 +6,46 @@ from typing import NamedTuple, Protocol
 
 
 class ReplicaClock(Protocol):
-    """A shard's source of time.
+    """Gives a replica monotonic time and wall-clock time, and delivers consensus ticks."""
 
-    now_s       seconds of a clock that never goes back and runs while the process is stopped.
-    wall_ms     milliseconds since 1970.
-    """
+    def now_s(self) -> float:
+        """Return monotonic seconds, which also advance while the process is stopped."""
+        ...
 
-    def now_s(self) -> float: ...
-    def wall_ms(self) -> int: ...
+    def wall_ms(self) -> int:
+        """Return the wall-clock time in milliseconds since 1970."""
+        ...
+
     def catch_up(self) -> float:
-        """Report all elapsed ticks to every driver.  Returns `now_s()`."""
+        """Deliver all elapsed ticks to every consensus driver, and return `now_s()`."""
         ...
 
 
 class CommandMeter(Protocol):
-    """Counts commands; implemented by `metrics.Metrics`."""
+    """Counts commands for the node's metrics."""
 
-    def commands(
-        self, kind: str, outcome: str, count: int, seconds: float | None = None
-    ) -> None: ...
+    def commands(self, kind: str, outcome: str, count: int, seconds: float | None = None) -> None:
+        """Count `count` commands of one kind and outcome, with their latency if it was measured."""
+        ...
 
 
 class NullMeter:
-    """Counts nothing."""
+    """A `CommandMeter` that counts nothing, for replicas without metrics."""
 
     def commands(self, kind: str, outcome: str, count: int, seconds: float | None = None) -> None:
-        pass
+        """Discard a count of commands."""
 
 
 class ReplicaStatus(NamedTuple):
-    """One replica of a group, at one moment.
+    """Describes the consensus state of one replica at one moment.
 
-    role        "leader", "follower", "candidate" or "learner".
-    term        the term or ballot.
-    commit      index of the last entry that this replica knows to be committed.
-    applied     index of the last entry that its machine has applied.
-    lag         on a leader: how many entries each other replica lacks.
-    has_lease   whether it reads without asking a quorum.
+    Attributes:
+        role: "leader", "follower", "candidate" or "learner".
+        term: the Raft term or Paxos ballot.
+        commit: the index of the last entry that this replica knows to be committed.
+        applied: the index of the last entry that its machine has applied.
+        lag: on a leader, how many entries each other replica lacks.
+        has_lease: whether the replica may serve reads without asking a quorum.
     """
 
     role: str

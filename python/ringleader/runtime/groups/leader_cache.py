@@ -14,13 +14,22 @@ from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 
 
 class PeerCalls(Protocol):
-    """The router's interface to the connections between nodes."""
+    """Sends the router's requests to other nodes, and reports the state of the connections."""
 
-    def call(
-        self, peer: str, request: PeerRequest, done: Callable[[PeerResponse], None]
-    ) -> bool: ...
-    def connected(self, peer: str) -> bool: ...
-    def silent(self, peer: str) -> bool: ...
+    def call(self, peer: str, request: PeerRequest, done: Callable[[PeerResponse], None]) -> bool:
+        """Send a request to a node, and call `done` later with its response.
+
+        Returns False if the request cannot be sent. `done` then gets the status "unsent".
+        """
+        ...
+
+    def connected(self, peer: str) -> bool:
+        """Return whether this node has a connection to `peer`."""
+        ...
+
+    def silent(self, peer: str) -> bool:
+        """Return whether `peer` has stopped answering."""
+        ...
 
 
 class LeaderCache:
@@ -56,7 +65,7 @@ class LeaderCache:
         self._hints: dict[int, str] = {}
 
     def known_leader(self, number: int) -> str | None:
-        """The leader of a shard, if it is known."""
+        """Return the node that leads a shard, or None if it is not known."""
         replica = self.local_replicas[number]
         if replica is not None and not (number in self._unaware and self._is_unaware(replica)):
             leader = replica.leader
@@ -64,7 +73,10 @@ class LeaderCache:
         return self._claimant(number)
 
     def _is_unaware(self, replica: Replica) -> bool:
-        """No leader talks to a replica that is not yet a member, or no longer one."""
+        """Return whether another node's claim knows the shard's leader better than `replica` does.
+
+        No leader talks to a replica that is not yet a member of its group, or no longer one.
+        """
         return (
             self._has_map
             and replica.number in self._unaware
@@ -73,12 +85,16 @@ class LeaderCache:
         )
 
     def _claimant(self, number: int) -> str | None:
+        """Return the latest node to claim a shard, if it is connected and still claims it."""
         _, name = self._claims.get(number, (0, ""))
         leads = number in self._led.get(name, ()) and self.peers.connected(name)
         return name if leads else None
 
     def leader_of(self, number: int) -> str | None:
-        """The node to try first for a shard: its leader, or the best guess."""
+        """Return the node to send a shard's command to: its leader, or else the best guess.
+
+        With a local replica of the shard there is no guess, so the result may be None.
+        """
         if self.local_replicas[number] is not None:
             return self.known_leader(number)
         hint = self._hints.get(number)
@@ -88,12 +104,15 @@ class LeaderCache:
         return claim[1] if claim is not None else self.nodes_of_shard[number][0]
 
     def claimed_term(self, number: int) -> int:
-        """The term of the latest claim to lead a shard; 0 if there was none."""
+        """Return the term of the latest claim by a node to lead a shard, or 0 if there was none."""
         claim = self._claims.get(number)
         return claim[0] if claim is not None else 0
 
     def learn_refusal(self, number: int, leader: str) -> None:
-        """A node has refused a request.  `leader` is its hint, or empty."""
+        """Choose the node to try next for a shard, after a node has refused a request.
+
+        `leader` is the leader that the refusing node named, or empty.
+        """
         if self.local_replicas[number] is not None:
             return
         if leader in self.nodes_of_shard[number] or (
@@ -104,23 +123,24 @@ class LeaderCache:
             self._hints[number] = self._next_replica(number, self.leader_of(number))
 
     def _next_replica(self, number: int, after: str | None) -> str:
+        """Return the node that follows `after` among the nodes of a shard, wrapping around."""
         names = self.nodes_of_shard[number]
         at = names.index(after) if after in names else -1
         return names[(at + 1) % len(names)]
 
     def claims(self) -> list[tuple[int, int]]:
-        """The shards that this node leads, and the term of each."""
+        """Return the number and term of each shard that this node leads, to announce to peers."""
         led = [replica for replica in self.local_replicas if replica is not None and replica.leads]
         self._unaware.difference_update(replica.number for replica in led)
         return [(replica.number, replica.term) for replica in led]
 
     def learn_claims(self, peer: str, claims: Sequence[tuple[int, int]]) -> None:
-        """Record the shards that a node claims to lead."""
+        """Record the shards that a peer claims to lead, given as pairs of number and term."""
         self._led[peer] = frozenset(number for number, _ in claims)
         for number, term in claims:
             if not 0 <= number < self.shard_count:
                 continue
-            if not self._has_map and peer not in self.nodes_of_shard[number]:  # a map may be behind
+            if not self._has_map and peer not in self.nodes_of_shard[number]:  # a map may be stale
                 continue
             known = self._claims.get(number)
             if known is None or term >= known[0]:

@@ -62,43 +62,45 @@ class GroupMember:
 
     @property
     def is_voter(self) -> bool:
+        """Return whether this replica is a voting member of its group."""
         return bool(self.core.membership.is_voter(self.core.id))
 
     @property
     def leads(self) -> bool:
-        """Whether this node believes that it leads the group."""
+        """Return whether this replica believes that it is the group's leader."""
         return bool(self.core.role_number == LEADER)
 
     @property
     def leader(self) -> NodeId | None:
-        """The node of the leader that this replica knows of."""
+        """Return the node of the leader that this replica knows, or None."""
         leader: NodeId | None = self.core.leader
-        if leader is not self._led_by:  # every forwarded command asks
+        if leader is not self._led_by:  # cached, because every forwarded command asks
             self._led_by = leader
             self._leader = node_of(leader) if isinstance(leader, str) else leader
         return self._leader
 
     @property
     def term(self) -> int:
-        """The current term, or ballot."""
+        """Return the current Raft term or Paxos ballot."""
         return int(self.core.term)
 
     @property
     def failed(self) -> BaseException | None:
-        """The error that stopped this replica, or None."""
+        """Return the error that stopped this replica, or None."""
         return self.driver.failed
 
     @property
     def restoring(self) -> bool:
-        """Whether the machine holds only a part of a snapshot, and must not be read."""
+        """Return whether the machine holds only a part of a snapshot, and must not be read."""
         return self.driver.restoring
 
     @property
     def last_index(self) -> int:
-        """The index of the last entry in this replica's log."""
+        """Return the index of the last entry in this replica's log."""
         return int(self.core.log.last)
 
     def status(self) -> ReplicaStatus:
+        """Return this replica's role, term, log indexes and lease, and its followers' lag."""
         core, last = self.core, self.last_index
         held = self.match_indexes() if self.leads else {}
         return ReplicaStatus(
@@ -112,7 +114,11 @@ class GroupMember:
 
     @property
     def is_backpressured(self) -> bool:
-        """Whether the proposal just refused was refused because too much is in flight."""
+        """Return whether the proposal just refused was refused because too much is uncommitted.
+
+        Otherwise the cause is a change of leader or members, or a failure, and the caller should
+        retry.
+        """
         core = self.core
         return (
             self.leads
@@ -130,24 +136,27 @@ class GroupMember:
         self.driver.receive_all(messages)
 
     def match_indexes(self) -> dict[str, int]:
-        """For a leader: the index up to which each other node is known to hold the whole log."""
+        """Return, on a leader, the index up to which each other node is known to hold the log."""
         return {node_of(peer.id): peer.held() for peer in self.core.progress.values()}
 
     def best_transferee(self, names: Iterable[str]) -> str | None:
-        """The one of these nodes that should lead next; see `transferee.best`."""
+        """Return which of these nodes should take over the leadership, or None if none can."""
         return transferee.best(self.core, names)
 
     def transfer(self, target: str) -> None:
-        """Hand leadership to the replica on another node.
+        """Transfer leadership to the replica on the node `target`.
 
         Raises:
-            RingleaderError: this replica does not lead, or the heir cannot.
+            RingleaderError: this replica is not the leader, or the target cannot lead.
         """
         voters = self.core.membership.voters
         self.driver.transfer(next((id for id in voters if node_of(id) == target), target))
 
     def when_current(self, call: Callable[[], None]) -> None:
-        """Call once reading the machine is linearizable: maybe at once, or never."""
+        """Call `call` as soon as a read of the local machine is linearizable.
+
+        Under a lease that is at once. If the read index request is refused, `call` is never called.
+        """
         self.clock.catch_up()
         if self.driver.reads_now():
             call()
@@ -155,38 +164,46 @@ class GroupMember:
             self.driver.read(lambda outcome: call() if outcome.kind == "applied" else None)
 
     def set_election_slack(self, ticks: int) -> None:
-        """Start elections this much later: messages take longer than configured."""
+        """Lengthen the election timeout by `ticks`, to allow for a slow network."""
         self.core.slack_ticks = ticks
 
     def allow_for_large_frame(self, sender: str, ticks: int) -> None:
-        """Heartbeats and their answers wait behind a very large frame.  A leader allows for that
-        until `set_election_slack`, a follower of `sender` until its next heartbeat.  No
-        lease grows."""
+        """Extend the timeouts by up to `ticks`, because a very large frame delays heartbeats.
+
+        A leader keeps the extension until `set_election_slack` is called. A follower of the node
+        `sender` also postpones its election, until the next heartbeat. No lease is extended.
+        """
         core = self.core
         if self.leads:
             core.slack_ticks = max(core.slack_ticks, ticks)
             return
-        # The leader is slow at its next such entry before it sends a byte of it.
+        # The leader will also be slow with its next large entry, before it sends any byte of it.
         core.slack_ticks = max(core.slack_ticks, min(ticks, 2 * core.config.election_ticks))
         if self.leader == sender:
             core.deadline = max(core.deadline, core.now + ticks)
 
-    # --- its disk ------------------------------------------------------------------------------
+    # --- disk and log --------------------------------------------------------------------------
 
     @property
     def disk_silent_ticks(self) -> int:
-        """Ticks for which the disk has had work and completed none of it."""
+        """Return for how many ticks the disk has had writes to do and has completed none.
+
+        Time during which the node itself was stalled, or restores a snapshot, does not count.
+        """
         ticks = 0 if self.driver.restoring else int(self.core.disk_silent_ticks)
         return ticks - len(self.stall) if self.core.now - ticks <= self.stall.start else ticks
 
     @property
     def snapshot_index(self) -> int:
-        """The last entry in the newest snapshot, or 0."""
+        """Return the index of the last entry in the newest snapshot, or 0 if there is none."""
         snapshot = self.core.snapshot
         return 0 if snapshot is None else int(snapshot.index)
 
     def bound_log(self) -> None:
-        """Keep the log in proportion to the machine's size.  Called several times a second."""
+        """Adjust how often snapshots are taken and how many entries are kept after one.
+
+        This keeps the log in proportion to the machine's size. Call it several times a second.
+        """
         driver, log = self.driver, self.core.log
         driver.snapshot_bytes = max(
             SHARD_SNAPSHOT_BYTES_MIN, self.machine.size // SHARD_SNAPSHOT_DIVISOR
@@ -201,8 +218,11 @@ class GroupMember:
     # --- time ----------------------------------------------------------------------------------
 
     def time_ms(self) -> int:
-        """The leader's time, in ms since 1970.  It advances even while the store's time is ahead of
-        the wall clock."""
+        """Return the time with which this leader stamps batches, in ms since 1970.
+
+        It is the wall clock. While the machine's time is ahead of that, it advances slowly from
+        there.
+        """
         wall_ms = self.clock.wall_ms()
         now_ms = self.machine.now
         if wall_ms >= now_ms:
@@ -216,10 +236,10 @@ class GroupMember:
 
     @property
     def has_expired_keys(self) -> bool:
-        """Whether this replica leads, and has keys to remove."""
+        """Return whether this replica is the leader and has expired keys to remove."""
         due_ms = self.machine.next_due_ms if self.leads and self.failed is None else None
         return due_ms is not None and due_ms <= self.time_ms()
 
     def propose_expiry(self, done: Callable[[Outcome], None]) -> None:
-        """Propose an empty batch, which removes some due keys."""
+        """Propose an empty batch, which advances the machine's time and so expires keys."""
         self.driver.propose((self.machine.encode(self.time_ms(), []),), done)

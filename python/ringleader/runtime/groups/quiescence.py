@@ -1,5 +1,8 @@
-"""Lets a node's idle shards rest (`consensus.quiescence`): its messages as bytes, and their
-ages."""
+"""Connects a node's replicas to `consensus.quiescence`, which stops ticking idle groups.
+
+This module encodes the coalesced heartbeats for the peer connections. It also keeps the age of each
+quiesced leader's state up to date, which READONLY reads depend on.
+"""
 
 from __future__ import annotations
 
@@ -20,11 +23,11 @@ from ringleader.runtime.datadir.replica_ids import node_of
 from ringleader.runtime.groups.interfaces import ReplicaClock
 from ringleader.runtime.groups.replica import Replica
 
-#: The first byte of this module's node data.
+#: The first byte of the peer data that this module sends.
 MARK: Final = b"r"
-#: Beats whose time is kept.  A lease lasts for a few.
-_BEATS_KEPT: Final = 32
-#: More than a beat with a lull for every shard.
+#: The number of heartbeats whose send time is kept. A lease lasts for only a few.
+_HEARTBEATS_KEPT: Final = 32
+#: This is more than the size of a heartbeat with a quiesce request for every shard.
 _BYTES_MAX: Final = 1024 * SHARDS_MAX
 
 _Bits = Annotated[bytes, msgspec.Meta(max_length=SHARDS_MAX // 8)]
@@ -33,19 +36,24 @@ _decode = msgspec.msgpack.Decoder(tuple[int, int, _Bits, _Requests | None]).deco
 
 
 def pack(message: CoalescedHeartbeat | CoalescedResponse) -> bytes:
+    """Encode a coalesced heartbeat or its response as peer data."""
     bits = message.groups.to_bytes((message.groups.bit_length() + 7) // 8, "little")
     requests = message.requests if isinstance(message, CoalescedHeartbeat) else None
     return MARK + msgspec.msgpack.encode((message.boot, message.tick, bits, requests))
 
 
 def unpack(data: bytes) -> CoalescedHeartbeat | CoalescedResponse:
-    """Raises `FormatError` for bytes that `pack` did not make."""
+    """Decode a coalesced heartbeat or its response.
+
+    Raises:
+        FormatError: the bytes are too long, or are not what `pack` makes.
+    """
     if len(data) > _BYTES_MAX:
-        raise FormatError(f"a beat of {len(data)} bytes is too long")
+        raise FormatError(f"a coalesced heartbeat of {len(data)} bytes is too long")
     try:
         boot, tick, bits, requests = _decode(data[len(MARK) :])
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise FormatError(f"invalid beat: {error}") from error
+        raise FormatError(f"invalid coalesced heartbeat: {error}") from error
     groups = int.from_bytes(bits, "little")
     return (
         CoalescedResponse(boot, tick, groups)
@@ -56,12 +64,15 @@ def unpack(data: bytes) -> CoalescedHeartbeat | CoalescedResponse:
 
 @final
 class NodeQuiescence:
-    """A `clock.Ticking` that stands for the drivers of all shards.
+    """Ticks the drivers of a node's shards, and lets the idle ones quiesce.
+
+    The node's clock ticks this object instead of each driver.
 
     Args:
-        boot: a random number, new at each start.
-        send: sends node data to a peer.
-        is_allowed: whether all nodes know beats, and this node's disk works.
+        boot: a random number that is new at each start of the node.
+        send: sends peer data to a node.
+        is_allowed: returns whether groups may quiesce: all nodes know coalesced heartbeats, and
+            this node's disk works.
     """
 
     def __init__(
@@ -74,41 +85,53 @@ class NodeQuiescence:
         is_allowed: Callable[[], bool],
     ) -> None:
         self.quiescer = Quiescer(
-            election_ticks, heartbeat_ticks, boot, node_of, self._pass, self._freshen
+            election_ticks, heartbeat_ticks, boot, node_of, self._send_message, self._mark_current
         )
         self._clock = clock
         self._send = send
         self._is_allowed = is_allowed
         self._replicas: dict[int, Replica] = {}
-        #: Tick -> a time before its beats left.
-        self._beaten_s: dict[int, float] = {}
+        #: For each recent tick, a time before its heartbeats were sent.
+        self._sent_s: dict[int, float] = {}
 
     def add(self, replica: Replica) -> None:
+        """Tick a replica from now on, and let it quiesce when it is idle."""
         self._replicas[replica.number] = replica
         self.quiescer.add(replica.number, replica.driver)
 
     def remove(self, number: int) -> None:
+        """Wake the replica of shard `number`, and stop ticking it."""
         self.quiescer.remove(number)
         del self._replicas[number]
 
     def tick(self, count: int = 1) -> None:
+        """Tick the replicas that are awake, and send the coalesced heartbeats that are due."""
         self.quiescer.allow(self._is_allowed())
         self.quiescer.tick(count)
 
     def receive(self, peer: str, data: bytes) -> None:
-        """Handle node data that begins with `MARK`.  Raises `FormatError` if it is invalid."""
+        """Handle a peer's coalesced heartbeat or response, which begins with `MARK`.
+
+        Raises:
+            FormatError: the data is invalid.
+        """
         message = unpack(data)
         self._clock.catch_up()
         self.quiescer.receive(peer, message)
 
-    def _pass(self, peer: str, message: CoalescedHeartbeat | CoalescedResponse) -> None:
+    def _send_message(self, peer: str, message: CoalescedHeartbeat | CoalescedResponse) -> None:
+        """Send a coalesced heartbeat or response, and note when each tick's heartbeats left."""
         if isinstance(message, CoalescedHeartbeat):
-            self._beaten_s.setdefault(message.tick, self._clock.now_s())
-            if len(self._beaten_s) > _BEATS_KEPT:
-                del self._beaten_s[next(iter(self._beaten_s))]
+            self._sent_s.setdefault(message.tick, self._clock.now_s())
+            if len(self._sent_s) > _HEARTBEATS_KEPT:
+                del self._sent_s[next(iter(self._sent_s))]
         self._send(peer, pack(message))
 
-    def _freshen(self, number: int, tick: int) -> None:
-        """A leader that is cut off still serves READONLY reads, up to their bound."""
+    def _mark_current(self, number: int, tick: int) -> None:
+        """Record that a quiesced leader's state was current when the heartbeats of `tick` left.
+
+        If the leader is cut off later, it can then still serve READONLY reads up to their lag
+        bound.
+        """
         replica = self._replicas[number]
-        replica.fresh_s = max(replica.fresh_s, self._beaten_s.get(tick, replica.fresh_s))
+        replica.fresh_s = max(replica.fresh_s, self._sent_s.get(tick, replica.fresh_s))

@@ -1,4 +1,4 @@
-"""The limits of a shard's reads: their time in one turn, and the age of a stale read."""
+"""Limits a replica's reads: their time in one turn of the event loop, and their staleness."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from ringleader.runtime.base.replies import ReplyError
 
 @final
 class ReadBudget:
-    """The time for one shard's costly reads in the current turn of the event loop.
+    """Limits the time that one replica spends on costly reads in one turn of the event loop.
 
-    A shard always gets `SHARD_READS_TURN_S`, so that busy replicas cannot starve its readers.  It
-    gets more while the turn has time.
+    A replica always gets `SHARD_READS_TURN_S`, so that other busy replicas cannot starve its
+    readers. It gets more while the turn has time left.
 
     Args:
-        has_time: tells whether the turn has time left.
-        on_spent: is called when the budget runs out.  It must lead to a call of `renew`.
+        has_time: returns whether the turn has time left.
+        on_spent: is called when the budget runs out. It must lead to a call of `renew`.
 
     Attributes:
-        is_spent: further reads have to wait for `renew`.
+        is_spent: whether further reads have to wait for `renew`.
     """
 
     __slots__ = ("_has_time", "_on_spent", "_used_s", "is_spent")
@@ -34,20 +34,20 @@ class ReadBudget:
         self.is_spent = False
 
     def charge(self, seconds: float) -> None:
-        """Count the time of a read."""
+        """Subtract the duration of a read from the budget."""
         self._used_s += seconds
         if self._used_s >= SHARD_READS_TURN_S and not self.is_spent and not self._has_time():
             self.is_spent = True
             self._on_spent()
 
     def renew(self) -> bool:
-        """Begin a new turn.  Returns whether the budget of the last one was spent."""
+        """Reset the budget for a new turn, and return whether the previous one was used up."""
         was_spent, self.is_spent, self._used_s = self.is_spent, False, 0.0
         return was_spent
 
 
 def stale_error(number: int, driver: Driver, age_s: float, lag_max_s: float) -> ReplyError:
-    """Return why this node's replica of a shard refuses a stale read."""
+    """Return the STALE error that says why the local replica of a shard refuses a READONLY read."""
     if driver.failed is not None:
         return ReplyError(f"STALE shard {number} has failed on this node")
     if driver.restoring:

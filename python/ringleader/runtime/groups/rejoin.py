@@ -1,26 +1,26 @@
 """A node that lost its log rejoins its shards: `ringleader serve --refetch`.
 
-A replica without its log has forgotten its votes and the entries that it acknowledged.  If it went
-on voting, acknowledged writes could be lost.  So it leaves each of its groups and joins again:
+A replica without its log has forgotten its votes and the entries that it acknowledged. If it went
+on voting, acknowledged writes could be lost. So it leaves each of its groups and joins again:
 
     1  It sends no consensus messages, and asks the shard's leader to remove it from the group.
        The removal is committed by a quorum of the other replicas.
     2  It starts with an empty log, as a member of no group, and asks to be added as a learner.
-    3  It asks to become a voter.  The leader agrees once it has caught up.
+    3  It asks to become a voter. The leader agrees once it has caught up.
 
 All three steps are membership changes as in the Raft paper, section 6, so they are as safe as any
-other.  They need a quorum of the other replicas.
+other. They need a quorum of the other replicas.
 
-If a shard has only one other replica, there is no such quorum.  But then every quorum included
-both.  So the other replica has every acknowledged entry and knows every leader, and the node may
+If a shard has only one other replica, there is no such quorum. But then every quorum included
+both. So the other replica has every acknowledged entry and knows every leader, and the node may
 vote again at once, from an empty log (`TwoReplicaRejoin`).
 
 A file beside the log lists the shards that are still being fetched, so that a restart continues
-the work.  The file is written before the log is moved aside.  If the node stops in between, the
+the work. The file is written before the log is moved aside. If the node stops in between, the
 next start moves the log.
 
 A leader accepts such requests only from the node concerned, and only for replicas in the cluster
-file.  It confirms a removal only while a quorum follows it: otherwise a leader that was paused
+file. It confirms a removal only while a quorum follows it: otherwise a leader that was paused
 could answer from an old configuration.
 """
 
@@ -41,15 +41,16 @@ from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 if TYPE_CHECKING:
     from ringleader.runtime.groups.replica import Replica
 
-#: Requests to a leader.  They concern the shard and the sender of the request.
+#: The requests to a leader: remove the sender from the request's shard, or add it again.
 LEAVE: Final = b"MEMBER.LEAVE"
 JOIN: Final = b"MEMBER.JOIN"
 REQUESTS: Final = frozenset((LEAVE, JOIN))
 
+#: The leader's replies: the request is fulfilled, or must be repeated.
 DONE: Final = b"DONE"
 WAIT: Final = b"WAIT"
 
-#: Seconds between two requests.
+#: The seconds between two requests of a rejoining node.
 PERIOD_S: Final = 0.2
 #: A learner that lacks at most this many entries becomes a voter.
 BEHIND_MAX: Final = 16
@@ -59,10 +60,13 @@ BEHIND_MAX: Final = 16
 
 
 def grant(replica: Replica, name: str, action: bytes) -> bytes:
-    """Take the next step towards a node's request.  Returns WAIT, or DONE if no step is left.
+    """Propose the next membership change for node `name`, which asks to LEAVE or JOIN the group.
+
+    Returns:
+        DONE if the request is fulfilled, or WAIT if the node must ask again.
 
     Raises:
-        RingleaderError: not possible now: ask again.
+        RingleaderError: the change is not possible now, and the node must ask again.
     """
     core = replica.core
     if core.is_changing:
@@ -91,10 +95,12 @@ def serve(
     request: PeerRequest,
     respond: Callable[[PeerResponse], None],
 ) -> None:
-    """Answer a node's request of `REQUESTS`.
+    """Answer a node's request to leave or rejoin a shard, or refuse it unless this node leads.
+
+    A linearizable read first confirms that a quorum still follows this leader.
 
     Args:
-        shard: this node's replica of `request.shard`, or None.
+        replica: this node's replica of `request.shard`, or None.
         replicas: the shard's nodes, from the cluster file.
         name: the node that asks.
     """
@@ -123,13 +129,16 @@ def serve(
         refuse()
 
 
-# --- the returning node's side -----------------------------------------------------------------
+# --- the rejoining node's side -----------------------------------------------------------------
 
 
 def groups_without_quorum(
     name: str, groups: Iterable[ShardLayout], is_up: Callable[[str], bool]
 ) -> dict[int, list[str]]:
-    """For each group with too few other replicas to fetch from: those that are not up."""
+    """Return the groups that node `name` cannot rejoin, because too few other replicas are up.
+
+    The result maps the number of each such group to its nodes that are down.
+    """
     found = {}
     for group in groups:
         others = [each for each in group.replicas if each != name]
@@ -140,7 +149,10 @@ def groups_without_quorum(
 
 
 def describe(lacks: Mapping[int, Iterable[str]]) -> str:
-    """What a node waits for, from the result of `groups_without_quorum`."""
+    """Describe for an operator which groups a node waits for, and which nodes they miss.
+
+    `lacks` is a result of `groups_without_quorum`.
+    """
     shards = [str(number) for number in sorted(lacks) if number < SHARDS_MAX]
     groups = [f"shard {', '.join(shards[:8])}{', ...' if shards[8:] else ''}"] if shards else []
     if CELL_GROUP in lacks:
@@ -153,27 +165,30 @@ def describe(lacks: Mapping[int, Iterable[str]]) -> str:
 
 
 class Rejoin(Protocol):
-    """The return of one replica to its shard; `step()` is called every `PERIOD_S`."""
+    """Brings one replica that lost its log back into its group, step by step."""
 
     number: int
     is_done: bool
 
-    def step(self) -> None: ...
+    def step(self) -> None:
+        """Take the next step towards rejoining the group. Call this every `PERIOD_S`."""
+        ...
 
 
 class QuorumRejoin:
-    """The return of one replica to a shard with two or more others.
+    """Brings a replica that lost its log back into a group with two or more other replicas.
+
+    It asks the leader to remove the replica, and then to add it as a learner and promote it.
 
     Args:
         number: the shard's number.
-        wish: LEAVE, or JOIN if the replica was started already.
-        others: the shard's other replicas.
-        call: sends a request to a node: `peers.call`.
-        connected: whether a node can be reached.
-        on_left: called when the removal is committed: start the replica, as a member of no group.
-        on_joined: called when the replica is a voter again.
-
-    `step()` is called every `PERIOD_S`.
+        action: the first request: LEAVE, or JOIN if the replica was started already.
+        others: the nodes of the shard's other replicas.
+        call: sends a request to a node.
+        connected: returns whether a node can be reached.
+        on_left: is called when the removal is committed. It must start the replica as a member of
+            no group.
+        on_joined: is called when the replica is a voter again.
     """
 
     def __init__(
@@ -194,27 +209,28 @@ class QuorumRejoin:
         self.on_left = on_left
         self.on_joined = on_joined
         self.is_done = False
-        self._asking = False
-        self._whom = 0
+        self._is_asking = False
+        self._target_index = 0
 
     def step(self) -> None:
-        """Send the next request, unless one is pending."""
-        if self.is_done or self._asking or not self.others:
+        """Send the next request to the presumed leader, unless one is unanswered."""
+        if self.is_done or self._is_asking or not self.others:
             return
-        whom = self.others[self._whom % len(self.others)]
-        if not self.connected(whom):
-            self._whom += 1
+        target = self.others[self._target_index % len(self.others)]
+        if not self.connected(target):
+            self._target_index += 1
             return
-        self._asking = True
-        self.call(whom, PeerRequest(0, self.number, "write", [self.action], 2000), self._answered)
+        self._is_asking = True
+        self.call(target, PeerRequest(0, self.number, "write", [self.action], 2000), self._answered)
 
     def _answered(self, response: PeerResponse) -> None:
-        self._asking = False
+        """Try another node after a refusal, or go on to the next stage after DONE."""
+        self._is_asking = False
         if response.status != "done":
             if response.leader in self.others:
-                self._whom = self.others.index(response.leader)
+                self._target_index = self.others.index(response.leader)
             else:
-                self._whom += 1
+                self._target_index += 1
         elif response.reply == pack(DONE):
             if self.action == LEAVE:
                 self.action = JOIN
@@ -225,16 +241,19 @@ class QuorumRejoin:
 
 
 class TwoReplicaRejoin:
-    """The return of one replica to a shard with one other.
+    """Brings a replica that lost its log back into a group with only one other replica.
+
+    The other replica has every acknowledged entry. So this one starts as a voter with an empty log,
+    as soon as the other knows no leader.
 
     Args:
         number: the shard's number.
-        shard: the replica, if it was started already.
+        replica: the local replica, if it was started already.
         other: the node with the other replica.
-        call: sends a request to a node: `peers.call`.
-        is_whole: whether a node is connected and has its data.
-        begin: starts the replica as a voter.
-        on_joined: called when the replica has caught up.
+        call: sends a request to a node.
+        is_whole: returns whether a node is connected and has its data.
+        begin: starts the local replica as a voter.
+        on_joined: is called when the local replica has caught up.
     """
 
     def __init__(
@@ -255,13 +274,13 @@ class TwoReplicaRejoin:
         self.begin = begin
         self.on_joined = on_joined
         self.is_done = False
-        self._asking = False
+        self._is_asking = False
 
     def step(self) -> None:
-        """Ask the other node, or read from the shard, unless an answer is pending."""
-        if self.is_done or self._asking or not self.is_whole(self.other):
+        """Ask the other node for its leader or, once the replica runs, check its progress."""
+        if self.is_done or self._is_asking or not self.is_whole(self.other):
             return
-        self._asking = True
+        self._is_asking = True
         if self.replica is None:
             request = PeerRequest(0, self.number, "write", [LEAVE], 2000)
             self.call(self.other, request, self._answered)
@@ -269,13 +288,15 @@ class TwoReplicaRejoin:
             self.replica.driver.read(self._read)
 
     def _answered(self, response: PeerResponse) -> None:
-        self._asking = False
+        """Start the local replica if the other node knows no leader."""
+        self._is_asking = False
         # A node that still leads assumes that this node has its old log, until it steps down.
         if self.replica is None and response.status == "refused" and not response.leader:
             self.replica = self.begin(self.number)
 
     def _read(self, outcome: Outcome) -> None:
-        self._asking = False
+        """Finish if a linearizable read succeeded, which shows that the replica has caught up."""
+        self._is_asking = False
         if outcome.kind == "applied" and not self.is_done:
             self.is_done = True
             self.on_joined(self.number)

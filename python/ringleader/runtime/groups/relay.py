@@ -1,19 +1,21 @@
-"""Streams between nodes: the leader keeps a long reply, and the client's node pulls its pieces.
+"""Streams long replies between nodes: the leader keeps the reply, and the client's node pulls it.
 
-The response to the command has only a handle.  It leaves at once, so responses stay in order.
+The response to the command holds only a handle. It is sent at once, so responses stay in order. The
+client's node then makes these requests:
 
-    STREAM.COUNT id         the number of items; None: still counting, ask again
-    STREAM.NEXT id          [offset, bytes, whether these are the last]
-    STREAM.KEEP id ...      these are still wanted; others end after `STREAM_IDLE_SECONDS`
+    STREAM.COUNT id         returns the number of items, or None if they are still being counted
+    STREAM.NEXT id          returns [offset, bytes, whether these are the last bytes]
+    STREAM.KEEP id ...      keeps these streams alive; others end after `STREAM_IDLE_SECONDS`
 
-A node pulls only while its client reads, and only a few pieces ahead.  So heartbeats on the same
-connection wait for little.  A stream outlives a change of the leader, but not its node.
+A node pulls only while its client reads, and only a few pieces ahead. So heartbeats on the same
+connection are hardly delayed. A stream survives a change of leader, but not the loss of its node.
 
-From level 5 on, a long array of any replies, such as that of a transaction, is a stream too.  The
-client's node pulls all of it in steps (`StreamRelay.collected`), and then has the same array.
+From feature level 5 on, a long array of any replies, such as that of a transaction, is a stream
+too. The client's node pulls all of it in steps (`StreamRelay.collected`), and then has the same
+array.
 
-A few streams get their first piece before their turn.  Otherwise each reply of a pipeline would
-cost a round trip of its own.
+The first piece of a few streams is fetched before the client reads them. Otherwise each reply of a
+pipeline would cost a round trip of its own.
 """
 
 from __future__ import annotations
@@ -54,8 +56,9 @@ from ringleader.runtime.datadir.level import FIRST, Level
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.peer import Done, Responder
 
-#: The shard number of these requests.  No shard has it, so a refusal ends no shard's epoch.
+#: The shard number of these requests. No shard has it, so a refusal ends no shard's epoch.
 NO_SHARD: Final = SHARDS_MAX
+#: The feature levels from which all nodes know streams, and streams of arrays.
 _LEVEL: Final = 3
 _ARRAYS_LEVEL: Final = 5
 #: The `ReplyStream.kind` of an array of any replies.
@@ -63,14 +66,17 @@ ARRAY: Final = b"a"
 #: Precedes each packed part of such an array, and holds its size.
 _PART: Final = struct.Struct("<I")
 _COUNT, _NEXT, _KEEP = b"STREAM.COUNT", b"STREAM.NEXT", b"STREAM.KEEP"
-#: The id, `ReplyStream.count` or -1, and `ReplyStream.kind`.
+#: A handle holds the id, `ReplyStream.count` or -1, and `ReplyStream.kind`.
 _HANDLE: Final = struct.Struct("<16sqc")
 _LOST: Final = "TRYAGAIN the leader was lost before it answered this read"
 _TOO_MANY: Final = ReplyError(f"TRYAGAIN the leader has {STREAMS_SERVED_MAX} long replies unread")
 
 
 def _held_bytes(stream: ReplyStream) -> int:
-    """The memory that a stream holds beside the store.  Measuring an array would take too long."""
+    """Return the memory that a stream holds outside the store.
+
+    An array gets a fixed estimate, because measuring it would take too long.
+    """
     if stream.kind == ARRAY:
         return STREAM_VALUE_BYTES
     return (stream.count or 0) if stream.kind == b"$" else held_bytes(stream)
@@ -78,12 +84,15 @@ def _held_bytes(stream: ReplyStream) -> int:
 
 @final
 class _ExportedStream:
-    """A stream that another node reads.  Each of its `pulls` has a time for its answer: a reader
-    cannot tell a busy node from a lost one."""
+    """Holds a local stream while another node pulls it.
+
+    Each request in `pulls` has a deadline, at which it is answered with whatever is ready.
+    Otherwise the reader could not tell a busy node from a lost one.
+    """
 
     def __init__(self, stream: ReplyStream, now_s: Callable[[], float]) -> None:
         self._now_s = now_s
-        self.wanted_s = now_s()
+        self.used_s = now_s()
         self.is_done = False
         self.held_bytes = _held_bytes(stream)
         self.pulls: deque[tuple[PeerRequest, Responder, float]] = deque()
@@ -93,6 +102,7 @@ class _ExportedStream:
         self._offset = 0
 
     def count(self, due_s: float) -> Steps[Reply]:
+        """Count the stream's items until `due_s`. Return their number, or None if unfinished."""
         for _ in zip(range(STREAM_PULL_STEPS), self._counting, strict=False):
             yield None
             if self._now_s() >= due_s:
@@ -100,6 +110,7 @@ class _ExportedStream:
         return self._stream.count
 
     def piece(self, due_s: float) -> Steps[Reply]:
+        """Encode more of the stream until `due_s`. Return [offset, bytes, whether it ended]."""
         offset = self._offset
         pieces = []
         for step, piece in enumerate(self._pieces):
@@ -117,7 +128,7 @@ class _ExportedStream:
 
 @final
 class _Array(ReplyStream):
-    """A long array of any replies, as a sequence of packed arrays of its next items."""
+    """Streams a long array of any replies to another node, as a series of packed arrays."""
 
     def __init__(self, items: list[Reply], export: Callable[[ReplyStream], Reply]) -> None:
         super().__init__(len(items), ARRAY)
@@ -125,10 +136,12 @@ class _Array(ReplyStream):
         self._export = export
 
     def counted(self) -> Steps[int]:
+        """Return the number of items in the array, which is known from the start."""
         yield None
         return self.count or 0
 
     def pieces(self) -> Iterator[bytes]:
+        """Yield the packed parts of the array, each preceded by its size."""
         for items in self._portions:
             packed = replies.pack(items, self._export)
             yield from in_pieces([_PART.pack(len(packed)), packed])
@@ -136,7 +149,7 @@ class _Array(ReplyStream):
 
 @final
 class _RemoteStream(ReplyStream):
-    """A stream that another node holds."""
+    """Reads a stream that another node holds, by pulling its pieces over the peer connection."""
 
     def __init__(self, relay: StreamRelay, peer: str, handle: bytes) -> None:
         if len(handle) != _HANDLE.size or handle[-1] not in b"*%$" + ARRAY:
@@ -148,6 +161,7 @@ class _RemoteStream(ReplyStream):
         self._relay = relay
 
     def counted(self) -> Steps[int]:
+        """Ask the other node for the number of items until it has counted them, and return it."""
         while self.count is None:
             count = yield from self._answer(self._relay.ask(self.peer, _COUNT, self.id))
             if count is not None and (count.__class__ is not int or count < 0):
@@ -156,6 +170,7 @@ class _RemoteStream(ReplyStream):
         return self.count
 
     def pieces(self) -> Iterator[bytes | DeferredReply | None]:
+        """Yield the stream's bytes as they arrive, with a few requests kept in flight."""
         relay, peer, pulls = self._relay, self.peer, self.pulls
         relay.on_read(self)
         offset = 0
@@ -175,22 +190,26 @@ class _RemoteStream(ReplyStream):
                 case _:
                     raise CommandError(_LOST)
 
-    def _answer(self, later: DeferredReply) -> Steps[Reply]:
-        """The reply to a request; None if the peer, or the way to it, was too busy for it."""
-        yield later
-        status = later.reply.status
+    def _answer(self, deferred: DeferredReply) -> Steps[Reply]:
+        """Wait for the reply to a request. Return None if the peer or the connection was too busy.
+
+        Raises:
+            CommandError: the peer was lost, no longer has the stream, or sent invalid bytes.
+        """
+        yield deferred
+        status = deferred.reply.status
         if status == "refused" or (status == "unsent" and self._relay.connected(self.peer)):
             return None
         if status != "done":
             raise CommandError(_LOST)
         try:
-            return replies.unpack(later.reply.reply)
+            return replies.unpack(deferred.reply.reply)
         except FormatError:
             raise CommandError(_LOST) from None
 
 
 class RemoteWaiter:
-    """A waiter on another node."""
+    """Sends the reply to a forwarded command back to the node that forwarded it."""
 
     __slots__ = ("epoch", "id", "pack", "respond")
 
@@ -201,6 +220,7 @@ class RemoteWaiter:
         self.respond = respond
 
     def resolve(self, reply: Any) -> None:
+        """Pack the reply and send it. A very long string is sent as a stream."""
         is_long = reply.__class__ is bytes and len(reply) > PEER_LONG_REPLY_BYTES
         if is_long and self.respond.is_full:
             self.respond(PeerResponse(self.id, "unknown"))  # not packed: the reply would be dropped
@@ -212,7 +232,12 @@ class RemoteWaiter:
 
 @final
 class StreamRelay:
-    """Both ends of one node.  `asked` counts its unanswered requests, by peer."""
+    """Exports this node's long replies to other nodes, and pulls theirs for this node's clients.
+
+    Attributes:
+        exported: the streams that other nodes may pull, by id.
+        asked: the number of this node's unanswered stream requests, by peer.
+    """
 
     def __init__(
         self,
@@ -231,13 +256,19 @@ class StreamRelay:
         self._exported_bytes = 0
         self.asked: Counter[str] = Counter()
         self._remote_streams: WeakSet[_RemoteStream] = WeakSet()
-        #: Streams that nobody reads yet: with their first pull, and without it, oldest first.
-        self._early: WeakSet[_RemoteStream] = WeakSet()
-        self._unasked: WeakValueDictionary[bytes, _RemoteStream] = WeakValueDictionary()
+        #: The remote streams that no client reads yet: those whose first piece was requested, and
+        #: the others, oldest first.
+        self._prefetched: WeakSet[_RemoteStream] = WeakSet()
+        self._awaiting_prefetch: WeakValueDictionary[bytes, _RemoteStream] = WeakValueDictionary()
         self._due_s = 0.0
 
     def export(self, stream: ReplyStream) -> Reply:
-        """What to send instead of a stream.  An older release needs all of it at once."""
+        """Keep a stream for another node to pull, and return the handle to send in its place.
+
+        The whole reply is returned instead if the feature level is too low for streams, or if
+        keeping it would take too much memory. If too many streams are open, an error reply is
+        returned.
+        """
         if self.level.active < _LEVEL:
             return stream.whole()
         if _held_bytes(stream) and not self._has_room:
@@ -253,16 +284,20 @@ class StreamRelay:
 
     @property
     def _has_room(self) -> bool:
-        """Whether a reply that could also be sent whole may be lent.  The others need room too."""
+        """Return whether there is room to export a reply that could also be sent whole.
+
+        Half of the places are reserved for streams that cannot be sent whole.
+        """
         has_slot = len(self.exported) < STREAMS_SERVED_MAX // 2
         return has_slot and self._exported_bytes < STREAM_VALUES_BYTES_MAX
 
-    def _end(self, id: bytes) -> None:
+    def _drop_export(self, id: bytes) -> None:
+        """Forget an exported stream, which frees what it holds."""
         if source := self.exported.pop(id, None):
             self._exported_bytes -= source.held_bytes
 
     def pack(self, reply: Reply) -> bytes:
-        """Pack a reply for another node.  What would take long is lent as a stream instead."""
+        """Encode a reply for another node. Parts that would take long are exported as streams."""
         if (
             reply.__class__ is list
             and self.level.active >= _ARRAYS_LEVEL
@@ -273,11 +308,11 @@ class StreamRelay:
         return replies.pack(reply, self.export)
 
     def collected(self, stream: ReplyStream) -> Steps[list[Reply]]:
-        """Pull all items of a borrowed stream of the kind `ARRAY`.
+        """Pull all items of a remote stream of the kind `ARRAY`, and return them as a list.
 
         Raises:
-            CommandError: its node was lost.
-            FormatError: its bytes are invalid.
+            CommandError: the node that holds the stream was lost.
+            FormatError: the stream's bytes are invalid.
         """
         assert isinstance(stream, _RemoteStream)
         open_remote = partial(self.open_remote, stream.peer, stream.args)
@@ -303,60 +338,68 @@ class StreamRelay:
         return items
 
     def open_remote(self, peer: str, args: list[bytes], handle: bytes) -> ReplyStream:
-        """The stream for a handle in the reply to `args`."""
+        """Return a stream that pulls a long reply from `peer`, which sent `handle` in its place.
+
+        `args` is the command that the reply answers.
+
+        Raises:
+            FormatError: the handle is invalid.
+        """
         stream = _RemoteStream(self, peer, handle)
         stream.args = args
         self._remote_streams.add(stream)
         if stream.count is not None:
-            self._unasked[stream.id] = stream
-            self._pull_early()
+            self._awaiting_prefetch[stream.id] = stream
+            self._prefetch()
         return stream
 
     def on_read(self, stream: _RemoteStream) -> None:
-        """From now on, the stream pulls by itself."""
-        self._unasked.pop(stream.id, None)
-        self._early.discard(stream)
-        self._pull_early()
+        """Note that a client has begun to read a remote stream, and prefetch for another one."""
+        self._awaiting_prefetch.pop(stream.id, None)
+        self._prefetched.discard(stream)
+        self._prefetch()
 
-    def _pull_early(self) -> None:
-        while len(self._early) < STREAM_PULLS_AHEAD:
-            if (stream := next(self._unasked.values(), None)) is None:
+    def _prefetch(self) -> None:
+        """Request the first piece of the oldest unread streams, up to `STREAM_PULLS_AHEAD`."""
+        while len(self._prefetched) < STREAM_PULLS_AHEAD:
+            if (stream := next(self._awaiting_prefetch.values(), None)) is None:
                 return
-            del self._unasked[stream.id]
-            self._early.add(stream)
+            del self._awaiting_prefetch[stream.id]
+            self._prefetched.add(stream)
             stream.pulls.append(self.ask(stream.peer, _NEXT, stream.id))
 
     def ask(self, peer: str, *args: bytes) -> DeferredReply:
-        """Send a request.  The result is resolved with its `PeerResponse`."""
-        later = DeferredReply()
+        """Send a stream request to a peer, and return a `DeferredReply` for its `PeerResponse`."""
+        deferred = DeferredReply()
 
         def done(response: PeerResponse) -> None:
             self.asked[peer] -= 1
-            later.resolve(response)
+            deferred.resolve(response)
 
         self.asked[peer] += 1
         self._call(
             peer, PeerRequest(0, NO_SHARD, "read", [*args], STREAM_IDLE_SECONDS * 1000), done
         )
-        return later
+        return deferred
 
     def serve(self, request: PeerRequest, respond: Responder) -> None:
-        """Answer a request for `NO_SHARD`."""
+        """Answer another node's STREAM.COUNT, STREAM.NEXT or STREAM.KEEP request."""
         match request.args:
             case [name, *ids] if name == _KEEP:
                 for id in self.exported.keys() & ids:
-                    self.exported[id].wanted_s = self._now_s()
+                    self.exported[id].used_s = self._now_s()
                 respond(PeerResponse(request.id, "done", replies.pack(None)))
             case [name, id] if name in (_COUNT, _NEXT) and id in self.exported:
                 source = self.exported[id]
-                source.wanted_s = self._now_s()
-                source.pulls.append((request, respond, source.wanted_s + STREAM_PULL_SECONDS))
+                source.used_s = self._now_s()
+                source.pulls.append((request, respond, source.used_s + STREAM_PULL_SECONDS))
                 if len(source.pulls) == 1:
-                    self._scheduler.add(self._send(id, source))
+                    self._scheduler.add(self._answer_pulls(id, source))
             case _:
                 respond(PeerResponse(request.id, "unknown"))
 
-    def _send(self, id: bytes, source: _ExportedStream) -> Job:
+    def _answer_pulls(self, id: bytes, source: _ExportedStream) -> Job:
+        """Answer the queued requests for one exported stream, in order."""
         try:
             while source.pulls:
                 request, respond, due_s = source.pulls[0]
@@ -370,16 +413,16 @@ class StreamRelay:
             for request, respond, _ in source.pulls:
                 respond(PeerResponse(request.id, "unknown"))
         if source.is_done:
-            self._end(id)
+            self._drop_export(id)
 
     def tick(self, now_s: float) -> None:
-        """Keep the streams of this node's clients alive, and end those that nobody wants."""
+        """Keep alive the remote streams of this node's clients, and drop idle exported streams."""
         if now_s < self._due_s:
             return
         self._due_s = now_s + STREAM_IDLE_SECONDS / 10
         for id, source in list(self.exported.items()):
-            if now_s - source.wanted_s > STREAM_IDLE_SECONDS:
-                self._end(id)
+            if now_s - source.used_s > STREAM_IDLE_SECONDS:
+                self._drop_export(id)
         wanted: dict[str, list[bytes]] = {}
         for stream in self._remote_streams:
             wanted.setdefault(stream.peer, []).append(stream.id)

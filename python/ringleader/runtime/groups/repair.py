@@ -1,4 +1,7 @@
-"""Logs when a replica has lost acknowledged entries, and when `consensus.repair` has ended."""
+"""Logs when a replica has lost acknowledged entries, and when its repair has ended.
+
+The repair itself is part of the consensus cores; see `consensus.repair`.
+"""
 
 from __future__ import annotations
 
@@ -14,14 +17,17 @@ from ringleader.runtime.groups.replica import Replica
 
 #: From this level on, every node understands the messages of `consensus.repair`.
 ANNOUNCED: Final = 5
-#: Milliseconds between two looks at the cores.
+#: The milliseconds between two checks of the cores.
 PERIOD_MS: Final = 250
 
 
 @final
 class RepairMonitor:
-    """A `clock.Ticking` that watches the replicas in `groups`, and tells them whether the level
-    allows the messages of a repair.  `label` names a group for the log."""
+    """Watches a node's replicas for members that lost acknowledged entries, and logs them.
+
+    It also tells each core whether the active feature level allows the messages of a repair. The
+    node's clock ticks it. `label` returns a group's name for the log.
+    """
 
     def __init__(
         self,
@@ -37,16 +43,18 @@ class RepairMonitor:
         self._label = label
         self._period_ticks = max(1, PERIOD_MS // tick_ms)
         self._due_ticks = 0
-        #: By group and member: the number of its losses, and whether it was under repair.
+        #: For each group and member: how often it lost entries, and whether it was under repair.
         self._seen: dict[tuple[int, str], tuple[int, bool]] = {}
 
     def tick(self, count: int = 1) -> None:
+        """Count `count` ticks, and check the replicas once every `PERIOD_MS`."""
         self._due_ticks -= count
         if self._due_ticks <= 0:
             self._due_ticks = self._period_ticks
-            self._look()
+            self._check()
 
-    def _look(self) -> None:
+    def _check(self) -> None:
+        """Log the losses and finished repairs since the last check, grouped by node."""
         announces = self._level.active >= ANNOUNCED
         before, self._seen = self._seen, {}
         lost: defaultdict[str, list[str]] = defaultdict(list)
@@ -55,7 +63,7 @@ class RepairMonitor:
             core = replica.core
             core.announces_loss = announces
             for member, losses in core.losses.items():
-                # A node that leads no longer cannot know how the repair of another one ends.
+                # A former leader cannot know how the repair of another member ends.
                 state = core if member == core.id else core.progress.get(member)
                 self._seen[number, member] = losses, state is not None and state.repairing
                 logged, was_repairing = before.get((number, member), (0, False))

@@ -1,34 +1,30 @@
-"""One node's replica of one shard: a consensus group, and the machine that it replicates.
+"""Executes commands on one node's replica of a consensus group.
 
-    commands of a turn ─► queue ─► a batch ─► Driver.propose ─► (log, disk, peers) ─► Machine.apply
+    commands of a turn ─► queue ─► a batch ─► Driver.propose ─► (log, disk, peers) ─► machine.apply
     waiters ◄──────────────────── replies of the batch ◄────────────────────────────────────┘
 
-A `Replica` does no I/O and has no clock of its own: the node and the simulator call it.  It
+A `Replica` does no I/O and has no clock of its own: the node and the simulator call it. It
 guarantees:
 
  1. For a write or an ordered command, `waiter.resolve(reply)` is called once, and only after the
     command took effect.
  2. A command passed to `on_refused` has not taken effect, and never will.
  3. A command passed to `on_unknown` may have taken effect, or still may.
- 4. Commands take effect in the order in which they were queued, unless some are refused.  A refusal
-    also refuses all later commands that are not proposed yet.  Refusals are reported in order, so a
+ 4. Commands take effect in the order in which they were queued, unless some are refused. A refusal
+    also refuses all later commands that are not proposed yet. Refusals are reported in order, so a
     caller that retries in that order keeps it.
- 5. A read is linearizable: a leader with a lease reads its own state (dissertation §6.4.1), without
-    one it asks a quorum first (§6.4).
+ 5. A read is linearizable. A leader with a lease reads its own state (dissertation §6.4.1). Without
+    a lease it first asks a quorum for a read index (§6.4), which is called a *read barrier* here.
  6. `read_stale` answers only from a state that has every write acknowledged more than `lag_max_s`
-    ago.  The replica learns its age by occasional reads through the leader (*probes*): a read index
+    ago. The replica learns its age by occasional reads through the leader (*probes*): a read index
     requested at time t covers every write acknowledged before t.
- 7. No command waits here for longer than the patience of `time_out_commands`, plus two of
- its periods.
- 8. A command meets only a machine of the `generation` that it was routed by.  Else it is refused.
+ 7. No command waits here for longer than the timeout given to `time_out_commands`, plus two of the
+    intervals between its calls.
+ 8. A command is executed only by a machine of the `generation` that it was routed by. Otherwise it
+    is refused.
 
-A leader's time is its wall clock.  After a leader with a fast clock, the store's time may be ahead
-of it.  Time then continues from the store's, slowed by `CLOCK_SLEW`, until the wall clock has
-caught up (`time_ms`).
-
-Before a lease is trusted, `ReplicaClock.catch_up()` reports all elapsed ticks to all
-drivers.  So reads
-are safe however long the process was stopped.
+Before a lease is trusted, `ReplicaClock.catch_up()` delivers all elapsed ticks to all drivers. So
+reads are safe however long the process was stopped.
 """
 
 from __future__ import annotations
@@ -76,7 +72,10 @@ _log = structlog.get_logger("ringleader.shard")
 
 
 class _Batch:
-    """Commands on their way through the log."""
+    """Tracks the commands that were proposed together as one log entry, until their outcome.
+
+    `last` is the sequence number of the batch's last command.
+    """
 
     __slots__ = (
         "begun_s",
@@ -113,6 +112,7 @@ class _Batch:
         self.is_refused = False
 
     def done(self, outcome: Outcome) -> None:
+        """Answer the batch's waiters, or report that it was refused or has an unknown outcome."""
         if self.ended:
             return  # `time_out_commands` came first
         replica = self.replica
@@ -122,16 +122,16 @@ class _Batch:
         self.ended = True
         count = len(self.commands)
         kind = outcome.kind
-        is_too_much = kind == "refused" and self.is_new and replica.is_backpressured
+        is_overloaded = kind == "refused" and self.is_new and replica.is_backpressured
         if self.generation != replica.machine.generation and [*outcome.results] == [None]:
             kind = "refused"  # a split came before it in the log
-        if kind == "refused" and not is_too_much:
+        if kind == "refused" and not is_overloaded:
             self.is_refused = replica._has_refused_batch = True
         refused_batches: list[_Batch] = []
         batches = replica._batches
         while batches and batches[0].ended:
             if batches[0].is_refused and replica.inflight:
-                break  # the queue goes back with it, and must not overtake later batches
+                break  # the queue is refused with it, and must not overtake later batches
             batch = batches.popleft()
             replica.settled = batch.last
             if batch.is_refused:
@@ -140,7 +140,7 @@ class _Batch:
             took_s = replica.clock.now_s() - self.begun_s
             replica.meter.commands("write", "ok", count, took_s)
             replica._answer(self.waiters, outcome.results[0])
-        elif is_too_much:
+        elif is_overloaded:
             replica.meter.commands("write", "refused", count)
             replica._answer(self.waiters, [BUSY] * count)
         elif kind == "unknown":
@@ -153,27 +153,29 @@ class _Batch:
 
 
 class Replica(GroupMember):
-    """One replica of a shard; see the module's docstring.
+    """Batches, proposes and answers the commands of one node's replica of a consensus group.
+
+    The module's docstring states the guarantees.
 
     Args:
-        number: the shard's number, the same on all nodes.
-        driver: the group's driver, whose state machine is `machine`.
-        clock: see `ReplicaClock`.
-        on_dirty: called with the shard when it needs a `flush()` soon.
-        on_refused: called with the shard, commands, their waiters and origins, and a time by which
-            they had arrived; see rule 2.
-        on_unknown: called with the shard, commands and their waiters; see rule 3.
+        number: the group's number, which is the same on all nodes.
+        driver: the group's consensus driver, whose state machine is `machine`.
+        on_dirty: is called with the replica when it needs a `flush()` soon.
+        on_refused: is called for commands that will never take effect. It gets the replica, the
+            commands, their waiters and origins, and a time by which they had arrived.
+        on_unknown: is called for commands whose outcome is unknown. It gets the replica, the
+            commands and their waiters.
         meter: counts commands, in bulk.
-        has_time: tells whether this turn of the event loop has time for more costly reads.
+        has_time: returns whether this turn of the event loop has time for more costly reads.
 
-    State:
-        sequence    number of the last queued command; the first is 1.
-        settled     all commands up to this number have an outcome.
-        inflight    number of batches without an outcome.
-        reads, stale_reads      answered at once since `report_reads`.
-        fresh_s     everything acknowledged before this time is in the store.
-        generation  by which the caller routes.  Change it only when `drain` returns True.
-        stall       the ticks of the node's last long stall that the core has not noticed.
+    Attributes:
+        sequence: the number of the last queued command. The first command has number 1.
+        settled: all commands up to this number have an outcome.
+        inflight: the number of batches without an outcome.
+        reads, stale_reads: the numbers of reads answered outside the log since `report_reads`.
+        fresh_s: the machine has every write that was acknowledged before this time.
+        generation: the generation of the shard by which the caller routes. Change it only after
+            `drain` has returned True.
     """
 
     def __init__(
@@ -210,18 +212,18 @@ class Replica(GroupMember):
         self._commands: list[Args] = []
         self._waiters: list[ReplyWaiter] = []
         self._origins: list[Origin | None] = []
-        #: A batch was refused.  It is reported when all other batches have ended.
+        #: A batch was refused. It is reported when all other batches have ended.
         self._has_refused_batch = False
         #: The oldest batch in flight, and all later ones.
         self._batches: deque[_Batch] = deque()
-        #: Reads for the next read barrier; and the non-empty lists of reads of all barriers, in
+        #: The reads for the next read barrier, and the non-empty lists of reads of all barriers, in
         #: order.
         self._reads: list[_Read] = []
         self._waiting: list[list[_Read]] = []
-        #: When each of these lists began.
+        #: The time at which each list in `_waiting` was begun.
         self._waiting_s: list[float] = []
         self._arrivals = ArrivalTimes()
-        #: Stale reads that wait for a probe: (args, waiter, lag_max_s, since when).
+        #: The stale reads that wait for a probe, as (args, waiter, lag_max_s, time of arrival).
         self._stale: list[tuple[Args, ReplyWaiter, float, float]] = []
         #: The earliest time for another probe, unless the last one is answered.
         self._probe_due_s = 0.0
@@ -232,35 +234,45 @@ class Replica(GroupMember):
 
     @property
     def has_wrong_generation(self) -> bool:
-        """Whether the machine's slots are not those that the caller routes here (rule 8)."""
+        """Return whether the machine and the router disagree about a split of this shard.
+
+        The machine's slots are then not those that are routed here, so commands are refused.
+        """
         return self.generation != self.machine.generation
 
     @property
     def is_quiesced(self) -> bool:
-        """Whether the group rests (`consensus.quiescence`), and nothing here needs attending."""
+        """Return whether the group is quiesced, and no reads are left to count or to answer.
+
+        The node skips the periodic work of such a replica.
+        """
         is_used = self.reads or self.stale_reads or self._stale
         return self.driver.on_wake is not None and not is_used
 
     @property
     def queued(self) -> int:
-        """Commands that no batch has taken yet."""
+        """Return the number of commands that are not proposed yet."""
         return len(self._commands)
 
     @property
     def projected_sequence(self) -> int:
-        """The value of `sequence` if all waiting reads were moved into the queue now."""
+        """Return the value that `sequence` would have if all waiting reads were queued now."""
         return self.sequence + sum(map(len, self._waiting))
 
     def has_unanswered(self, after: int) -> bool:
-        """Whether a caller whose last command has this number may have unanswered ones here."""
+        """Return whether a caller may still have unanswered commands on this replica.
+
+        `after` is the sequence number of the caller's last command.
+        """
         return after > self.settled and (self.settled < self.sequence or bool(self._waiting))
 
     # --- commands ------------------------------------------------------------------------------
 
     def enqueue(self, args: Args, waiter: ReplyWaiter, origin: Origin | None = None) -> int:
-        """Queue a command.  Returns its sequence number, or 0 if the queue is full.
+        """Queue a command for the next batch, and return its sequence number.
 
-        Commands take effect in the order of the calls.  `origin` is passed to `on_refused`.
+        The result is 0 if the queue is full. Commands take effect in the order of the calls.
+        `origin` is passed to `on_refused`.
         """
         if self._waiting:
             self._order_reads()
@@ -278,7 +290,11 @@ class Replica(GroupMember):
     def enqueue_all(
         self, commands: list[Args], waiters: Sequence[ReplyWaiter], origin: Origin
     ) -> int:
-        """`enqueue` for several commands of one caller: all of them are queued, or none."""
+        """Queue all of one caller's commands or, if the queue has no room for them all, none.
+
+        Returns:
+            The sequence number of the last command, or 0 if none was queued.
+        """
         waiting_count = self.projected_sequence - self.sequence  # they may go first
         if len(self._commands) + waiting_count + len(commands) > SHARD_QUEUE_COMMANDS_MAX:
             return 0
@@ -312,19 +328,19 @@ class Replica(GroupMember):
         after: int = 0,
         origin: Origin | None = None,
     ) -> Any:
-        """The reply to a linearizable read, or PENDING.  After PENDING, note
-        `projected_sequence` and pass it
-        as `after` in the same caller's next read.
+        """Execute a linearizable read. Return its reply, or `PENDING` if `waiter` gets it later.
+
+        After `PENDING`, pass `projected_sequence` as `after` in the same caller's next read.
 
         Args:
-            after: the sequence number of the caller's last queued command or waiting read.  This
+            after: the sequence number of the caller's last queued command or waiting read. This
                 read is ordered after it.
         """
         machine = self.machine
         now_s = self.clock.catch_up()
         behind = after > self.settled
         if self.generation != machine.generation:
-            return PENDING if self.enqueue(args, waiter, origin) else BUSY  # refused in its turn
+            return PENDING if self.enqueue(args, waiter, origin) else BUSY  # `flush` refuses it
         if behind and self.settled < self.sequence:
             return PENDING if self.enqueue(args, waiter, origin) else BUSY
         if (behind and self._waiting) or self._budget.is_spent or not self.driver.reads_now():
@@ -341,7 +357,7 @@ class Replica(GroupMember):
         if machine.next_due_ms is not None:
             wall_ms = self.time_ms()
             if machine.is_due(command, args, wall_ms):
-                # Through the log, so that all replicas agree on when it expired.
+                # The read goes through the log, so that all replicas agree on when the key expired.
                 return PENDING if self.enqueue(args, waiter, origin) else BUSY
             reply = machine.read(args, hide_due_ms=wall_ms)
         else:
@@ -354,21 +370,25 @@ class Replica(GroupMember):
         return reply
 
     def flush(self) -> bool:
-        """Propose queued commands, and request a barrier for reads.  Called at a turn's end.
+        """Propose the queued commands, and request a read index for the waiting reads.
 
-        While a batch is in flight, the next one collects commands until that batch ends, at most
-        for `SHARD_GATHER_S`.  So more commands share the cost of a batch, and long round trips are
-        still pipelined.  Nothing is proposed while a batch of an earlier term is in flight, because
-        it may be refused.
+        Call this at the end of a turn of the event loop. While a batch is in flight, the next one
+        collects commands until that batch ends, at most for `SHARD_GATHER_S`. So more commands
+        share the cost of a batch, and long round trips are still pipelined. Nothing is proposed
+        while a batch of an earlier term is in flight, because that batch may be refused.
 
         Returns:
-            Whether commands are left.  If so, flush again after `SHARD_GATHER_S`.
+            Whether commands are left. If so, flush again after `SHARD_GATHER_S`.
         """
-        if self._budget.renew() and not self.restoring and not self.driver.defers(self._read_fresh):
-            self._read_fresh()
+        if (
+            self._budget.renew()
+            and not self.restoring
+            and not self.driver.defers(self._answer_fresh_reads)
+        ):
+            self._answer_fresh_reads()
         if self._reads:
             reads, self._reads = self._reads, []
-            self.driver.read(lambda outcome: self._read_all(reads, outcome))
+            self.driver.read(lambda outcome: self._on_read_barrier(reads, outcome))
         now_s = self.clock.now_s()
         while self._commands and not self._has_refused_batch:
             if self.generation != self.machine.generation:
@@ -385,10 +405,13 @@ class Replica(GroupMember):
         return False
 
     def drain(self) -> bool:
-        """Refuse all commands until `generation` is set.  Returns whether none is left here."""
+        """Refuse all commands until `generation` is set again, and return whether none is left.
+
+        The router drains a replica before it switches to a slot table in which the shard is split.
+        """
         self.generation = -1
         if self._waiting:
-            self._read_all(self._waiting[0], Outcome("refused"))
+            self._on_read_barrier(self._waiting[0], Outcome("refused"))
         self.flush()
         waiting, self._stale = self._stale, []
         for args, waiter, _, _ in waiting:
@@ -396,6 +419,7 @@ class Replica(GroupMember):
         return self.settled == self.sequence
 
     def _propose(self, now_s: float) -> None:
+        """Take a batch of commands from the queue, and propose it as one log entry."""
         count = min(len(self._commands), SHARD_BATCH_COMMANDS_MAX)
         if count == len(self._commands):
             commands, self._commands = self._commands, []
@@ -407,7 +431,7 @@ class Replica(GroupMember):
             del self._commands[:count], self._waiters[:count], self._origins[:count]
         payload = self.machine.encode(self.time_ms(), commands)
         while len(payload) > BATCH_BYTES and len(commands) > 1:
-            # Rare: large values.  Put half of the commands back into the queue.
+            # Large values made the entry too long. Put half of the commands back into the queue.
             half = len(commands) // 2
             self._commands[:0], self._waiters[:0] = commands[half:], waiters[half:]
             self._origins[:0] = origins[half:]
@@ -424,7 +448,7 @@ class Replica(GroupMember):
         batch.is_new = False
 
     def _refuse_batches(self, batches: list[_Batch]) -> None:
-        """Report these batches as refused, and all queued commands with them."""
+        """Report these batches to `on_refused`, and then all queued commands."""
         self._has_refused_batch = False
         for batch in batches:
             self.meter.commands("write", "refused", len(batch.commands))
@@ -441,7 +465,7 @@ class Replica(GroupMember):
         self.on_refused(self, commands, waiters, origins, since_s)
 
     def _answer(self, waiters: list[ReplyWaiter], replies: list[Any]) -> None:
-        """Give each waiter its reply.  If one raises, the others still get theirs."""
+        """Give each waiter its reply. If one raises, the others still get theirs."""
         if len(waiters) != len(replies):
             raise MisuseError(f"{len(replies)} replies for {len(waiters)} commands")
         pairs = zip(waiters, replies, strict=True)
@@ -454,19 +478,22 @@ class Replica(GroupMember):
                 self.on_fault(waiter, error)
 
     def on_fault(self, waiter: ReplyWaiter, error: Exception) -> None:
-        """Log that a waiter raised.  That is a bug, but no reason to stop the shard."""
+        """Log that a waiter raised an exception, and try to give it an error reply instead.
+
+        The exception is a bug, but no reason to stop the replica.
+        """
         _log.error("could not deliver a reply", shard=self.number, exc_info=error)
         with contextlib.suppress(Exception):
             waiter.resolve(REPLY_LOST)
 
-    def _read_all(self, reads: list[_Read], outcome: Outcome) -> None:
-        """Handle the outcome of a read barrier."""
+    def _on_read_barrier(self, reads: list[_Read], outcome: Outcome) -> None:
+        """Answer the reads that waited for a read index, or refuse them if the request failed."""
         if not reads:
             return  # they were answered, or went into the queue
         waiting = self._waiting
         refused = outcome.kind != "applied"
         refused |= self.has_wrong_generation
-        # This barrier also covers earlier reads, which are answered first.  If it was refused, all
+        # This barrier also covers earlier reads, which are answered first. If it was refused, all
         # reads are refused in order, so that no later one overtakes.
         at = next(place for place, other in enumerate(waiting) if other is reads)
         end = len(waiting) if refused else at + 1
@@ -484,14 +511,14 @@ class Replica(GroupMember):
         wall_ms = self.time_ms()
         for place, (command, args, waiter, _) in enumerate(taken):
             if self._budget.is_spent and place:
-                # The next barrier covers the rest.  A write that comes before it queues them.
+                # The next barrier covers the rest. A write that comes before it queues them.
                 self._waiting_s.insert(0, asked_s)
                 waiting.insert(0, taken[place:])
                 if len(waiting) == 1:
                     self._reads = waiting[0]
                 return
             if machine.expires and machine.is_due(command, args, wall_ms):
-                # Through the log.  Later reads too: they may have the same caller.
+                # The read goes through the log. So do later ones, which may have the same caller.
                 self._waiting_s.insert(0, asked_s)
                 waiting.insert(0, taken[place:])
                 self._order_reads()
@@ -504,61 +531,68 @@ class Replica(GroupMember):
     # --- stale reads ---------------------------------------------------------------------------
 
     def read_stale(self, args: Args, waiter: ReplyWaiter, lag_max_s: float) -> Any:
-        """Read from this replica, at most `lag_max_s` behind.  Returns the reply or PENDING."""
+        """Read the local machine, if it lags the leader by at most `lag_max_s` seconds.
+
+        Returns:
+            The reply, or `PENDING` if `waiter` gets it later. The reply is a STALE error if the
+                replica cannot show in time that it is recent enough.
+        """
         now_s = self.clock.now_s()
         age_s = now_s - self.fresh_s
         if age_s + age_s > lag_max_s:
             self._probe(now_s)
             age_s = now_s - self.fresh_s  # a lease answers the probe at once
-        is_whole = not self.driver.restoring and not self.driver.defers(self._read_fresh)
+        is_whole = not self.driver.restoring and not self.driver.defers(self._answer_fresh_reads)
         is_ready = is_whole and not self._budget.is_spent and self.driver.failed is None
         if age_s <= lag_max_s and is_ready and not self.has_wrong_generation:
             self.stale_reads += 1
-            return self._read_here(args)
+            return self._read_local(args)
         if len(self._stale) >= SHARD_QUEUE_COMMANDS_MAX:
-            return self._too_old(lag_max_s)
+            return self._stale_error(lag_max_s)
         self._stale.append((args, waiter, lag_max_s, now_s))
         return PENDING
 
-    def _read_here(self, args: Args) -> Any:
-        """Read the local store, hiding keys that are due by this node's clock."""
+    def _read_local(self, args: Args) -> Any:
+        """Read the local machine, hiding keys that have expired by this node's clock."""
         machine, since_s = self.machine, self.clock.now_s()
         reply = machine.read(args, hide_due_ms=self.clock.wall_ms() if machine.expires else None)
         self._budget.charge(self.clock.now_s() - since_s)
         return reply
 
     def _answer_stale(self, args: Args, waiter: ReplyWaiter) -> None:
-        if self.has_wrong_generation:  # a leader answers it, as if it had come alone
+        """Answer a waiting stale read, or refuse it if the shard has been split meanwhile."""
+        if self.has_wrong_generation:  # the router retries it as an ordinary read
             self.on_refused(self, [args], [waiter], [Origin(0.0)], self.clock.now_s())
         else:
-            self._answer([waiter], [self._read_here(args)])
+            self._answer([waiter], [self._read_local(args)])
 
     def _probe(self, now_s: float) -> None:
-        """Learn how fresh the store is."""
+        """Request a read index, to learn up to which time the local machine is current."""
         if now_s < self._probe_due_s:
             return
         self._probe_due_s = now_s + SHARD_PROBE_S
         asked_s = self.clock.catch_up()
-        self.driver.read(lambda outcome: self._probed(asked_s, outcome))
+        self.driver.read(lambda outcome: self._on_probe(asked_s, outcome))
 
-    def _probed(self, asked_s: float, outcome: Outcome) -> None:
+    def _on_probe(self, asked_s: float, outcome: Outcome) -> None:
+        """Record the outcome of a probe, and answer or refuse the stale reads that wait."""
         if outcome.kind == "applied" and asked_s > self.fresh_s:
             self.fresh_s = asked_s
             self._probe_due_s = 0.0
-        if not self._stale or self.driver.defers(self._read_fresh):
+        if not self._stale or self.driver.defers(self._answer_fresh_reads):
             return
         waiting, self._stale = self._stale, []
         now_s = self.clock.now_s()
         for args, waiter, lag_max_s, since_s in waiting:
             if now_s - self.fresh_s > lag_max_s or self.failed is not None or self.restoring:
-                waiter.resolve(self._too_old(lag_max_s))
+                waiter.resolve(self._stale_error(lag_max_s))
             elif self._budget.is_spent:
                 self._stale.append((args, waiter, lag_max_s, since_s))
             else:
                 self._answer_stale(args, waiter)
 
-    def _read_fresh(self) -> None:
-        """Answer the stale reads that only waited for the end of an entry, or for time."""
+    def _answer_fresh_reads(self) -> None:
+        """Answer the stale reads that waited only for an entry's end, or for read budget."""
         age_s = self.clock.now_s() - self.fresh_s
         waiting, self._stale = self._stale, []
         for item in waiting:
@@ -569,7 +603,12 @@ class Replica(GroupMember):
                 self._stale.append(item)
 
     def time_out_commands(self, timeout_s: float) -> None:
-        """Rule 7.  Called with `poll`.  The driver's own timeout does not cover the queue."""
+        """End all commands and reads that have waited here for longer than `timeout_s`.
+
+        Proposed commands go to `on_unknown`, queued commands and linearizable reads go to
+        `on_refused`, and stale reads get an error. Call this as often as `poll`, because the
+        driver's own timeout does not cover the queue.
+        """
         now_s = self.clock.now_s()
         old_s = now_s - timeout_s
         self._arrivals.note(self.sequence, now_s, self.settled)
@@ -578,26 +617,28 @@ class Replica(GroupMember):
         if self._arrivals.of(self.settled + 1, now_s) < old_s:
             self._refuse_batches([])
         if self._waiting and self._waiting_s[0] < old_s:
-            self._read_all(self._waiting[0], Outcome("refused"))
+            self._on_read_barrier(self._waiting[0], Outcome("refused"))
         if self._stale:
             self._probe(now_s)  # the last one may have been lost, or refused before the read came
             self._refuse_stale(now_s, timeout_s)
 
     def _refuse_stale(self, now_s: float, timeout_s: float = math.inf) -> None:
+        """Fail the stale reads that have waited for longer than their lag bound or `timeout_s`."""
         waiting, self._stale = self._stale, []
         for item in waiting:
             _, waiter, lag_max_s, since_s = item
             if now_s - since_s > min(lag_max_s, timeout_s):
-                waiter.resolve(self._too_old(lag_max_s))
+                waiter.resolve(self._stale_error(lag_max_s))
             else:
                 self._stale.append(item)
 
-    def _too_old(self, lag_max_s: float) -> ReplyError:
+    def _stale_error(self, lag_max_s: float) -> ReplyError:
+        """Count a refused stale read, and return its STALE error."""
         self.meter.commands("stale_read", "refused", 1)
         return stale_error(self.number, self.driver, self.clock.now_s() - self.fresh_s, lag_max_s)
 
     def report_reads(self) -> None:
-        """Report the reads since the last call to the meter."""
+        """Add the reads that were answered since the last call to the metrics."""
         if self.reads:
             self.meter.commands("read", "ok", self.reads)
             self.reads = 0
@@ -608,8 +649,11 @@ class Replica(GroupMember):
     # --- periodic work -------------------------------------------------------------------------
 
     def poll(self, expires: bool = True) -> None:
-        """Expire due keys, even without writes, and refuse stale reads that have waited too long.
-        Called several times a second.  A node leaves the former to its `Expiry`."""
+        """Do the periodic work: remove expired keys, and fail stale reads that waited too long.
+
+        Call this several times a second. A node passes `expires=False`, because its `KeyExpiry`
+        removes the keys of all shards within one budget.
+        """
         if self.driver.restoring:
             self._refuse_stale(self.clock.now_s())
             return

@@ -1,24 +1,23 @@
 """Decides where a command is executed: here, on the shard's leader, or later.
 
-A `Router` sends each command of this node's clients to the leader of its shard.  While no leader is
-known or reachable, commands wait here, in order, until their deadlines.  If the leader is lost
-before it answers:
+A `Router` sends each command of this node's clients to the leader of its shard. While no leader is
+known or reachable, commands are *parked*: they wait here, in order, until their deadlines. If the
+leader is lost before it answers, the outcome depends on the command:
 
     certainly not executed          retried until its deadline, then refused
     a read                          retried; but refused if other commands of its connection were in
                                     flight with it
-    a write that may have been      -UNCERTAIN: never a false OK, never a false failure
+    a write that may have run       -UNCERTAIN: never a false OK, never a false failure
 
-A command travels to another node as a `PeerRequest`.  The requests of one turn share a frame.
+A command travels to another node as a `PeerRequest`. The requests of one turn share a frame.
 
 On each shard, the commands of one connection take effect in order, however often they are refused.
-A command is held back while an older one of its connection waits here, or is elsewhere and may be
-refused.  After a node refuses a request, it refuses all later ones, until the router has seen the
+A command is held back while an older one of its connection is parked, or is on another node and may
+be refused. After a node refuses a request, it refuses all later ones, until the router has seen the
 refusal and begins a new *epoch* of requests to that node.
 
-After a split, commands for the old shard are parked until all earlier ones are answered or back.
-Then the table of slots changes, and they are routed anew, in order.  A request carries its shard's
-generation in the upper bits of its epoch, and a node that routes by another one refuses it.
+A request carries its shard's generation, which rises with each split, in the upper bits of its
+epoch. A node that routes by another generation refuses it. `splits.py` changes the generation.
 """
 
 from __future__ import annotations
@@ -57,21 +56,25 @@ FULL = ReplyError("OOM command not allowed when used memory > 'memory_bytes_max'
 
 #: The default in `Origin.remote`: no command for this shard is on another node.
 _NONE_IN_FLIGHT = (0, "", 0)
-#: Matches no epoch, so later commands wait for those in flight.
+#: This value matches no epoch, so later commands wait for those in flight.
 _BROKEN = -1
-#: Larger than the order of any errand.
+#: This is subtracted from a command's order, to put it before all commands that were parked.
 _EARLIER = 2**62
 _GENERATION_SHIFT = 48
 
 
 class _PendingCommand:
-    """A command that is not executed yet.  It is also the command's waiter in the local shard.
+    """Tracks a command that is parked or forwarded, until it is answered or times out.
 
-    order       errands of a shard are tried in this order
-    deadline_s  when it is given up; retries do not extend this
-    peer        the node that it was sent to; "" while it is here
-    epoch       the epoch of that request
-    attempt     how often it was sent; answers to earlier attempts are ignored
+    It is also the command's waiter if the local replica executes it after all.
+
+    Attributes:
+        number: the command's shard.
+        order: the parked commands of a shard are retried in this order.
+        deadline_s: when the command times out. Retries do not extend this.
+        peer: the node that the command was sent to, or "" while it is here.
+        epoch: the epoch of that request.
+        attempt: how often the command was sent. Responses to earlier attempts are ignored.
     """
 
     __slots__ = (
@@ -112,15 +115,18 @@ class _PendingCommand:
 
     @property
     def is_local(self) -> bool:
-        """Whether any replica may answer it: a read on a READONLY connection."""
+        """Return whether this is a read on a READONLY connection, which any replica may answer."""
         return self.origin.readonly and not self.command.is_write
 
     def resolve(self, reply: Any) -> None:
-        """The local shard has executed the command."""
+        """Pass the reply of the local replica on to the client."""
         self.waiter.resolve(reply)
 
     def answered(self, attempt: int, response: PeerResponse) -> None:
-        """Handle the leader's response, or a local "lost" or "unsent"."""
+        """Handle the response to a forwarded command: reply to the client, or park it for a retry.
+
+        The statuses "lost" and "unsent" come from this node, and not from the leader.
+        """
         router = self.router
         if not self.peer or attempt != self.attempt:
             return  # it was given up before
@@ -154,7 +160,11 @@ class _PendingCommand:
             router.park(self)
 
     def _with_streams(self, peer: str, packed: bytes) -> Any:
-        """The second attempt to unpack a reply: few have a stream, and allowing one is slower."""
+        """Unpack a reply that may hold stream handles, or return `UNCERTAIN` if it is invalid.
+
+        This is the second attempt, because few replies hold a stream and allowing for one is
+        slower.
+        """
         try:
             return replies.unpack(packed, partial(self.router.relay.open_remote, peer, self.args))
         except FormatError:
@@ -173,20 +183,24 @@ class _PendingCommand:
 
 
 class Router(LeaderCache):
-    """Routes commands to the leaders of their shards; see the module's docstring.
+    """Routes commands to the leaders of their shards, and retries them when leaders change.
+
+    The module's docstring states the guarantees.
 
     Args:
         name: this node's name.
-        replicas: the nodes of each shard, preferred leader first.
+        nodes_of_shard: the nodes of each shard's replicas, with the preferred leader first.
         shard_of_slot: the shard of each of the 16384 slots.
         commands: the command table of the shards' machines.
         peers: the connections to other nodes.
-        clock: see `ringleader.runtime.groups.replica.ReplicaClock`.
-        patience_s: how long a command waits for a leader before it is refused.
-        work: runs long jobs; by default at once.
-        level: decides whether other nodes get streams; by default not.
+        timeout_s: how long a command waits for a leader before it is refused.
+        scheduler: runs long jobs. By default they run at once.
+        level: the feature level, which decides whether long replies go to other nodes as streams.
+            By default they do not.
 
-    `shards[number]` is this node's replica, or None: see `add` and `remove`.
+    Attributes:
+        uncertain: the number of commands that were answered with UNCERTAIN.
+        forwarded: the number of requests that were sent to other nodes.
     """
 
     def __init__(
@@ -214,27 +228,27 @@ class Router(LeaderCache):
         self.expiry = KeyExpiry(self.scheduler)
         #: Whether the local shards have reached the memory limit.
         self.is_full = False
-        #: Shards without disk space, and the reply to writes that add data.
+        #: For each shard without disk space, the reply to writes that add data.
         self.disk_full_errors: dict[int, ReplyError] = {}
-        #: This node's own problem, if any; appended to CLUSTERDOWN errors.
+        #: Describes this node's own problem, if any. It is appended to CLUSTERDOWN errors.
         self.error_suffix = ""
         #: A removed node gets no new connection to another node, so no command waits for one.
         self.is_removed = False
         self.uncertain = 0
         self.forwarded = 0
-        #: Errands on other nodes: node -> order -> errand.
+        #: The forwarded commands that are not answered yet, by node and by order.
         self.in_flight: dict[str, dict[int, _PendingCommand]] = {}
         self._parked: dict[int, list[_PendingCommand]] = {}
         self._parked_count = 0
         self._last_order = 0
-        #: (node, shard) -> the epoch of requests; 0 at first.
+        #: The current epoch of requests, by node and shard. The first epoch is 0.
         self._epochs: dict[tuple[str, int], int] = {}
         #: The time of the last tick, and the gap before it.
         self._ticked_s = clock.now_s()
         self._tick_gap_s = 0.0
         self._waits = ReplicationWaits(self.nodes_of_shard, self.local_replicas, clock)
 
-    # --- a cluster that changes -----------------------------------------------------------------
+    # --- changes of the map and replicas --------------------------------------------------------
 
     def use_map(
         self,
@@ -242,8 +256,11 @@ class Router(LeaderCache):
         shard_of_slot: Sequence[int],
         generations: Sequence[int],
     ) -> None:
-        """Route by a newer map.  `nodes_of_shard` and `generations` are by shard, and may
-        have grown."""
+        """Route by a newer cluster map, which may have more shards than the previous one.
+
+        `nodes_of_shard` and `generations` are indexed by shard. The new slot table takes effect
+        when the shards that it splits have drained.
+        """
         self._has_map = True
         self.nodes_of_shard[:] = [tuple(names) for names in nodes_of_shard]
         self.local_replicas += [None] * (len(nodes_of_shard) - len(self.local_replicas))
@@ -254,7 +271,7 @@ class Router(LeaderCache):
             self._finish_splits()
 
     def add(self, replica: Replica) -> None:
-        """Use a local replica."""
+        """Route the commands of a shard to this local replica from now on, whenever it leads."""
         number = replica.number
         self.local_replicas += [None] * (number + 1 - len(self.local_replicas))
         self.local_replicas[number] = replica
@@ -262,7 +279,7 @@ class Router(LeaderCache):
         replica.generation = self._splits.generation_of(number)
 
     def remove(self, replica: Replica) -> None:
-        """Stop using a failed replica.  Its commands go to the other replicas."""
+        """Stop using a local replica that has failed or was dropped. Commands go to other nodes."""
         if self.local_replicas[replica.number] is replica:
             self.local_replicas[replica.number] = None
 
@@ -296,7 +313,11 @@ class Router(LeaderCache):
         number: int,
         waiter: ReplyWaiter,
     ) -> Any:
-        """`execute` on what has become of shard `number` since there were `old_count` shards."""
+        """Execute a command whose shard was chosen before a split, and return `PENDING`.
+
+        The shard `number` was chosen when the cluster had `old_count` shards. The command is
+        divided among the shards that have resulted from it since.
+        """
         pending = _PendingCommand(self, origin, command, args, number, waiter, self.clock.now_s())
         self._park_parts(pending, self._splits.children(number, old_count))
         return PENDING
@@ -306,8 +327,11 @@ class Router(LeaderCache):
     def execute(
         self, origin: Origin, command: RoutedCommand, args: Args, number: int, waiter: ReplyWaiter
     ) -> Any:
-        """The reply to a command on shard `number`, or PENDING: then `waiter.resolve(reply)` is
-        called later, once."""
+        """Execute a client's command on the leader of shard `number`, here or on another node.
+
+        Returns:
+            The reply, or `PENDING`. After `PENDING`, `waiter.resolve(reply)` is called later, once.
+        """
         replica = self.local_replicas[number]
         if replica is not None:
             if (
@@ -348,8 +372,11 @@ class Router(LeaderCache):
     def begin_writes(
         self, origin: Origin, commands: list[Args], number: int, waiters: Sequence[ReplyWaiter]
     ) -> bool:
-        """`execute` for several writes on shard `number`.  True: all are PENDING.  False: nothing
-        was done; call `execute` for each."""
+        """Try to queue several writes at once on the local leader of a shard.
+
+        After True, each waiter gets its reply later. After False, nothing was done, and the caller
+        must call `execute` for each write.
+        """
         replica = self.local_replicas[number]
         if (
             replica is None
@@ -370,10 +397,10 @@ class Router(LeaderCache):
         return self._waits.execute(origin, count, timeout_ms, waiter)
 
     def _send(self, pending: _PendingCommand) -> None:
-        """Send an errand to the shard's leader, or park it.
+        """Send a command to its shard's leader, which may be the local replica, or park it.
 
-        It is parked while a former leader, here or on another node, has earlier commands of the
-        same connection.  They may be refused, and must then be retried first.
+        The command is parked while a former leader, here or on another node, has earlier commands
+        of the same connection. They may be refused, and must then be retried first.
         """
         number = pending.number
         replica = self.local_replicas[number]
@@ -428,7 +455,10 @@ class Router(LeaderCache):
             origin.remote[number] = in_flight + 1, leader, _BROKEN  # until "unsent" is reported
 
     def _is_readable(self, replica: Replica) -> bool:
-        """Whether READONLY reads stay here.  Not while the replica comes, goes or is split."""
+        """Return whether a local replica may serve READONLY reads.
+
+        It may not while it is being added to its group, removed from it, or split.
+        """
         return not self._has_map or (
             not replica.has_wrong_generation
             and self.name in self.nodes_of_shard[replica.number]
@@ -436,27 +466,31 @@ class Router(LeaderCache):
         )
 
     def next_order(self) -> int:
-        """The order of the next errand."""
+        """Return the next number in the order in which parked commands are retried."""
         self._last_order += 1
         return self._last_order
 
     def park(self, pending: _PendingCommand) -> None:
-        """Let an errand wait for a leader."""
+        """Hold a command until its shard has a reachable leader, or the command times out."""
         self._parked_count += 1
         self._parked.setdefault(pending.number, []).append(pending)
 
     def _unpark(self, number: int) -> list[_PendingCommand]:
+        """Remove and return the parked commands of a shard, oldest first."""
         commands = self._parked.pop(number)
         self._parked_count -= len(commands)
         return sorted(commands, key=_order)
 
     def end_epoch(self, peer: str, number: int, epoch: int) -> None:
-        """Begin a new epoch: after one refusal, the peer refuses the rest of this one."""
+        """Begin a new epoch of requests for a shard to `peer`, which has refused one of `epoch`.
+
+        After one refusal, the peer refuses all further requests of that epoch, to keep their order.
+        """
         if self._epochs.get((peer, number), 0) == epoch:
             self._epochs[peer, number] = epoch + 1
 
     def tick(self) -> None:
-        """Retry parked commands, and give up those past their deadline."""
+        """Retry or time out parked commands, finish splits, and check blocked WAITs."""
         now_s = self.clock.now_s()
         self._tick_gap_s, self._ticked_s = now_s - self._ticked_s, now_s
         for peer, commands in self.in_flight.items():
@@ -471,12 +505,13 @@ class Router(LeaderCache):
         self.relay.tick(now_s)
 
     def _give_up(self, peer: str, commands: dict[int, _PendingCommand]) -> None:
-        """Give up requests to a silent node, if their shard has another leader by now."""
+        """Treat the requests to a silent node as lost, if their shard has another leader by now."""
         for pending in list(commands.values()):
             if self.leader_of(pending.number) not in (None, peer):
                 pending.answered(pending.attempt, PeerResponse(0, "lost"))
 
     def _retry(self) -> None:
+        """Send the parked commands whose shard has a leader now, and fail those that timed out."""
         now_s = self.clock.now_s()
         for number in list(self._parked):
             replica = self.local_replicas[number]
@@ -507,6 +542,7 @@ class Router(LeaderCache):
                     self.park(pending)
 
     def _timeout_error(self, number: int) -> ReplyError:
+        """Return the CLUSTERDOWN reply to a command that found no leader in time."""
         return ReplyError(
             f"CLUSTERDOWN shard {number} had no leader that could be reached for "
             f"{self.timeout_s:g} s: this command was not executed{self.error_suffix}"
@@ -522,7 +558,11 @@ class Router(LeaderCache):
         origins: list[Origin | None],
         since_s: float,
     ) -> None:
-        """Commands that were certainly not executed."""
+        """Retry commands that a local replica has refused, and so has certainly not executed.
+
+        The commands of this node's clients are parked. Forwarded commands go back to their senders.
+        `since_s` is a time by which the commands had arrived.
+        """
         if replica.failed is not None:
             self.remove(replica)
         number, leader = replica.number, replica.leader
@@ -538,12 +578,12 @@ class Router(LeaderCache):
                 assert command is not None, "only commands of the table are queued"
                 assert origin is not None, "commands of clients here have one"
                 pending = _PendingCommand(self, origin, command, args, number, waiter, since_s)
-            # It is older than every parked errand.
+            # The command is older than every parked one.
             pending.order = self.next_order() - _EARLIER
             self.park(pending)
 
     def unknown(self, replica: Replica, commands: list[Args], waiters: list[ReplyWaiter]) -> None:
-        """Commands that may have been executed."""
+        """Tell the senders of these commands that it is unknown whether they took effect."""
         for args, waiter in zip(commands, waiters, strict=True):
             command = self.commands.find(args[0])
             if type(waiter) is RemoteWaiter:
@@ -558,7 +598,7 @@ class Router(LeaderCache):
     # --- commands of other nodes' clients -------------------------------------------------------
 
     def serve(self, requests: Sequence[PeerRequest], respond: Responder) -> None:
-        """Execute forwarded commands, if this node leads their shards."""
+        """Execute commands forwarded by another node, or refuse them unless this node leads."""
         # If this node was stalled, the sender may have given up these requests already.
         stalled_ms = max(self._tick_gap_s, self.clock.now_s() - self._ticked_s) * 1000
         pack = self.relay.pack
@@ -594,7 +634,7 @@ class Router(LeaderCache):
                 waiter.resolve(BUSY)
 
     def _no_space_error(self, number: int, command: RoutedCommand, args: Args) -> ReplyError | None:
-        """The refusal of a write for which there is no memory or disk space."""
+        """Return the error for a command that adds data while memory or disk is full, or None."""
         refusal = FULL if self.is_full else self.disk_full_errors.get(number)
         return refusal if refusal and self.commands.may_grow(command, args) else None
 
@@ -602,7 +642,7 @@ class Router(LeaderCache):
 
     @property
     def parked(self) -> int:
-        """Commands that wait for a leader."""
+        """Return the number of commands that wait for a leader."""
         return self._parked_count
 
 

@@ -1,8 +1,7 @@
-"""The interface between a client's session and its node: commands in, replies out.
+"""Defines the interface between a client's session and its node: commands go in, replies come out.
 
-A `Session` passes each data command and its shard to `CommandRouter.execute`, which
-returns a reply or
-`PENDING`.  After `PENDING`, the command's waiter is resolved later, exactly once.
+A session passes each data command and its shard to `CommandRouter.execute`, which returns a reply
+or `PENDING`. After `PENDING`, the command's waiter is resolved later, exactly once.
 """
 
 from __future__ import annotations
@@ -32,22 +31,25 @@ PENDING: Final = _Pending()
 
 
 class ReplyWaiter(Protocol):
-    """Receives the reply to a `PENDING` command."""
+    """Receives the reply to a command that could not be answered at once."""
 
-    def resolve(self, reply: Reply) -> None: ...
+    def resolve(self, reply: Reply) -> None:
+        """Deliver the command's reply. This is called exactly once."""
+        ...
 
 
 @final
 class Origin:
-    """One client's connection, as a router sees it.
+    """Holds what the router knows about one client connection, to keep its commands in order.
 
     Attributes:
-        readonly: its reads may be answered by any replica that is no older than `lag_max_s`.
-        is_closed: nobody waits for replies any more.
-        is_paused: one of its READONLY reads waits for its turn on a replica that is recent enough.
-            No further command may begin until it is answered, or it could see a later write.
-        pending, remote: the router's state, by shard.  The sequence number of the last command in
-            the local queue; and (count, node, epoch) of the commands on another node.
+        readonly: whether any replica that lags by at most `lag_max_s` may answer its reads.
+        is_closed: whether the client has gone, so that nobody waits for replies.
+        is_paused: whether one of its READONLY reads is queued on a replica that is recent enough.
+            No further command may begin until that read is answered, or the read could see a later
+            write.
+        pending: for each shard, the sequence number of its last command in the local queue.
+        remote: for each shard, the count, node and epoch of its commands that are forwarded.
     """
 
     __slots__ = ("is_closed", "is_paused", "lag_max_s", "pending", "readonly", "remote")
@@ -63,7 +65,7 @@ class Origin:
 
 @dataclass(frozen=True, slots=True)
 class NodeView:
-    """A node of the cluster, as this node sees it; `id` has 40 hexadecimal digits."""
+    """Describes a node of the cluster for CLUSTER commands. `id` has 40 hexadecimal digits."""
 
     name: str
     id: str
@@ -78,8 +80,11 @@ class NodeView:
 
 @dataclass(frozen=True, slots=True)
 class ShardView:
-    """A shard: its inclusive slot ranges, its leader if known, its replicas, and the leader's term.
-    `replicas` may or may not include the leader."""
+    """Describes a shard for CLUSTER commands: its slots, leader, replicas and term.
+
+    The slot `ranges` include both ends. `leader` is None if it is not known. `replicas` may or may
+    not include the leader.
+    """
 
     number: int
     ranges: tuple[tuple[int, int], ...]
@@ -90,9 +95,11 @@ class ShardView:
 
 @dataclass(frozen=True, slots=True)
 class Topology:
+    """Describes all nodes and shards of the cluster, as this node sees them at one moment."""
+
     nodes: tuple[NodeView, ...]
     shards: tuple[ShardView, ...]
-    #: Of the cluster map; 0 without one.
+    #: The epoch of the cluster map, or 0 if there is no map.
     epoch: int = 0
     by_name: Mapping[str, NodeView] = field(init=False, repr=False, compare=False)
 
@@ -101,10 +108,10 @@ class Topology:
 
 
 class CommandRouter(Protocol):
-    """Routes commands to shards.
+    """Executes a session's commands on the leaders of their shards. `Router` implements it.
 
     Attributes:
-        shard_of_slot: the shard of each of the 16384 slots.  A split changes it in place.
+        shard_of_slot: the shard of each of the 16384 slots. A split changes the list in place.
     """
 
     shard_count: int
@@ -119,8 +126,10 @@ class CommandRouter(Protocol):
         number: int,
         waiter: ReplyWaiter,
     ) -> Reply:
-        """The command's reply, or `PENDING`.  Its keys must all be in shard `number`, and its arity
-        checked."""
+        """Execute a command on shard `number`. Return its reply, or `PENDING` if `waiter` gets it.
+
+        The caller has checked the command's arity, and that all its keys are in that shard.
+        """
         ...
 
     def execute_after_split(
@@ -132,7 +141,11 @@ class CommandRouter(Protocol):
         number: int,
         waiter: ReplyWaiter,
     ) -> Reply:
-        """`execute` on what has become of shard `number` since there were `old_count` shards."""
+        """Execute a command whose shard was chosen before a split.
+
+        The shard `number` was chosen when the cluster had `old_count` shards. The command is
+        divided among the shards that have resulted from it since.
+        """
         ...
 
     def begin_writes(
@@ -142,17 +155,23 @@ class CommandRouter(Protocol):
         number: int,
         waiters: Sequence[ReplyWaiter],
     ) -> bool:
-        """`execute` for several writes on one shard.  True: all are `PENDING`.  False: nothing was
-        done; call `execute` for each."""
+        """Queue several writes on one shard at once, and return whether that was possible.
+
+        After True, each waiter gets its reply later. After False, nothing was done, and the caller
+        must call `execute` for each write.
+        """
         ...
 
     def known_leader(self, number: int) -> str | None:
-        """The node that leads a shard, if it is known."""
+        """Return the node that leads a shard, or None if it is not known."""
         ...
 
     def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: ReplyWaiter) -> Reply:
-        """The number of followers that hold all writes of this connection.  `PENDING` until there
-        are `count`, or until the timeout (0: never)."""
+        """Execute WAIT: return how many followers hold all writes of a connection, or `PENDING`.
+
+        After `PENDING`, `waiter` gets the number when it reaches `count`, or at the timeout. A
+        timeout of 0 means none.
+        """
         ...
 
 
@@ -165,44 +184,59 @@ def execute_deferred(
     number: int,
     waiter: ReplyWaiter,
 ) -> Reply:
-    """`execute` for a job that chose the shard in an earlier turn, when there were `old_count`."""
+    """Execute a command whose shard was chosen in an earlier turn, and may have been split since.
+
+    `old_count` is the number of shards that the cluster had when the shard was chosen.
+    """
     if router.shard_count == old_count:
         return router.execute(origin, command, args, number, waiter)
     return router.execute_after_split(old_count, origin, command, args, number, waiter)
 
 
 class Backups(Protocol):
-    """Serves CLUSTER BACKUP; see `node.backup.source`."""
+    """Serves the CLUSTER BACKUP commands, with which a client downloads snapshots of groups."""
 
-    def begin(self, origin: Origin, group: int, password: bytes, waiter: ReplyWaiter) -> Reply: ...
-    def layout(self) -> bytes: ...
-    def next(self, origin: Origin, waiter: ReplyWaiter) -> Reply: ...
+    def begin(self, origin: Origin, group: int, password: bytes, waiter: ReplyWaiter) -> Reply:
+        """Start sending a connection a consistent snapshot of one consensus group."""
+        ...
+
+    def layout(self) -> bytes:
+        """Return the encoded description of the cluster that a backup stores with its snapshots."""
+        ...
+
+    def next(self, origin: Origin, waiter: ReplyWaiter) -> Reply:
+        """Return the next piece of the snapshot that a connection is downloading, or `PENDING`."""
+        ...
 
 
 class ClusterInfo(Protocol):
-    """The node and its cluster, for INFO and CLUSTER."""
+    """Tells the INFO and CLUSTER commands about this node and its cluster."""
 
     name: str
     dc: str
     level: Level
 
     @property
-    def backups(self) -> Backups: ...
+    def backups(self) -> Backups:
+        """Return the object that serves CLUSTER BACKUP."""
+        ...
 
-    def topology(self) -> Topology: ...
+    def topology(self) -> Topology:
+        """Return the cluster's nodes and shards as this node sees them now."""
+        ...
 
     def info(self) -> Mapping[str, Mapping[str, Any]]:
-        """The sections of INFO: name -> field -> value."""
+        """Return the sections of INFO by name, each as a mapping from field to value."""
         ...
 
     def raise_level(self, to: int) -> list[str]:
-        """Raise the level of the whole cluster.  Returns the obstacles, or [] on success."""
+        """Raise the cluster's feature level. Return the reasons against it, or [] on success."""
         ...
 
 
 @final
 class MappedWaiter:
-    """A waiter that passes on `change(reply)`."""
+    """Transforms a command's reply with the function `change`, and passes it to another waiter."""
 
     __slots__ = ("_change", "_waiter")
 
@@ -211,16 +245,17 @@ class MappedWaiter:
         self._change = change
 
     def resolve(self, reply: Reply) -> None:
+        """Pass the transformed reply to the wrapped waiter."""
         self._waiter.resolve(self._change(reply))
 
     def answer(self, reply: Reply) -> Reply:
-        """Apply `change` to the result of `execute`, unless that is `PENDING`."""
+        """Return the transformed result of `execute`, or `PENDING` if the reply comes later."""
         return reply if reply is PENDING else self._change(reply)
 
 
 @final
 class Gather:
-    """Collects the replies to the parts of a command, and merges them."""
+    """Collects the replies to the parts of a command that spans shards, and merges them."""
 
     __slots__ = ("_merge", "_missing_count", "_replies", "_waiter", "_waiting")
 
@@ -234,10 +269,11 @@ class Gather:
         self._waiting = False
 
     def part(self, index: int) -> GatherPart:
+        """Return the waiter that receives the reply to the part with this index."""
         return GatherPart(self, index)
 
     def put(self, index: int, reply: Reply) -> None:
-        """The reply of a part; `PENDING` when it will come through `GatherPart.resolve`."""
+        """Record the reply to one part, unless it is `PENDING` and so will come later."""
         if reply is PENDING:
             return
         self._replies[index] = reply
@@ -246,7 +282,10 @@ class Gather:
             self._waiter.resolve(self._merge(self._replies))
 
     def answer(self) -> Reply:
-        """The merged reply, or `PENDING`.  Call it after starting all parts."""
+        """Return the merged reply, or `PENDING` if the waiter will get it when all parts are in.
+
+        Call this once, after starting all parts.
+        """
         if self._missing_count == 0:
             return self._merge(self._replies)
         self._waiting = True
@@ -255,7 +294,7 @@ class Gather:
 
 @final
 class GatherPart:
-    """The waiter of one part of a `Gather`."""
+    """Receives the reply to one part of a command, and hands it to the command's `Gather`."""
 
     __slots__ = ("_gather", "_index")
 
@@ -264,4 +303,5 @@ class GatherPart:
         self._index = index
 
     def resolve(self, reply: Reply) -> None:
+        """Record the reply to this part of the command."""
         self._gather.put(self._index, reply)

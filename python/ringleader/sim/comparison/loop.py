@@ -4,7 +4,7 @@ A loop handles each `Ready`. The core's log is the only storage, and messages ar
 state machine counts the commands and computes their CRC32C.
 
 The module is compiled, so that the interpreter's time is not measured. The loops around libraft and
-etcd's raft are compiled too (bench/peer_*).
+etcd's raft are compiled too (bench/consensus/peer_*).
 """
 
 from __future__ import annotations
