@@ -70,8 +70,6 @@ class ReplicaMachine(ABC):
             an earlier generation must do nothing, and its result must be None.
     """
 
-    __slots__ = ()
-
     answering: bool = False
     generation: int = 0
 
