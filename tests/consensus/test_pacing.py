@@ -264,7 +264,7 @@ def test_the_log_behind_a_slow_transfer_is_bounded(
         leader.driver.take_snapshot()
         group.settle()
         kept.append(len(leader.core.log) * (8 + ENTRY_BYTES))
-        third.disk.go_on()
+        third.disk.resume()
         sent = group.chunk_bytes
         for _ in range(10_000):  # until the next chunks are on their way
             if group.chunk_bytes == sent:
