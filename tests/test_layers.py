@@ -46,6 +46,7 @@ SCENARIOS = {"sim.scenarios.store", "sim.scenarios.locks", "sim.scenarios.cluste
 MAY_IMPORT: dict[str, set[str]] = {
     "errors": set(),
     "limits": set(),
+    "_lazy": set(),
     "_text": set(),
     "_native": {"keys"},  # the stubs name the key types
     "forks": set(),
@@ -54,8 +55,8 @@ MAY_IMPORT: dict[str, set[str]] = {
     "containers": set(),
     "keys": {"kernels", "containers"},
     "hashing": {"kernels", "keys"},
-    "placement": {"_text", "forks", "kernels", "containers", "keys", "hashing"},
-    "consensus": {"kernels"},
+    "placement": {"_lazy", "_text", "forks", "kernels", "containers", "keys", "hashing"},
+    "consensus": {"_lazy", "kernels"},
     "storage": {"kernels", "hashing", "consensus"},
     "locks": set(),
     "live": {"forks", "placement", "locks"},
@@ -106,10 +107,6 @@ OUTSIDE: dict[str, set[str]] = {
     "cli.cluster": {"numpy", "click", "rich", "matplotlib", "msgspec", "hiredis", "uvloop"},
     "cli": {"numpy", "click", "rich", "pyarrow", "matplotlib", "hiredis", "uvloop"},
 }
-#: Modules that import each other, if only in functions or for type checkers.  None may be added.
-CYCLES: list[tuple[str, str]] = [
-    ("placement", "bounded located movement plan points"),
-]
 #: Whoever may look into a core or a driver: they are its users, or its tests.
 KNOW_CORES = (
     "consensus/",
@@ -130,7 +127,6 @@ LONG: dict[str, int] = {
     "python/ringleader/consensus/quorum.py": 812,
     "python/ringleader/consensus/raft/core.py": 1301,
     "python/ringleader/consensus/raft/groups.py": 1093,
-    "python/ringleader/placement/partitions.py": 902,
     "pyx/log.pyx": 1337,
 }
 C_MAY_KNOW_PYTHON = re.compile(r"Python\.h|PyObject|numpy/")
@@ -218,14 +214,8 @@ def test_no_module_leads_back_to_itself() -> None:
     """So that whoever reads a module can read first what it needs."""
     modules = {module_of(path): path for path in SOURCES if path.suffix == ".py"}
     graph = {name: (imports(path) & modules.keys()) - {name} for name, path in modules.items()}
-    known = [
-        {f"ringleader.{package}.{name}" for name in names.split()} for package, names in CYCLES
-    ]
-    found = cycles(graph)
-    new = [sorted(cycle) for cycle in found if not any(cycle <= old for old in known)]
-    assert not new, f"these modules import each other: {new}"
-    gone = [sorted(old) for old in known if old not in found]
-    assert not gone, f"these cycles are smaller now, or gone: say so in CYCLES: {gone}"
+    found = [sorted(cycle) for cycle in cycles(graph)]
+    assert not found, f"these modules import each other: {found}"
 
 
 def looks_into_cores(tree: ast.AST) -> Iterator[int]:

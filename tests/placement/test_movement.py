@@ -364,7 +364,7 @@ def test_due_shares() -> None:
 def test_shares_that_are_summed_in_parts(monkeypatch: pytest.MonkeyPatch, policy: Any) -> None:
     a, b = fleet("abc"), fleet("abcd")
     arcs = tuple(b.stats(policy).arcs)
-    monkeypatch.setattr("ringleader.placement.movement._EXACT_ROWS", 7)
+    monkeypatch.setattr("ringleader.placement.ranges._EXACT_ROWS", 7)
     assert a.diff(b, policy).after == arcs
 
 

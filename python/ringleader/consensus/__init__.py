@@ -7,9 +7,10 @@ This package exports the cores and the names they share. Each core's settings an
 its own package. Imports are lazy: storage loads no core, and one core never loads the other.
 """
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import ringleader.kernels  # noqa: F401  selects the compiled or the source modules
+from ringleader._lazy import lazy_exports
 
 if TYPE_CHECKING:
     from ringleader.consensus.driver import Driver, Outcome, Recovered
@@ -60,17 +61,4 @@ __all__ = [
     "Snapshot",
 ]
 
-
-def __getattr__(name: str) -> Any:
-    from importlib import import_module
-
-    home = _HOMES.get(name)
-    if home is None:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    value = getattr(import_module(f"{__name__}.{home}"), name)
-    globals()[name] = value
-    return value
-
-
-def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})
+__getattr__, __dir__ = lazy_exports(globals(), _HOMES)

@@ -1,7 +1,8 @@
 """Locators decide which node owns a key. Each algorithm has its own module."""
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
+from ringleader._lazy import lazy_exports
 from ringleader.placement.locator import Locator
 from ringleader.placement.node import Node
 from ringleader.placement.owners import NO_NODE
@@ -103,17 +104,4 @@ __all__ = [
     "moved",
 ]
 
-
-def __getattr__(name: str) -> Any:
-    from importlib import import_module
-
-    home = _HOMES.get(name)
-    if home is None:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    value = getattr(import_module(f"{__name__}.{home}"), name)
-    globals()[name] = value
-    return value
-
-
-def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})
+__getattr__, __dir__ = lazy_exports(globals(), _HOMES)

@@ -15,8 +15,8 @@ from numpy.typing import NDArray
 from ringleader import kernels, limits
 from ringleader.errors import LimitError, SettingError
 from ringleader.placement.buckets import BucketLocator, Buckets, first_buckets
-from ringleader.placement.located import checked_int
 from ringleader.placement.node import Node
+from ringleader.placement.values import checked_int
 
 
 class AnchorHash(BucketLocator):

@@ -26,7 +26,7 @@ import math
 from collections.abc import Iterator, Sequence
 from fractions import Fraction
 from numbers import Real
-from typing import Any, cast
+from typing import Any, TypeGuard, cast
 
 import numpy as np
 from numpy.typing import NDArray
@@ -41,10 +41,8 @@ from ringleader.errors import (
 )
 from ringleader.keys import Key, KeyColumn, as_column, compute
 from ringleader.limits import BOUND_MAX
-from ringleader.placement.located import Located
-from ringleader.placement.locator import Locator
+from ringleader.placement.locator import Locator, TableLocator
 from ringleader.placement.node import Node
-from ringleader.placement.points import PointRing
 from ringleader.placement.values import decimal_as_float
 
 _SHARE_BITS = 62
@@ -149,6 +147,11 @@ def check_locator(locator: object) -> None:
         raise SettingTypeError(f"expected a locator, not {type(locator).__name__}")
 
 
+def _is_ring(locator: object) -> TypeGuard[TableLocator]:
+    """Return whether the locator is a ring of points, which the kernel can walk by itself."""
+    return isinstance(locator, kernels.ring.RingBase)
+
+
 def assign_bounded(
     locator: Locator,
     keys: KeyColumn,
@@ -193,7 +196,7 @@ def assign_bounded(
     """
     check_locator(locator)
     bound = checked_bound(c)
-    if isinstance(locator, PointRing):
+    if _is_ring(locator):
         table = locator.table
         table.check_wanted(1)
 
@@ -212,9 +215,11 @@ def assign_bounded(
     if getattr(locator, "int_keys", None) == "text":
         column = column.ints_as_text(0, len(column)) or column
     # Built-in locators accept a `Column`. Others get the caller's container.
-    given: Any = column if isinstance(locator, Located) else keys
+    given: Any = column if isinstance(locator, TableLocator) else keys
     hashes = hashing.xxh3_64_column(cast("KeyColumn", column), threads=threads)
-    nodes = bounded_nodes(locator.table, bound) if isinstance(locator, Located) else locator.nodes
+    nodes = (
+        bounded_nodes(locator.table, bound) if isinstance(locator, TableLocator) else locator.nodes
+    )
     room = _room(nodes, len(hashes), bound)
     owners = np.ascontiguousarray(locator.lookup(given, threads=threads), dtype=np.uint32)
     positions = {node.name: position for position, node in enumerate(nodes)}
@@ -238,7 +243,7 @@ def _room(nodes: Sequence[Node], count: int, c: Fraction) -> NDArray[np.uint64]:
 def walk(locator: Locator, key: Key, live: int) -> Iterator[str]:
     """Yield all nodes in the order of the key's walk, looking up a few at a time."""
     yield locator.get_node(key)
-    if isinstance(locator, Located):
+    if isinstance(locator, TableLocator):
         live = min(live, locator.table.live_count)
     seen, wanted = 1, 4
     while seen < live:
@@ -309,7 +314,7 @@ class BoundedLoads(kernels.bounded.LoadsBase):
         check_locator(locator)
         self._nodes_seen: tuple[Node, ...] = ()
         self._ring = locator
-        self._open(locator, isinstance(locator, Located))
+        self._open(locator, isinstance(locator, TableLocator))
 
     @property
     def c(self) -> Fraction:
@@ -330,7 +335,7 @@ class BoundedLoads(kernels.bounded.LoadsBase):
 
     def _follow(self, source: Any) -> None:
         """Switch to the nodes of `source`."""
-        nodes = bounded_nodes(source, self._c) if isinstance(self._ring, Located) else source
+        nodes = bounded_nodes(source, self._c) if isinstance(self._ring, TableLocator) else source
         shares, whole = shares_of(weights_of(nodes), self._c)
         before, old_names, _, present, loads = self._bound
         names = [node.name for node in nodes]
@@ -344,7 +349,7 @@ class BoundedLoads(kernels.bounded.LoadsBase):
                 slots[name] = len(names)
                 names.append(name)
             mapping.append(slots[name])
-        table = source if isinstance(self._ring, PointRing) else None
+        table = source if _is_ring(self._ring) else None
         self._bind(before, source, table, tuple(names), len(nodes), mapping, shares, whole)
 
     def _acquire_slowly(self, key: Key) -> str:

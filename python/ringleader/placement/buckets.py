@@ -27,6 +27,7 @@ from ringleader.placement.located import (
     position_of,
     swapped,
 )
+from ringleader.placement.locator import CopyMixin
 from ringleader.placement.node import Node, as_node, sorted_nodes
 
 Self = TypeVar("Self", bound="BucketLocator")
@@ -73,7 +74,7 @@ def first_buckets(nodes: tuple[Node, ...]) -> NDArray[np.uint32]:
     return of
 
 
-class BucketLocator(SampledLocator):
+class BucketLocator(CopyMixin, SampledLocator):
     """The methods that AnchorHash and MementoHash share."""
 
     __hash__: ClassVar[None]  # type: ignore[assignment]
@@ -299,12 +300,6 @@ class BucketLocator(SampledLocator):
             twin._now = self._now
             twin._publish(self.table)
         return twin
-
-    def __copy__(self: Self) -> Self:
-        return self.copy()
-
-    def __deepcopy__(self: Self, memo: dict[int, Any]) -> Self:
-        return self.copy()
 
     def to_bytes(self) -> bytes:
         """Save the whole state (docs/formats/saved.md). The bytes are the same on all platforms."""

@@ -26,9 +26,9 @@ from ringleader.errors import FormatError, SettingError, WeightError
 from ringleader.hashing import xxh64_column
 from ringleader.placement import saved
 from ringleader.placement.listed import ListedRing, in_order, whole_weight
-from ringleader.placement.located import checked_int
 from ringleader.placement.node import Node
 from ringleader.placement.ranges import Space
+from ringleader.placement.values import checked_int
 
 Self = TypeVar("Self", bound="EnvoyRing")
 

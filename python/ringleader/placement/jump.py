@@ -36,9 +36,11 @@ from ringleader.errors import (
 )
 from ringleader.hashing import resolve_hash
 from ringleader.placement import saved
-from ringleader.placement.located import PlacerLocator, checked_int, checked_names, heading
+from ringleader.placement.located import PlacerLocator, checked_names, heading
+from ringleader.placement.locator import CopyMixin
 from ringleader.placement.node import Node, as_node
 from ringleader.placement.stats import RingStats
+from ringleader.placement.values import checked_int
 
 Self = TypeVar("Self", bound="JumpHash")
 
@@ -169,7 +171,7 @@ def _checked_count(count: int) -> int:
     return count
 
 
-class JumpHash(PlacerLocator):
+class JumpHash(CopyMixin, PlacerLocator):
     """Jump consistent hash: maps keys evenly to numbered buckets, without a table.
 
         >>> jump = JumpHash(1000)
@@ -543,12 +545,6 @@ class JumpHash(PlacerLocator):
         twin._changing = forks.Lock()
         twin._publish(self.table)
         return twin
-
-    def __copy__(self: Self) -> Self:
-        return self.copy()
-
-    def __deepcopy__(self: Self, memo: dict[int, Any]) -> Self:
-        return self.copy()
 
     def to_bytes(self) -> bytes:
         """Save the settings and the nodes, with a checksum (docs/formats/saved.md)."""

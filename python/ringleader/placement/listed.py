@@ -16,9 +16,10 @@ from numpy.typing import NDArray
 from ringleader import forks, limits
 from ringleader.errors import FormatError, LimitError, WeightError
 from ringleader.placement import foreign, saved
-from ringleader.placement.located import checked_int, checked_names, found_position, heading, joined
+from ringleader.placement.located import checked_names, found_position, heading, joined
 from ringleader.placement.node import Node, as_node, sorted_nodes
 from ringleader.placement.points import PointRing
+from ringleader.placement.values import checked_int
 
 Self = TypeVar("Self", bound="ListedRing")
 

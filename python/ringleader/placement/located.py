@@ -1,8 +1,7 @@
-"""`Located`: the methods that all locators share."""
+"""`Located`: the base class of all locators."""
 
 from __future__ import annotations
 
-import operator
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -19,14 +18,15 @@ from ringleader.errors import (
     NodeNotFound,
     NodeTypeError,
     SettingError,
-    SettingTypeError,
     SpaceError,
 )
 from ringleader.keys import Column, Kernel, Key, KeyColumn, compute
+from ringleader.placement.locator import TableLocator
 from ringleader.placement.node import Node
 from ringleader.placement.owners import Library, Nulls, grouped, named, with_nulls
 from ringleader.placement.stats import SampledStats, ideal_shares
 from ringleader.placement.topology import Replicas, closeness
+from ringleader.placement.values import checked_int as checked_int
 
 if TYPE_CHECKING:
     from ringleader.placement.movement import Movement
@@ -65,8 +65,11 @@ class Placing(Protocol):
     ) -> None: ...
 
 
-class Located:
-    """Nodes sorted by name, and lookups of columns. Subclasses define `table`."""
+class Located(TableLocator):
+    """The base class of all locators: nodes sorted by name, and lookups of columns of keys.
+
+    Subclasses define `table`.
+    """
 
     if TYPE_CHECKING:
         _changing: forks.Lock
@@ -530,13 +533,6 @@ def heading(locator: object, names: Sequence[str]) -> str:
     if len(names) > 6:
         shown += ["...", repr(names[-1])]
     return f"{type(locator).__name__} of {len(names)} nodes [{', '.join(shown)}]"
-
-
-def checked_int(name: str, value: object) -> int:
-    """Check that the argument `name` is an int."""
-    if isinstance(value, bool) or not hasattr(value, "__index__"):
-        raise SettingTypeError(f"{name} must be an int, not {type(value).__name__}")
-    return operator.index(value)
 
 
 def joined(nodes: Iterable[Any], added: Iterable[Node]) -> tuple[Node, ...]:

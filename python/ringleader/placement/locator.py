@@ -1,16 +1,18 @@
-"""`Locator`: the methods that all placement algorithms have."""
+"""`Locator`: the methods that all placement algorithms have, and two small base classes."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar, runtime_checkable
 
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader.keys import Key, KeyColumn
+from ringleader.keys import Kernel, Key, KeyColumn
 from ringleader.placement.node import Node
 from ringleader.placement.topology import Replicas
+
+Self = TypeVar("Self", bound="CopyMixin")
 
 
 @runtime_checkable
@@ -61,3 +63,31 @@ class Locator(Protocol):
 
     def to_bytes(self) -> bytes:
         """Save the locator, with a version and a checksum. Equal on all platforms."""
+
+
+class TableLocator:
+    """Marks a locator that keeps its state in a `table`, as all subclasses of `Located` do.
+
+    Code that `Located` itself calls tests for this class. Testing for an attribute would also match
+    a user's locator whose `table` means something else.
+    """
+
+    if TYPE_CHECKING:
+
+        @property
+        def table(self) -> Any: ...
+        def _keyed(self, kernel: Kernel) -> Kernel: ...
+
+
+class CopyMixin:
+    """Makes `copy.copy` and `copy.deepcopy` call `copy()`, which shares the immutable tables."""
+
+    if TYPE_CHECKING:
+
+        def copy(self: Self) -> Self: ...
+
+    def __copy__(self: Self) -> Self:
+        return self.copy()
+
+    def __deepcopy__(self: Self, memo: dict[int, Any]) -> Self:
+        return self.copy()

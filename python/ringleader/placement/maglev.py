@@ -35,12 +35,13 @@ from ringleader.errors import (
 )
 from ringleader.hashing import resolve_hash
 from ringleader.placement import saved
-from ringleader.placement.located import check_owners_only, checked_int
+from ringleader.placement.located import check_owners_only
 from ringleader.placement.members import MemberPlacer
 from ringleader.placement.node import Node
-from ringleader.placement.ranges import Ranges, Space
-from ringleader.placement.stats import CIRCLE, RingStats
+from ringleader.placement.ranges import CIRCLE, Ranges, Space
+from ringleader.placement.stats import RingStats
 from ringleader.placement.topology import Replicas
+from ringleader.placement.values import checked_int
 
 Self = TypeVar("Self", bound="Maglev")
 

@@ -17,12 +17,13 @@ from ringleader.placement.located import (
     joined,
     swapped,
 )
+from ringleader.placement.locator import CopyMixin
 from ringleader.placement.node import Node, as_node, sorted_nodes
 
 Self = TypeVar("Self", bound="MemberPlacer")
 
 
-class MemberPlacer(PlacerLocator):
+class MemberPlacer(CopyMixin, PlacerLocator):
     """A locator that depends only on its nodes and settings, not on their order or history.
 
     Each change builds a new state and publishes it in one assignment. Subclasses define how to
@@ -161,9 +162,3 @@ class MemberPlacer(PlacerLocator):
         twin._changing = forks.Lock()
         twin._publish(self.table)
         return twin
-
-    def __copy__(self: Self) -> Self:
-        return self.copy()
-
-    def __deepcopy__(self: Self, memo: dict[int, Any]) -> Self:
-        return self.copy()

@@ -13,8 +13,8 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from operator import add, index
-from typing import TYPE_CHECKING, Any
+from operator import index
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -25,51 +25,21 @@ from ringleader.forks import cached_property
 from ringleader.keys import KeyColumn, as_column
 from ringleader.placement.locator import Locator
 from ringleader.placement.node import Node
-from ringleader.placement.ranges import Ranges, Space
+from ringleader.placement.plan import Plan, make_plan
+from ringleader.placement.ranges import (
+    CIRCLE,
+    Ranges,
+    Rows,
+    Space,
+    exact_sums,
+    held_by,
+    joined,
+    lengths_of,
+)
 from ringleader.placement.topology import Replicas
 
-if TYPE_CHECKING:
-    from ringleader.placement.plan import Plan
-
-CIRCLE = 1 << 64
 #: For the kernel: the zone of a down node, and the source of a piece that only down nodes hold.
 _NOWHERE = 2**32 - 1
-#: Sums of 32-bit halves stay exact in a float64 up to this many rows.
-_EXACT_ROWS = 2**20
-
-
-# --- sums of lengths ------------------------------------------------------------------------------
-
-
-def lengths_of(starts: NDArray[np.uint64], ends: NDArray[np.uint64]) -> NDArray[np.uint64]:
-    """ends - starts modulo 2**64: the whole circle (start == end) has 0."""
-    return ends - starts
-
-
-def exact_sums(
-    index: NDArray[Any], lengths: NDArray[np.uint64], whole: NDArray[np.bool_], size: int
-) -> list[int]:
-    """The sum of the lengths of each index 0 ... size-1; whole[i]: row i is the whole circle."""
-    sums = [0] * size
-    for at in range(0, len(lengths), _EXACT_ROWS):
-        part, rows = index[at : at + _EXACT_ROWS], lengths[at : at + _EXACT_ROWS]
-        high = np.bincount(part, (rows >> np.uint64(32)).astype(np.float64), size)
-        low = np.bincount(part, (rows & np.uint64(0xFFFFFFFF)).astype(np.float64), size)
-        halves = zip(sums, high.tolist(), low.tolist(), strict=True)
-        sums = [before + (int(upper) << 32) + int(lower) for before, upper, lower in halves]
-    for number in index[whole].tolist():
-        sums[number] += CIRCLE
-    return sums
-
-
-def held_by(ranges: Ranges, ids: NDArray[np.uint32], size: int) -> list[int]:
-    """The length that each node holds, counting all replicas."""
-    ends, held = ranges.ends, [0] * size
-    for at in range(0, len(ends), _EXACT_ROWS):  # in parts: a ring can have 2**26 ranges
-        lengths = np.diff(ends[at : at + _EXACT_ROWS], prepend=ends[at - 1])
-        for owners in ranges.owners[at : at + _EXACT_ROWS].T:
-            held = list(map(add, held, exact_sums(ids[owners], lengths, lengths == 0, size)))
-    return held
 
 
 def due_shares(nodes: Sequence[Node], policy: Replicas | None) -> dict[str, float]:
@@ -529,8 +499,6 @@ class Movement:
 
         See `ringleader.placement.Plan`, and `make_plan` there, for arguments and errors.
         """
-        from ringleader.placement.plan import make_plan
-
         return make_plan(
             self,
             max_concurrent_per_node=max_concurrent_per_node,
@@ -564,34 +532,3 @@ def _places(
     ]
     dc_numbers = [dcs.setdefault(node.dc, len(dcs)) for node in nodes]
     return np.array(zone_numbers, dtype=np.uint32), np.array(dc_numbers, dtype=np.uint32)
-
-
-Rows = tuple[NDArray[np.uint64], NDArray[np.uint64], NDArray[np.uint32], NDArray[np.uint32]]
-
-
-def joined(starts: Any, ends: Any, sources: Any, targets: Any) -> Rows:
-    """Merge adjacent rows with the same source and target, and sort by (end, target).
-    Rows of one pair must not overlap."""
-    if len(starts) == 0:
-        return starts, ends, sources, targets
-    order = np.lexsort((ends, targets, sources))
-    starts, ends = starts[order], ends[order]
-    sources, targets = sources[order], targets[order]
-    # The rows of a pair form a run, sorted by end. The circle wraps, so the last row of a run
-    # precedes its first.
-    heads = np.ones(len(starts), dtype=bool)
-    heads[1:] = (sources[1:] != sources[:-1]) | (targets[1:] != targets[:-1])
-    begins = heads.copy()
-    begins[1:] |= starts[1:] != ends[:-1]
-    at = np.flatnonzero(begins)
-    starts, sources, targets = starts[at], sources[at], targets[at]
-    ends = ends[np.append(at[1:], len(begins)) - 1]
-    first = np.flatnonzero(heads[at])
-    last = np.append(first[1:], len(at)) - 1
-    around = (starts[first] == ends[last]) & (first != last)
-    starts[first[around]] = starts[last[around]]
-    kept = np.ones(len(at), dtype=bool)
-    kept[last[around]] = False
-    at = np.flatnonzero(kept)
-    at = at[np.lexsort((targets[at], ends[at]))]
-    return starts[at], ends[at], sources[at], targets[at]

@@ -33,10 +33,11 @@ from ringleader import kernels, limits
 from ringleader.errors import FormatError, LimitError, SettingError, VersionError, WeightError
 from ringleader.hashing import resolve_hash
 from ringleader.placement import saved
-from ringleader.placement.located import checked_int
 from ringleader.placement.members import MemberPlacer
 from ringleader.placement.node import Node
-from ringleader.placement.stats import CIRCLE, RingStats
+from ringleader.placement.ranges import CIRCLE
+from ringleader.placement.stats import RingStats
+from ringleader.placement.values import checked_int
 
 Self = TypeVar("Self", bound="MultiProbe")
 

@@ -27,39 +27,41 @@ from __future__ import annotations
 
 import math
 import operator
-import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
-from numbers import Real
 from typing import Any, ClassVar, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader import forks, kernels, limits
+from ringleader import forks, kernels
 from ringleader.errors import (
     EmptyRingError,
-    FormatError,
-    LimitError,
     NodeTypeError,
     SettingError,
-    SettingTypeError,
     TooFewNodes,
-    VersionError,
 )
 from ringleader.hashing import hash_column, resolve_hash
 from ringleader.keys import Key, KeyColumn
 from ringleader.placement import partition_plan, saved
 from ringleader.placement.located import (
     PlacerLocator,
-    checked_int,
     checked_names,
     found_position,
     heading,
     swapped,
 )
+from ringleader.placement.locator import CopyMixin
 from ringleader.placement.node import Node, as_node, sorted_nodes
+from ringleader.placement.partition_format import read_table, write_table
 from ringleader.placement.partition_plan import Topology
+from ringleader.placement.partition_settings import (
+    checked_now,
+    checked_overload,
+    checked_power,
+    checked_replicas,
+    checked_seconds,
+)
 from ringleader.placement.partition_table import (
     NO_NODE,
     Built,
@@ -79,16 +81,11 @@ from ringleader.placement.partition_table import (
 from ringleader.placement.ranges import Ranges, Space
 from ringleader.placement.stats import RingStats
 from ringleader.placement.topology import Replicas
-from ringleader.placement.values import decimal_as_float
+from ringleader.placement.values import checked_int
 
 __all__ = ["NO_NODE", "Moves", "PartitionStats", "Partitions", "Rebalance"]
 
 KIND = 14
-PLACEMENT_VERSION = 1
-
-_SETTINGS = "HBBddIQ"
-_BUILT = "ddB"
-_HAS_TABLE, _HAS_STAGED = 1, 2
 
 Self = TypeVar("Self", bound="Partitions")
 
@@ -117,7 +114,7 @@ class PartitionStats(RingStats):
         )
 
 
-class Partitions(PlacerLocator):
+class Partitions(CopyMixin, PlacerLocator):
     """A table of 2**power partitions with `replicas` nodes each: `partitions[key]` is the primary.
 
     Args:
@@ -168,12 +165,12 @@ class Partitions(PlacerLocator):
         overload: float = 0.0,
         min_move_seconds: int = 3600,
     ) -> None:
-        power = _checked_power(power)
+        power = checked_power(power)
         staged = Staged(
             sorted_nodes(nodes),
-            _checked_replicas(replicas, power),
-            _checked_overload(overload),
-            _checked_seconds("min_move_seconds", min_move_seconds),
+            checked_replicas(replicas, power),
+            checked_overload(overload),
+            checked_seconds("min_move_seconds", min_move_seconds),
         )
         self._kernel_hash = resolve_hash(hash, seed)
         self._settings = (hash, operator.index(seed))
@@ -531,7 +528,7 @@ class Partitions(PlacerLocator):
         Raises:
             SettingError, SettingTypeError, LimitError: as the class.
         """
-        checked = _checked_replicas(replicas, self._power)
+        checked = checked_replicas(replicas, self._power)
         with self._changing:
             self._staged = replace(self._staged, replicas=checked)
 
@@ -541,7 +538,7 @@ class Partitions(PlacerLocator):
         Raises:
             SettingError, SettingTypeError: as the class.
         """
-        checked = _checked_overload(overload)
+        checked = checked_overload(overload)
         with self._changing:
             self._staged = replace(self._staged, overload=checked)
 
@@ -551,7 +548,7 @@ class Partitions(PlacerLocator):
         Raises:
             SettingError, SettingTypeError: as the class.
         """
-        checked = _checked_seconds("min_move_seconds", seconds)
+        checked = checked_seconds("min_move_seconds", seconds)
         with self._changing:
             self._staged = replace(self._staged, min_move_seconds=checked)
 
@@ -585,7 +582,7 @@ class Partitions(PlacerLocator):
             EmptyRingError: there are no nodes at all.
             SettingError, SettingTypeError: `now` is invalid.
         """
-        second = _checked_now(now)
+        second = checked_now(now)
         with self._changing:
             return self._rebalance(self._staged, second, bool(ignore_age))
 
@@ -608,7 +605,7 @@ class Partitions(PlacerLocator):
         Raises:
             Everything that `add_node`, `remove_node`, `set_weight` and `rebalance` raise.
         """
-        second = _checked_now(now)
+        second = checked_now(now)
         added = sorted_nodes(add)
         if isinstance(remove, str):
             raise NodeTypeError(f"remove is one str; pass a list of names, such as [{remove!r}]")
@@ -632,14 +629,14 @@ class Partitions(PlacerLocator):
             SettingTypeError: `power` is not an int.
             LimitError: the table would have too many cells.
         """
-        power = _checked_power(power)
+        power = checked_power(power)
         with self._changing:
             if power < self._power:
                 raise SettingError(
                     f"power={power}, but there are 2**{self._power} partitions, and they cannot "
                     "be joined; make a new table"
                 )
-            _checked_replicas(self._staged.replicas, power)
+            checked_replicas(self._staged.replicas, power)
             times = 1 << (power - self._power)
             built = self._built
             self._power = power
@@ -705,36 +702,11 @@ class Partitions(PlacerLocator):
         twin._changing = forks.Lock()
         return twin
 
-    __copy__ = copy
-
-    def __deepcopy__(self: Self, memo: dict[int, Any]) -> Self:
-        return self.copy()
-
     def to_bytes(self) -> bytes:
         """Save the table, its history and staged changes (docs/formats/saved.md)."""
         with self._changing:
             built, staged = self._built, self._staged
-        body = saved.Writer()
-        has_staged = built is None or built.nodes != staged.nodes
-        body.put(
-            _SETTINGS,
-            PLACEMENT_VERSION,
-            self._power,
-            (built is not None) * _HAS_TABLE + has_staged * _HAS_STAGED,
-            staged.replicas,
-            staged.overload,
-            staged.min_move_seconds,
-            0 if built is None else built.version,
-        )
-        body.hash(*self._settings)
-        if built is not None:
-            body.put(_BUILT, built.replicas, built.overload, len(built.cells))
-            body.nodes(built.nodes)
-            body.array(built.cells.astype(_cell_dtype(len(built.nodes))))
-            body.array(built.moved_at)
-        if has_staged:
-            body.nodes(staged.nodes)
-        return saved.frame(KIND, body)
+        return saved.frame(KIND, write_table(self._power, self._settings, staged, built))
 
     @classmethod
     def from_bytes(cls: type[Self], data: bytes | bytearray | memoryview) -> Self:
@@ -745,7 +717,7 @@ class Partitions(PlacerLocator):
             VersionError: they were written by a newer version.
             FormatTypeError: `data` is not bytes.
         """
-        power, settings, staged, built = saved.unframe(data, KIND, _read)
+        power, settings, staged, built = saved.unframe(data, KIND, read_table)
         twin = cls(
             power,
             staged.replicas,
@@ -758,131 +730,3 @@ class Partitions(PlacerLocator):
         if built is not None:
             twin._adopt(built)
         return twin
-
-
-# --- checks -------------------------------------------------------------------------------------
-
-
-def _checked_power(power: object) -> int:
-    value = checked_int("power", power)
-    if not 0 <= value <= limits.PARTITION_POWER_MAX:
-        raise SettingError(f"power={value} is not in 0 ... {limits.PARTITION_POWER_MAX}")
-    return value
-
-
-def _checked_real(name: str, value: object) -> float:
-    value = decimal_as_float(value)
-    if isinstance(value, bool) or not isinstance(value, Real):
-        raise SettingTypeError(f"{name} must be a number, not {type(value).__name__}")
-    try:
-        number = float(value)
-    except OverflowError:
-        number = math.inf
-    if not math.isfinite(number):
-        raise SettingError(f"{name}={number} is not finite")
-    return number + 0.0
-
-
-def _checked_replicas(replicas: object, power: int) -> float:
-    value = _checked_real("replicas", replicas)
-    if not 1 <= value <= limits.PARTITION_REPLICAS_MAX:
-        raise SettingError(f"replicas={value:g} is not in 1 ... {limits.PARTITION_REPLICAS_MAX}")
-    if math.ceil(value) << power > limits.PARTITION_CELLS_MAX:
-        raise LimitError(
-            f"2**{power} partitions with {value:g} replicas are more than the "
-            f"{limits.PARTITION_CELLS_MAX} cells that a table may have; lower power"
-        )
-    return value
-
-
-def _checked_overload(overload: object) -> float:
-    value = _checked_real("overload", overload)
-    if value < 0:
-        raise SettingError(f"overload={value:g} is negative; 0.1 is ten percent")
-    return value
-
-
-def _checked_seconds(name: str, seconds: object) -> int:
-    value = checked_int(name, seconds)
-    if not 0 <= value <= limits.PARTITION_SECONDS_MAX:
-        raise SettingError(f"{name}={value} is not in 0 ... {limits.PARTITION_SECONDS_MAX}")
-    return value
-
-
-def _checked_now(now: object) -> int:
-    value = math.floor(_checked_real("now", time.time() if now is None else now))
-    if not 1 <= value <= limits.PARTITION_SECONDS_MAX:
-        raise SettingError(f"now={value} is not in 1 ... {limits.PARTITION_SECONDS_MAX} seconds")
-    return value
-
-
-# --- bytes --------------------------------------------------------------------------------------
-
-
-def _cell_dtype(node_count: int) -> type[np.uint16] | type[np.uint32]:
-    return np.uint16 if node_count < 2**16 - 1 else np.uint32
-
-
-def _read(
-    reader: saved.Reader,
-) -> tuple[int, tuple[str, int], Staged, Built | None]:
-    placement, power, flags, replicas, overload, seconds, version = reader.take(_SETTINGS)
-    if placement > PLACEMENT_VERSION:
-        raise VersionError(
-            f"the saved table of partitions uses placement version {placement}; this ringleader "
-            f"knows {PLACEMENT_VERSION}: upgrade it"
-        )
-    if placement != PLACEMENT_VERSION or flags not in {_HAS_TABLE, _HAS_STAGED, 3}:
-        raise FormatError(f"placement version {placement}, flags {flags} are unknown")
-    settings = reader.hash()
-    _checked_power(power)
-    _checked_replicas(replicas, power)
-    _checked_overload(overload)
-    kernel_hash = resolve_hash(*settings)
-    built = _read_built(reader, kernel_hash, power, version) if flags & _HAS_TABLE else None
-    if built is None and version:
-        raise FormatError(f"the saved table has version {version}, but no cells")
-    nodes = () if built is None else built.nodes
-    if flags & _HAS_STAGED:
-        staged_nodes = reader.nodes()
-        if built is not None and staged_nodes == nodes:
-            raise FormatError("the saved table has its nodes twice")
-        nodes = staged_nodes
-    return power, settings, Staged(nodes, replicas + 0.0, overload + 0.0, seconds), built
-
-
-def _read_built(
-    reader: saved.Reader, kernel_hash: tuple[int, int, int], power: int, version: int
-) -> Built:
-    replicas, overload, rows = reader.take(_BUILT)
-    _checked_replicas(replicas, power)
-    _checked_overload(overload)
-    if not 1 <= version < 2**63:  # later rebalances cannot overflow the u64
-        raise FormatError(f"the saved table of partitions has version {version}")
-    parts = 1 << power
-    nodes = reader.nodes()
-    if not any(node.weight > 0 for node in nodes):
-        raise FormatError("none of the saved table's nodes has a positive weight")
-    if len(nodes) > limits.PARTITION_NODES_MAX:
-        raise LimitError(f"the saved table has {len(nodes)} nodes")
-    if not math.floor(replicas) <= rows <= math.ceil(replicas):
-        raise FormatError(f"the saved table has {rows} rows for {replicas:g} replicas")
-    dtype = _cell_dtype(len(nodes))
-    stored = reader.array(dtype, rows * parts).reshape(rows, parts)
-    cells = stored.astype(np.uint32)
-    if dtype is np.uint16:
-        cells[stored == 2**16 - 1] = NO_NODE
-    moved_at = reader.array(np.uint32, parts)
-    absent = cells == NO_NODE
-    if absent[:-1].any() or absent[-1].all() or (absent.any() and replicas == rows):
-        raise FormatError("a partition of the saved table lacks a replica")
-    if (cells[~absent] >= len(nodes)).any():
-        partition = int(np.nonzero((cells >= len(nodes)) & ~absent)[1][0])
-        raise FormatError(f"partition {partition} of the saved table is on an unknown node")
-    ordered = np.sort(cells, axis=0)
-    twice = (ordered[1:] == ordered[:-1]).any(axis=0)
-    if twice.any():
-        partition = int(np.flatnonzero(twice)[0])
-        raise FormatError(f"partition {partition} of the saved table is twice on one node")
-    topology = Topology(nodes)
-    return built_of(kernel_hash, topology, replicas + 0.0, overload + 0.0, cells, moved_at, version)

@@ -22,7 +22,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from itertools import pairwise
-from typing import Any
+from typing import Any, Protocol
 
 import numpy as np
 from numpy.typing import NDArray
@@ -30,12 +30,31 @@ from numpy.typing import NDArray
 from ringleader import kernels, limits
 from ringleader.errors import SettingError, SettingTypeError
 from ringleader.forks import cached_property
-from ringleader.placement.located import checked_int
-from ringleader.placement.movement import CIRCLE, Movement, exact_sums, joined, lengths_of
-from ringleader.placement.values import decimal_as_float
+from ringleader.placement.node import Node
+from ringleader.placement.ranges import CIRCLE, exact_sums, joined, lengths_of
+from ringleader.placement.values import checked_int, decimal_as_float
 
 FORMAT = "ringleader movement plan"
 VERSION = 1
+
+
+class MovedPieces(Protocol):
+    """The attributes of a `Movement` that the planner reads. `Movement` describes each."""
+
+    nodes: tuple[Node, ...]
+    names: tuple[str, ...]
+    piece_starts: NDArray[np.uint64]
+    piece_ends: NDArray[np.uint64]
+    add_pieces: NDArray[np.uint32]
+    add_sources: NDArray[np.uint32]
+    add_targets: NDArray[np.uint32]
+    drop_pieces: NDArray[np.uint32]
+    drop_nodes: NDArray[np.uint32]
+
+    @property
+    def before(self) -> tuple[int, ...]: ...
+    @property
+    def outgoing(self) -> tuple[int, ...]: ...
 
 
 @dataclass(frozen=True, eq=False)
@@ -124,7 +143,7 @@ class Plan:
         settings: the arguments of `Movement.plan`.
     """
 
-    movement: Movement
+    movement: Any  # a `Movement`, whose module imports this one
     steps: tuple[Step, ...]
     bytes: int | None
     seconds: float | None
@@ -255,7 +274,7 @@ def _bytes(name: str, value: object, least: int) -> int:
     return amount
 
 
-def _densities(movement: Movement, given: object) -> list[int] | None:
+def _densities(movement: MovedPieces, given: object) -> list[int] | None:
     """Bytes per 2**64 hashes on each source node."""
     if given is None:
         return None
@@ -281,7 +300,7 @@ def _densities(movement: Movement, given: object) -> list[int] | None:
     return densities
 
 
-def _links(movement: Movement, given: object) -> dict[tuple[str, str], float]:
+def _links(movement: MovedPieces, given: object) -> dict[tuple[str, str], float]:
     if given is None:
         return {}
     if not isinstance(given, Mapping):
@@ -310,7 +329,7 @@ def _links(movement: Movement, given: object) -> dict[tuple[str, str], float]:
 
 
 def make_plan(
-    movement: Movement,
+    movement: MovedPieces,
     *,
     max_concurrent_per_node: int = 1,
     max_bytes_per_s: float | None = None,
@@ -437,14 +456,14 @@ def make_plan(
 
 
 def _lengths(
-    movement: Movement, index: NDArray[Any], pieces: NDArray[np.uint32], size: int
+    movement: MovedPieces, index: NDArray[Any], pieces: NDArray[np.uint32], size: int
 ) -> list[int]:
     lengths = lengths_of(movement.piece_starts, movement.piece_ends)
     return exact_sums(index, lengths[pieces], (lengths == 0)[pieces], size)
 
 
 def _transfers(
-    movement: Movement, densities: list[int] | None, piece_max: int | None
+    movement: MovedPieces, densities: list[int] | None, piece_max: int | None
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64]]:
     """The number of each added replica's transfer, and each transfer's source and target."""
     size = len(movement.nodes)
@@ -471,7 +490,7 @@ Group = tuple[NDArray[np.uint64], NDArray[np.uint64]]
 
 
 def _ranges_by(
-    movement: Movement, pieces: NDArray[np.uint32], first: NDArray[Any], second: NDArray[Any]
+    movement: MovedPieces, pieces: NDArray[np.uint32], first: NDArray[Any], second: NDArray[Any]
 ) -> list[Group]:
     """The joined ranges (starts, ends) of the pieces with each pair of numbers, sorted by pair."""
     starts, ends, first, second = joined(
@@ -492,7 +511,7 @@ def _ranges_by(
 
 
 def _drops(
-    movement: Movement, transfer_of: NDArray[np.int64], steps: NDArray[np.uint32]
+    movement: MovedPieces, transfer_of: NDArray[np.int64], steps: NDArray[np.uint32]
 ) -> list[list[Drop]]:
     """The drops of each step. A range is dropped in the step in which its last copy arrives."""
     if len(movement.drop_pieces) == 0:
@@ -516,7 +535,7 @@ class _Lanes:
 
     def __init__(
         self,
-        movement: Movement,
+        movement: MovedPieces,
         sources: NDArray[np.int64],
         targets: NDArray[np.int64],
         links: Mapping[tuple[str, str], float],

@@ -15,6 +15,7 @@ from ringleader.errors import KeyTypeError, PolicyError
 from ringleader.keys import Column, Kernel, Key, KeyColumn
 from ringleader.limits import BLOCK_KEYS
 from ringleader.placement.located import Located
+from ringleader.placement.locator import CopyMixin
 from ringleader.placement.node import Node
 from ringleader.placement.owners import Nulls
 from ringleader.placement.ranges import Ranges, Space
@@ -25,7 +26,7 @@ Self = TypeVar("Self", bound="PointRing")
 _ONE = 1  # compared by identity, as True and 1.0 are refused
 
 
-class PointRing(Located, kernels.ring.RingBase):
+class PointRing(CopyMixin, Located, kernels.ring.RingBase):
     """A ring of points. A key belongs to the node of the first token >= its hash.
 
     Any number of threads may look up keys while another thread changes the ring. Lookups never
@@ -168,9 +169,3 @@ class PointRing(Located, kernels.ring.RingBase):
             ranges = self.ranges(policy)
             return RingStats.of_replicas(ranges, weights, table.counts(), policy)
         return RingStats.of(table.names, weights, table.counts(), table.arcs())
-
-    def __copy__(self: Self) -> Self:
-        return self.copy()
-
-    def __deepcopy__(self: Self, memo: dict[int, Any]) -> Self:
-        return self.copy()

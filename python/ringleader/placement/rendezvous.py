@@ -31,7 +31,6 @@ from ringleader.hashing import resolve_hash
 from ringleader.placement import foreign, saved
 from ringleader.placement.located import (
     SampledLocator,
-    checked_int,
     checked_names,
     found_position,
     heading,
@@ -39,7 +38,9 @@ from ringleader.placement.located import (
     position_of,
     swapped,
 )
+from ringleader.placement.locator import CopyMixin
 from ringleader.placement.node import Node, as_node, sorted_nodes
+from ringleader.placement.values import checked_int
 
 Self = TypeVar("Self", bound="Rendezvous")
 
@@ -84,7 +85,7 @@ class Tables(NamedTuple):
     leaf_start: int
 
 
-class Rendezvous(SampledLocator):
+class Rendezvous(CopyMixin, SampledLocator):
     """Rendezvous hashing: each node gets a score for the key, and the highest score owns it.
 
         >>> Rendezvous({"cache-1": 1, "cache-2": 2})["user:42"]
@@ -360,12 +361,6 @@ class Rendezvous(SampledLocator):
             twin._salts = self._salts
             twin._publish(self.table)
         return twin
-
-    def __copy__(self: Self) -> Self:
-        return self.copy()
-
-    def __deepcopy__(self: Self, memo: dict[int, Any]) -> Self:
-        return self.copy()
 
     def to_bytes(self) -> bytes:
         """Save the settings and the nodes, with a checksum (docs/formats/saved.md)."""

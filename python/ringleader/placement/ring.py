@@ -35,7 +35,6 @@ from ringleader.errors import (
 from ringleader.hashing import resolve_hash
 from ringleader.placement import balanced, saved
 from ringleader.placement.located import (
-    checked_int,
     checked_names,
     found_position,
     heading,
@@ -47,6 +46,7 @@ from ringleader.placement.node import Node, as_node, sorted_nodes
 from ringleader.placement.points import PointRing
 from ringleader.placement.ranges import Space
 from ringleader.placement.topology import Replicas
+from ringleader.placement.values import checked_int
 
 #: How a ring's points get their tokens.
 PLACEMENTS = ("hashed", "balanced")

@@ -46,6 +46,7 @@ from ringleader.placement.located import (
     position_of,
     swapped,
 )
+from ringleader.placement.locator import CopyMixin
 from ringleader.placement.node import Node, as_node, sorted_nodes
 from ringleader.placement.ranges import Ranges, Space
 from ringleader.placement.slot_replies import cluster_ranges
@@ -68,7 +69,7 @@ NOBODY = 2**16 - 1
 _UNCHOSEN = foreign.IntKeys(None)
 
 
-class RedisSlots(PlacerLocator):
+class RedisSlots(CopyMixin, PlacerLocator):
     """Maps keys to the nodes of a Redis Cluster.
 
     Args:
@@ -411,12 +412,6 @@ class RedisSlots(PlacerLocator):
             twin._owners = self._owners
             twin._publish(self.table)
         return twin
-
-    def __copy__(self: Self) -> Self:
-        return self.copy()
-
-    def __deepcopy__(self: Self, memo: dict[int, Any]) -> Self:
-        return self.copy()
 
     def to_bytes(self) -> bytes:
         """Save the nodes and runs of slots, with a checksum (docs/formats/saved.md)."""

@@ -8,10 +8,8 @@ from typing import ClassVar
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader.placement.ranges import Ranges
+from ringleader.placement.ranges import CIRCLE, Ranges
 from ringleader.placement.topology import Replicas
-
-CIRCLE = 1 << 64
 
 
 class Loads:

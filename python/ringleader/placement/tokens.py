@@ -31,7 +31,6 @@ from ringleader.errors import (
 from ringleader.keys import Key, KeyColumn, key_bytes
 from ringleader.placement import saved
 from ringleader.placement.located import (
-    checked_int,
     checked_names,
     found_position,
     heading,
@@ -44,6 +43,7 @@ from ringleader.placement.points import PointRing
 from ringleader.placement.ranges import Space
 from ringleader.placement.ring import points_of
 from ringleader.placement.topology import Replicas
+from ringleader.placement.values import checked_int
 
 Self = TypeVar("Self", bound="TokenRing")
 

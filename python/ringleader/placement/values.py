@@ -1,11 +1,14 @@
-"""Values in nodes, policies and settings: read-only dicts, and decimal numbers."""
+"""Values in nodes, policies and settings: read-only dicts, integers and decimal numbers."""
 
 from __future__ import annotations
 
 import math
+import operator
 from collections.abc import Mapping
 from decimal import Decimal
 from typing import Any, NoReturn, TypeVar
+
+from ringleader.errors import SettingTypeError
 
 Value = TypeVar("Value")
 
@@ -40,3 +43,10 @@ def decimal_as_float(value: object) -> object:
     if isinstance(value, Decimal):
         return math.nan if value.is_nan() else float(value)
     return value
+
+
+def checked_int(name: str, value: object) -> int:
+    """Return `value` as an int, or raise a `SettingTypeError` that names the argument `name`."""
+    if isinstance(value, bool) or not hasattr(value, "__index__"):
+        raise SettingTypeError(f"{name} must be an int, not {type(value).__name__}")
+    return operator.index(value)

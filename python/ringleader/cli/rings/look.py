@@ -16,7 +16,8 @@ from ringleader.cli.tables import Load
 from ringleader.cli.words import PATH
 from ringleader.errors import EmptyRingError, SettingError
 from ringleader.placement import HashRing, Replicas, load_ring
-from ringleader.placement.movement import CIRCLE, due_shares, held_by
+from ringleader.placement.movement import due_shares
+from ringleader.placement.ranges import CIRCLE, held_by
 
 #: Columns of the histogram's longest bar.
 BAR_COLUMNS = 40

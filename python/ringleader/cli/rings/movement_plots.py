@@ -32,7 +32,7 @@ from ringleader.cli.progress import working
 from ringleader.cli.rings.shared import percent
 from ringleader.cli.tables import Load
 from ringleader.placement import Movement, Ranges
-from ringleader.placement.movement import CIRCLE
+from ringleader.placement.ranges import CIRCLE
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

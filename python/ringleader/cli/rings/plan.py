@@ -16,7 +16,7 @@ from ringleader.cli.rings.shared import parsed_policy, percent, policy_options
 from ringleader.cli.words import PATH
 from ringleader.errors import OutputExists, SettingError
 from ringleader.placement import Movement, Plan, load_locator
-from ringleader.placement.movement import CIRCLE
+from ringleader.placement.ranges import CIRCLE
 
 if TYPE_CHECKING:
     from rich.console import Console
