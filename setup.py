@@ -3,7 +3,7 @@
 Everything static lives in pyproject.toml.  Three switches are read from the environment:
 
     RINGLEADER_BUILD    release (default) | unoptimized | debug | trace | sanitize
-    RINGLEADER_PURE=1   compile nothing: the plain-Python twins need no compiler
+    RINGLEADER_PURE=1   compile nothing: the reference implementations need no compiler
     RINGLEADER_CACHE    a folder in which builds of the same sources share generated C and objects
 
 `python setup.py build_ext --inplace` compiles what changed, and only that.

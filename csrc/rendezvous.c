@@ -351,7 +351,7 @@ RL_INLINE int before(contest a, contest b) {
     return a.entry > b.entry;
 }
 
-/* Sink what stands at the root of a heap whose root is the last in order; draws are made anew
+/* Sink what stands at the root of a heap whose root is the last in order; draws are recomputed
  * rather than stored. */
 static void sink(const rl_rendezvous *state, uint64_t hash, uint32_t *heap, size_t size,
                  size_t at) {

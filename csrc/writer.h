@@ -4,7 +4,7 @@
  * Finished jobs can be collected at any time. A file descriptor is readable while there are any,
  * so an event loop can watch it.
  *
- * On Windows, rl_writer_new() fails with ENOSYS, and the Python twin is used. */
+ * On Windows, rl_writer_new() fails with ENOSYS, and the reference implementation is used. */
 #ifndef RL_WRITER_H
 #define RL_WRITER_H
 

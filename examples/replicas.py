@@ -17,8 +17,8 @@ print(f"without {replicas[0]}, {survivors['order:1001']} takes over")
 # The load of a dead node is spread over all others, not pushed onto one neighbour.
 keys = [f"order:{number}" for number in range(60_000)]
 orphans = [key for key in keys if ring[key] == replicas[0]]
-heirs = Counter(survivors[key] for key in orphans)
-for name, count in sorted(heirs.items()):
+new_owners = Counter(survivors[key] for key in orphans)
+for name, count in sorted(new_owners.items()):
     print(f"{name} inherits {count / len(orphans):.0%}")
 
 # For a whole column: one row for each key, one column for each replica.

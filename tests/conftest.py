@@ -48,7 +48,7 @@ if not SOAK:
     # on which tests the worker ran before. It has no setting for this, so its version is pinned.
     providers._get_local_constants = lambda: providers._local_constants
 
-# The twins hash the same points and keys again for each ring, and slowly.
+# The reference implementations hash the same points and keys again for each ring, and slowly.
 HASHES = ["_xxh3", "_xxh64", "_murmur3_x64_128", "_murmur3_x86_32", "_cassandra", "_siphash13"]
 for pure in (*HASHES, "_md5", "_crc_reflected", "_crc16_xmodem"):
     setattr(hashing, pure, lru_cache(2**16, typed=True)(getattr(hashing, pure)))
@@ -104,7 +104,7 @@ def simd(request: pytest.FixtureRequest) -> Iterator[str]:
 
 @pytest.fixture
 def sized() -> Callable[[int], int]:
-    """Numbers of keys that the twins in plain Python can bear too (RINGLEADER_PURE=1)."""
+    """Numbers of keys that the reference implementations can handle too (RINGLEADER_PURE=1)."""
     return lambda count: count // 50 if kernels.PURE else count
 
 

@@ -29,7 +29,7 @@ from ringleader.availability import (
     meet,
     ranked,
 )
-from ringleader.availability.value import as_probability, in_words
+from ringleader.availability.value import as_probability, describe_downtime
 from ringleader.errors import (
     LimitError,
     PolicyError,
@@ -322,7 +322,7 @@ def test_tiny_unavailability_is_not_lost() -> None:
         (Fraction(1, 10**12), "99.99999999990%", "1 s in 31,688 years"),
     ],
 )
-def test_availability_in_words(unavailable: Fraction, percent: str, downtime: str) -> None:
+def test_availability_as_text(unavailable: Fraction, percent: str, downtime: str) -> None:
     value = Availability(unavailable)
     assert value.percent.rstrip("0%") == percent.rstrip("0%")
     assert value.downtime == downtime
@@ -342,7 +342,7 @@ def test_availability_has_an_order() -> None:
 
 @given(st.fractions(0, 40_000_000))
 def test_words_are_close_to_the_time(down_s: Fraction) -> None:
-    words = in_words(down_s)
+    words = describe_downtime(down_s)
     if down_s < Fraction(1, 1000):
         return
     sizes = {"days": 86_400, "day": 86_400, "h": 3600, "min": 60, "s": 1, "ms": 0.001}

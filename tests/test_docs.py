@@ -59,7 +59,9 @@ def run_examples(path: Path) -> None:
     assert tried == len(re.findall(r"^ *>>> ", path.read_text(encoding="utf-8"), re.M)) > 0
 
 
-@pytest.mark.skipif(kernels.PURE, reason="the simulator takes long on the twins")
+@pytest.mark.skipif(
+    kernels.PURE, reason="the simulator takes long on the reference implementations"
+)
 @pytest.mark.parametrize("page", ["README.md", "docs/howto/test.md", "docs/design/simulator.md"])
 def test_the_python_of_a_page(page: str) -> None:
     run_examples(ROOT / page)
@@ -84,7 +86,9 @@ def test_the_python_of_a_page_without_simulator(page: str) -> None:
 PROGRAM = re.compile(r"^```python\n(# (\w+\.py)\n.*?)^```$.*?^```text\n(.*?)^```$", re.M | re.S)
 
 
-@pytest.mark.skipif(kernels.PURE, reason="the simulator takes long on the twins")
+@pytest.mark.skipif(
+    kernels.PURE, reason="the simulator takes long on the reference implementations"
+)
 @pytest.mark.parametrize("page", ["start/ring.md", "start/consensus.md"])
 def test_the_programs_of_a_page(page: str, tmp_path: Path) -> None:
     """Each is saved under the name in its first line, and prints what the page shows after it."""

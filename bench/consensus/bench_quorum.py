@@ -165,7 +165,7 @@ def test_a_tick_of_idle_timers(compare: Compare) -> None:
     ours = Timers(GROUPS)
     masked, running = NumpyTimers(GROUPS), NumpyTimersAlwaysRunning(GROUPS)
     longest = 2**15 - 1
-    # As long as a timer can run, so that the ticks of a turn fire nothing; set anew before each.
+    # As long as a timer can run, so that the ticks of a turn fire nothing; reset before each.
     refresh = scaled(100, 1)
 
     def many(tick: Callable[[], Any]) -> Callable[[], int]:

@@ -22,7 +22,7 @@ from bench.support.programs import GO_PATH, Built, compiled
 from bench.support.report import ROOT
 
 HERE = Path(__file__).resolve().parent
-#: A lap that breaks off is begun anew so often: PySyncObj may lose entries under load.
+#: A lap that breaks off is retried this many times: PySyncObj may lose entries under load.
 TRIES_MAX = 3
 
 

@@ -93,7 +93,7 @@ def fixed_texts(count: int) -> NDArray[np.bytes_]:
 
 
 def expected_owners(on: HashRing, keys: Iterable[Any]) -> list[int]:
-    """The owners' positions, by the plain-Python twin of the hash and the standard library.
+    """The owners' positions, by the reference implementation of the hash and the standard library.
 
     The ring's own tokens are checked against placement format v1 on the way.
     """

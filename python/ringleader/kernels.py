@@ -1,9 +1,9 @@
-"""Selects the compiled kernels or their plain-Python twins.
+"""Selects the compiled kernels or their reference implementations in plain Python.
 
 Two environment variables change the selection:
 
-- `RINGLEADER_PURE=1` selects the twins. `RINGLEADER_PURE=cores` selects the kernels, but runs the
-  consensus cores from their source.
+- `RINGLEADER_PURE=1` selects the reference implementations. `RINGLEADER_PURE=cores` selects the
+  kernels, but runs the consensus cores from their source.
 - `RINGLEADER_SIMD=scalar|avx2|avx512` selects the kernels' instructions. The default is the widest
   that the CPU has.
 
@@ -73,7 +73,7 @@ _flag = os.environ.get("RINGLEADER_PURE", "")
 if _flag not in {"", "0", "1", "cores"}:
     raise SettingError(f"RINGLEADER_PURE={_flag!r} is not 0, 1 or cores")
 
-#: True when this process runs on the plain-Python twins.
+#: True when this process runs on the reference implementations.
 PURE: bool = _flag == "1"
 _RUNS_SOURCE = _flag in {"1", "cores"}
 
@@ -129,8 +129,8 @@ KERNELS = (
     "writer",
 )
 _AT_ONCE = ("hashing", "keys", "ring")
-#: Kernels without C code for this operating system. Their twins are used.
-_TWINS = ("writer",) if sys.platform == "win32" else ()
+#: Kernels without C code for this operating system. Their reference implementations are used.
+_REFERENCE_ONLY = ("writer",) if sys.platform == "win32" else ()
 _loaded: dict[str, ModuleType] = {}
 
 
@@ -138,7 +138,7 @@ def _load(name: str) -> ModuleType:
     kernel = _loaded.get(name)
     if kernel is not None:
         return kernel
-    package = "_reference" if PURE or name in _TWINS else "_native"
+    package = "_reference" if PURE or name in _REFERENCE_ONLY else "_native"
     try:
         kernel = importlib.import_module(f"ringleader.{package}.{name}")
     except ImportError as error:
@@ -147,7 +147,7 @@ def _load(name: str) -> ModuleType:
         raise BuildError(
             f"ringleader's compiled kernels cannot be imported ({error}); reinstall ringleader "
             "(pip install --force-reinstall ringleader), or set RINGLEADER_PURE=1 to use "
-            "the slow plain-Python twins"
+            "the slow reference implementations"
         ) from error
     # All stores share one pool, also with the threads that pack snapshots. The GIL guards it.
     if name == "keyspace" and not PURE and not getattr(sys, "_is_gil_enabled", lambda: True)():
@@ -168,8 +168,8 @@ def __getattr__(name: str) -> ModuleType:
 for _name in _AT_ONCE:
     _load(_name)
 
-#: Python modules that are also compiled, without a twin (setup.py reads this list). If the compiled
-#: form exists, Python imports it instead of the source.
+#: Python modules that are also compiled from the same source (setup.py reads this list). If the
+#: compiled form exists, Python imports it instead of the source.
 COMPILED = (
     "ringleader.consensus.ready",
     "ringleader.consensus.message",

@@ -23,8 +23,8 @@ from hypothesis import strategies as st
 from ringleader import HashRing, limits
 from ringleader.cli.files.cells import cell_bytes
 from ringleader.cli.files.paths import Input
-from ringleader.cli.files.reading import Reading
-from ringleader.cli.files.sinks import Writing, open_sink
+from ringleader.cli.files.reading import ReadOptions
+from ringleader.cli.files.sinks import WriteOptions, open_sink
 from ringleader.cli.files.source import read_batches
 from ringleader.cli.rings.assign import parse_nodes
 from ringleader.errors import NodeError, WeightError
@@ -224,9 +224,9 @@ def test_both_csv_writers_write_what_a_reader_reads(
             patch.setattr(limits, "FILE_BLOCK_BYTES", block)
             if not arrow:
                 patch.setattr("ringleader.cli.files.lines.find_spec", lambda name: None)
-            how = Reading(key_type=key_type, encoding="utf-8" if key_type == "text" else None)
+            how = ReadOptions(key_type=key_type, encoding="utf-8" if key_type == "text" else None)
             batches = list(read_batches([Input("-", {})], how, io.BytesIO(text)))
-            with open_sink(Writing("-", ["n 1", "n,2"], names), batches[0], out) as sink:
+            with open_sink(WriteOptions("-", ["n 1", "n,2"], names), batches[0], out) as sink:
                 done = 0
                 for batch in batches:
                     part = positions[done : done + len(batch.keys)]

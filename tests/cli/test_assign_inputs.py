@@ -24,7 +24,7 @@ from click.testing import Result
 
 from ringleader import HashRing, limits
 from ringleader.cli.files.paths import Input
-from ringleader.cli.files.reading import Reading
+from ringleader.cli.files.reading import ReadOptions
 from ringleader.cli.files.source import read_batches
 from ringleader.errors import FormatError, RingleaderError
 from ringleader.placement import KetamaRing, load_locator
@@ -67,7 +67,7 @@ def zstd(data: bytes) -> bytes:
 
 
 def keys_in(data: bytes) -> list[Any]:
-    batches = read_batches([Input("-", {})], Reading(column="id"), io.BytesIO(data))
+    batches = read_batches([Input("-", {})], ReadOptions(column="id"), io.BytesIO(data))
     return [key for batch in batches for key in batch.keys.to_pylist()]
 
 

@@ -18,7 +18,7 @@ from ringleader import HashRing, limits
 from ringleader.cli.files import xlsx
 from ringleader.cli.files.number_formats import shown_number, shown_text
 from ringleader.cli.files.paths import Input
-from ringleader.cli.files.reading import Reading
+from ringleader.cli.files.reading import ReadOptions
 from ringleader.cli.files.source import read_batches
 from ringleader.errors import RingleaderError
 
@@ -343,7 +343,7 @@ def test_a_batch_of_a_sheet_ends_by_its_bytes(monkeypatch, keep_columns):
     monkeypatch.setattr(limits, "FILE_BATCH_BYTES_MAX", 10_000)
     row = "<c><v>1</v></c>" * keep_columns + '<c t="s"><v>0</v></c>'
     data = workbook(*[row] * 50, strings=[f"<t>{'x' * 1000}</t>"])
-    how = Reading(column="id", keep_columns=keep_columns)
+    how = ReadOptions(column="id", keep_columns=keep_columns)
     counts = [len(each.keys) for each in read_batches([Input("-", {})], how, io.BytesIO(data))]
     assert sum(counts) == 50
     assert max(counts) <= 10
@@ -415,7 +415,7 @@ def test_a_damaged_workbook_is_no_traceback():
         text, at = whole[name], rng.randrange(len(whole[name]))
         noise = rng.choice(["", "9", "e999", "-", "A", "<", "9" * 30])
         data = zipped({**whole, name: text[:at] + noise + text[at + rng.randint(0, 2) :]})
-        how = Reading(column="id", keep_columns=True, to_sheet=rng.random() < 0.5)
+        how = ReadOptions(column="id", keep_columns=True, to_sheet=rng.random() < 0.5)
         with suppress(RingleaderError):
             read += bool(list(read_batches([Input("-", {})], how, io.BytesIO(data))))
     assert 25 < read < 275

@@ -33,7 +33,9 @@ Refused = Callable[..., str]
 
 CASES = sum(len(place.arrangements) for place in GEOMETRIES)
 
-pytestmark = pytest.mark.skipif(kernels.PURE, reason="the simulator takes long on the twins")
+pytestmark = pytest.mark.skipif(
+    kernels.PURE, reason="the simulator takes long on the reference implementations"
+)
 
 
 @pytest.fixture(scope="module")

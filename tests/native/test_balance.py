@@ -1,4 +1,4 @@
-"""Points that share a circle out: the native kernel and its twin, and what both promise."""
+"""Points that share a circle out: the native kernel and its reference, and what both promise."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from ringleader._reference import balance as reference
 from ringleader.hashing import crc32c
 
 native = pytest.importorskip("ringleader._native.balance") if not kernels.PURE else reference
-TWINS = [pytest.param(native, id="native"), pytest.param(reference, id="reference")]
+IMPLEMENTATIONS = [pytest.param(native, id="native"), pytest.param(reference, id="reference")]
 
 UNIT = 1 << 32
 CIRCLE = 1 << 64
@@ -61,7 +61,7 @@ def moved(before: Points, after: Points) -> dict[tuple[int, int], int]:
 
 
 class Ring:
-    """A ring under changes, each of which is made by both twins and held against the promises."""
+    """A ring whose changes are made by both implementations and checked against the rules."""
 
     def __init__(self, size: int, vnodes: int) -> None:
         self.vnodes = vnodes
@@ -69,13 +69,13 @@ class Ring:
         self.counts = [0] * size
         self.points: Points = (np.empty(0, np.uint64), np.empty(0, np.uint32))
 
-    def set(self, node: int, weight: float, *twins: Any) -> None:
+    def set(self, node: int, weight: float, *implementations: Any) -> None:
         self.weights[node] = max(1, int(weight * UNIT)) if weight else 0
         self.counts[node] = max(1, int(weight * self.vnodes + 0.5)) if weight else 0
         before = self.points
         results = [
-            twin.change(*before, self.weights, self.counts, node, 12345 << 20, POINTS_MAX)
-            for twin in twins or (native,)
+            implementation.change(*before, self.weights, self.counts, node, 12345 << 20, POINTS_MAX)
+            for implementation in implementations or (native,)
         ]
         for result in results[1:]:
             assert np.array_equal(result[0], results[0][0])
@@ -124,7 +124,7 @@ class Ring:
         ]
 
 
-# --- the twins ----------------------------------------------------------------------------------
+# --- both implementations ------------------------------------------------------------------------
 
 
 @given(
@@ -134,7 +134,9 @@ class Ring:
         max_size=40,
     ),
 )
-def test_twins_make_the_same_points(vnodes: int, changes: list[tuple[int, float]]) -> None:
+def test_implementations_make_the_same_points(
+    vnodes: int, changes: list[tuple[int, float]]
+) -> None:
     ring = Ring(8, vnodes)
     for node, weight in changes:
         ring.set(node, weight, native, reference)
@@ -142,7 +144,7 @@ def test_twins_make_the_same_points(vnodes: int, changes: list[tuple[int, float]
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("vnodes", [1, 3, 16, 100])
-def test_twins_agree_on_larger_rings(vnodes: int) -> None:
+def test_implementations_agree_on_larger_rings(vnodes: int) -> None:
     rng = random.Random(vnodes)
     ring = Ring(60, vnodes)
     for node in range(60):
@@ -157,14 +159,14 @@ def test_building_is_adding_one_after_the_other(vnodes: int) -> None:
     ring = Ring(len(weights), vnodes)
     for node, weight in enumerate(weights):
         ring.set(node, weight, native, reference)
-    for twin in (native, reference):
-        built = in_order(twin.build(ring.weights, ring.counts, 12345 << 20, POINTS_MAX))
+    for implementation in (native, reference):
+        built = in_order(implementation.build(ring.weights, ring.counts, 12345 << 20, POINTS_MAX))
         assert np.array_equal(built[0], ring.points[0])
         assert np.array_equal(built[1], ring.points[1])
 
 
 def test_points_do_not_change_from_release_to_release() -> None:
-    """A ring made anew of the same history is the same ring."""
+    """A ring built again from the same history is the same ring."""
     ring = Ring(40, 16)
     for node in range(40):
         ring.set(node, 1 + node % 3)
@@ -177,12 +179,12 @@ def test_points_do_not_change_from_release_to_release() -> None:
 # --- what is promised ---------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("twin", TWINS)
-def test_the_first_node_stands_at_equal_distances(twin: ModuleType) -> None:
-    tokens, counts = twin.change([], [], [UNIT, 0], [5, 0], 0, 8, POINTS_MAX)
+@pytest.mark.parametrize("implementation", IMPLEMENTATIONS)
+def test_the_first_node_stands_at_equal_distances(implementation: ModuleType) -> None:
+    tokens, counts = implementation.change([], [], [UNIT, 0], [5, 0], 0, 8, POINTS_MAX)
     assert counts.tolist() == [5, 0]
     assert tokens.tolist() == [8 + (i * (1 << 62) // 5) * 4 for i in range(5)]
-    tokens, counts = twin.build([], [], 0, POINTS_MAX)
+    tokens, counts = implementation.build([], [], 0, POINTS_MAX)
     assert len(tokens) == len(counts) == 0
 
 
@@ -255,7 +257,7 @@ def test_coming_and_going_does_not_pile_up_points() -> None:
 # --- what is refused ----------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("twin", TWINS)
+@pytest.mark.parametrize("implementation", IMPLEMENTATIONS)
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -270,18 +272,18 @@ def test_coming_and_going_does_not_pile_up_points() -> None:
         ([1, 2], [0, 0], [UNIT], [2], 0),
     ],
 )
-def test_points_that_make_no_ring_are_refused(twin: ModuleType, arguments: Any) -> None:
+def test_points_that_make_no_ring_are_refused(implementation: ModuleType, arguments: Any) -> None:
     tokens, owners, weights, counts, node = arguments
     with pytest.raises(ValueError, match=r"length|no node|without weight|if it has|ascend"):
-        twin.change(tokens, owners, weights, counts, node, 0, POINTS_MAX)
+        implementation.change(tokens, owners, weights, counts, node, 0, POINTS_MAX)
 
 
-@pytest.mark.parametrize("twin", TWINS)
-def test_a_ring_may_not_pass_its_limit_by_handing_out(twin: ModuleType) -> None:
+@pytest.mark.parametrize("implementation", IMPLEMENTATIONS)
+def test_a_ring_may_not_pass_its_limit_by_handing_out(implementation: ModuleType) -> None:
     ring = Ring(30, 4)
     for node in range(30):
         ring.set(node, 1)
     weights, counts = ring.weights.copy(), ring.counts.copy()
     weights[7] = counts[7] = 0
-    tokens, _ = twin.change(*ring.points, weights, counts, 7, 0, 116)
+    tokens, _ = implementation.change(*ring.points, weights, counts, 7, 0, 116)
     assert len(tokens) <= 116

@@ -64,7 +64,7 @@ def assigned(
     st.sampled_from([4, 2**16, 2**64]),
 )
 @settings(max_examples=60)
-def test_twins_assign_alike(
+def test_implementations_assign_alike(
     counts: list[int], size: int, slack: float, seed: int, distinct: int
 ) -> None:
     """Few distinct hashes, too, which is a column of many equal keys."""
@@ -133,10 +133,12 @@ def test_a_changed_ring_has_other_ids() -> None:
     base._build(0, 0, 0, named("b", "d", "f"), [20, 20, 20])
     base._add(0, Named("a"), 20)
     base._drop(2)
-    twin = reference_ring.Table(0, 0, 0, named("a", "b", "f"), [20, 20, 20])
+    other_table = reference_ring.Table(0, 0, 0, named("a", "b", "f"), [20, 20, 20])
     hashes = np.random.default_rng(1).integers(0, 2**64, 300, dtype=np.uint64)
     for room in ([100, 100, 100], [150, 50, 100]):
-        assert assigned(native, base.table, hashes, room) == assigned(reference, twin, hashes, room)
+        assert assigned(native, base.table, hashes, room) == assigned(
+            reference, other_table, hashes, room
+        )
 
 
 def test_surplus_of_any_locator() -> None:
@@ -243,12 +245,12 @@ NAMES = [f"n{i}" for i in range(5)]
 
 
 class Counters(RuleBasedStateMachine):
-    """Both twins beside each other, and beside the definition."""
+    """Both implementations beside each other, and beside the definition."""
 
     @initialize(start=st.dictionaries(st.sampled_from(NAMES), st.integers(0, 9), min_size=1))
     def build(self, start: dict[str, int]) -> None:
         self.nodes = start if any(start.values()) else {"n0": 3}
-        self.twins = {module: loads_of(module) for module in (native, reference)}
+        self.implementations = {module: loads_of(module) for module in (native, reference)}
         self.held: list[str] = []
         self.base = native_ring.RingBase()
         self.publish()
@@ -257,8 +259,8 @@ class Counters(RuleBasedStateMachine):
         nodes, counts = named(*self.nodes), [self.nodes[name] for name in sorted(self.nodes)]
         self.base = native_ring.RingBase() if not self.base.table.nodes else self.base
         self.base._build(0, 0, 0, nodes, counts)
-        self.twins[native].cell.table = self.base.table
-        self.twins[reference].cell.table = reference_ring.Table(0, 0, 0, nodes, counts)
+        self.implementations[native].cell.table = self.base.table
+        self.implementations[reference].cell.table = reference_ring.Table(0, 0, 0, nodes, counts)
 
     @rule(key=st.one_of(st.integers(-5, 60), st.text(max_size=3)))
     def acquire(self, key: Any) -> None:
@@ -266,7 +268,7 @@ class Counters(RuleBasedStateMachine):
             key.encode() if isinstance(key, str) else None
         except UnicodeEncodeError:
             return
-        on = self.twins[reference].cell.table
+        on = self.implementations[reference].cell.table
         total = sum(name in self.nodes for name in self.held) + 1
         whole = sum(self.nodes.values())
         for position in on.walk(reference_keys.key_bytes(key), on.live_count):
@@ -275,7 +277,7 @@ class Counters(RuleBasedStateMachine):
                 break
         else:
             raise AssertionError("nobody has room")
-        got = [twin.acquire(key) for twin in self.twins.values()]
+        got = [implementation.acquire(key) for implementation in self.implementations.values()]
         assert got == [name, name]
         self.held.append(name)
 
@@ -284,16 +286,16 @@ class Counters(RuleBasedStateMachine):
     def release(self, data: st.DataObject) -> None:
         name = data.draw(st.sampled_from(sorted(self.held)))
         self.held.remove(name)
-        for twin in self.twins.values():
-            twin.release(name)
+        for implementation in self.implementations.values():
+            implementation.release(name)
 
     @rule(name=st.sampled_from(NAMES))
     def release_what_is_not_held(self, name: str) -> None:
         if name in self.held:
             return
-        for twin in self.twins.values():
+        for implementation in self.implementations.values():
             with pytest.raises((MisuseError, NodeNotFound)):
-                twin.release(name)
+                implementation.release(name)
 
     @rule(name=st.sampled_from(NAMES), points=st.integers(0, 9))
     def change(self, name: str, points: int) -> None:
@@ -311,9 +313,9 @@ class Counters(RuleBasedStateMachine):
 
     @invariant()
     def counters_are_what_is_held(self) -> None:
-        for twin in self.twins.values():
-            assert len(twin) == len(self.held)
-            names, present, loads, _, _ = twin._counts()
+        for implementation in self.implementations.values():
+            assert len(implementation) == len(self.held)
+            names, present, loads, _, _ = implementation._counts()
             assert list(names[:present]) == sorted(self.nodes)
             assert {n: load for n, load in zip(names, loads, strict=True) if load} == {
                 name: self.held.count(name) for name in self.held

@@ -20,16 +20,16 @@ from ringleader._reference import keys as reference_keys
 from ringleader._reference import memento as reference_memento
 from ringleader._reference import placer as reference_placer
 
-TWINS = {
+IMPLEMENTATIONS = {
     "anchor": (native_anchor, reference_anchor),
     "memento": (native_memento, reference_memento),
 }
 KEYS = np.random.default_rng(4).integers(0, 2**64, 3_003, dtype=np.uint64)
 
 
-@pytest.fixture(params=TWINS)
-def twins(request: pytest.FixtureRequest) -> tuple[ModuleType, ModuleType]:
-    return TWINS[request.param]
+@pytest.fixture(params=IMPLEMENTATIONS)
+def implementations(request: pytest.FixtureRequest) -> tuple[ModuleType, ModuleType]:
+    return IMPLEMENTATIONS[request.param]
 
 
 def placer(module: ModuleType, removed: Any, count: int, kind: int = 0) -> Any:
@@ -71,10 +71,10 @@ HISTORIES = [
 
 
 @pytest.mark.parametrize(("removed", "count"), HISTORIES, ids=range(len(HISTORIES)))
-def test_twins_agree(
-    twins: tuple[ModuleType, ModuleType], removed: list[int], count: int, simd: str
+def test_implementations_agree(
+    implementations: tuple[ModuleType, ModuleType], removed: list[int], count: int, simd: str
 ) -> None:
-    native, reference = (placer(module, removed, count) for module in twins)
+    native, reference = (placer(module, removed, count) for module in implementations)
     some = KEYS[:500]
     assert owners(native, some) == owners(reference, some)
     assert native.live_count == reference.live_count == count - len(removed)
@@ -86,17 +86,19 @@ def test_twins_agree(
         assert native.walk(key, native.live_count) == reference.walk(key, native.live_count)
 
 
-def test_every_level_gives_the_same(twins: tuple[ModuleType, ModuleType], simd: str) -> None:
+def test_every_level_gives_the_same(
+    implementations: tuple[ModuleType, ModuleType], simd: str
+) -> None:
     removed = np.random.default_rng(3).permutation(3000)[:2500].astype(np.uint32)
-    on = placer(twins[0], removed, 3000)
+    on = placer(implementations[0], removed, 3000)
     assert owners(on) == [on.owner(int(key)) for key in KEYS]
 
 
 @given(st.permutations(range(12)), st.integers(0, 11))
 @settings(max_examples=60)
 def test_any_history(order: list[int], gone: int) -> None:
-    for twins in TWINS.values():
-        native, reference = (placer(module, order[:gone], 12) for module in twins)
+    for implementations in IMPLEMENTATIONS.values():
+        native, reference = (placer(module, order[:gone], 12) for module in implementations)
         assert owners(native, KEYS[:64]) == owners(reference, KEYS[:64])
         standing = {11 - bucket for bucket in order[gone:]}
         assert set(owners(native, KEYS[:64])) <= standing
@@ -107,27 +109,29 @@ def test_any_history(order: list[int], gone: int) -> None:
     [([], 0), ([0], 1), ([2], 2), ([0, 0], 3), ([0, 1, 2], 3), ([0, 1, 2, 0], 3)],
 )
 def test_what_is_no_history_is_refused(
-    twins: tuple[ModuleType, ModuleType], removed: list[int], count: int
+    implementations: tuple[ModuleType, ModuleType], removed: list[int], count: int
 ) -> None:
-    for module in twins:
+    for module in implementations:
         with pytest.raises(ValueError, match="bucket"):
             placer(module, removed, count)
 
 
-def test_positions_are_distinct_and_hashes_known(twins: tuple[ModuleType, ModuleType]) -> None:
+def test_positions_are_distinct_and_hashes_known(
+    implementations: tuple[ModuleType, ModuleType],
+) -> None:
     none, same = np.empty(0, np.uint32), np.zeros(2, np.uint32)
-    for module in twins:
+    for module in implementations:
         with pytest.raises(ValueError, match="same position"):
             module.State(0, 0, 0, none, same)
         with pytest.raises(ValueError, match="unknown hash kind"):
             module.State(99, 0, 0, none, np.zeros(1, np.uint32))
-    native = twins[0].State(0, 0, 0, none, np.zeros(1, np.uint32))
+    native = implementations[0].State(0, 0, 0, none, np.zeros(1, np.uint32))
     with pytest.raises(TypeError, match="already initialised"):
         native.__init__(0, 0, 0, none, np.zeros(1, np.uint32))
 
 
-def test_levels(twins: tuple[ModuleType, ModuleType]) -> None:
-    for module in twins:
+def test_levels(implementations: tuple[ModuleType, ModuleType]) -> None:
+    for module in implementations:
         assert 0 <= module.simd() <= module.simd_supported()
         with pytest.raises(ValueError, match="not supported"):
             module.simd_force(99)

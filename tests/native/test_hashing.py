@@ -1,4 +1,4 @@
-"""Hashing gives what the libraries that define it give, on both twins and on every SIMD level."""
+"""Both implementations hash like the libraries that define the hashes, on every SIMD level."""
 
 import binascii
 import ctypes
@@ -43,7 +43,7 @@ RANDOM = random.Random(20260101)
 DATA = RANDOM.randbytes(1024 + 16)
 SEEDS_64 = [0, 1, 2**32 - 1, 2**64 - 1, RANDOM.getrandbits(64)]
 SEEDS_32 = [0, 1, 2**31, 2**32 - 1, RANDOM.getrandbits(32)]
-#: The borders of every algorithm: enough for the slow twin.
+#: The borders of every algorithm: enough for the reference implementation.
 FEW_SIZES = [0, 1, 3, 4, 7, 8, 9, 15, 16, 17, 32, 33, 55, 56, 64, 65, 96, 128, 129, 240, 241, 1024]
 
 
@@ -61,7 +61,7 @@ def _level_as_before() -> Iterator[None]:
 
 @pytest.fixture(params=[0, 1, 2], ids=["scalar", "avx2", "avx512"])
 def level(request: pytest.FixtureRequest) -> int:
-    """The native twin on each level that this CPU has."""
+    """The native implementation on each level that this CPU has."""
     if request.param > native.simd_supported():
         pytest.skip("This CPU lacks AVX2 or AVX-512, so the kernels for it cannot run.")
     native.simd_force(request.param)
@@ -195,7 +195,7 @@ def test_golden_keys(hashing: ModuleType) -> None:
 
 
 def _some(hashing: ModuleType, rows: list[list[Any]]) -> list[list[Any]]:
-    """All rows for the native twin, the short inputs for the slow one."""
+    """All rows for the native implementation, the short inputs for the slow one."""
     return rows if hashing is native else [row for row in rows if row[0] <= 257]
 
 
@@ -299,7 +299,7 @@ def test_refuses(
     assert isinstance(caught.value, RingleaderError)
 
 
-def test_both_twins_refuse_in_the_same_words() -> None:
+def test_both_implementations_refuse_in_the_same_words() -> None:
     for name, arguments, error, _ in REFUSED:
         with pytest.raises(error) as one:
             getattr(native, name)(*arguments)

@@ -60,7 +60,7 @@ def test_one_bucket_more(value: int, count: int) -> None:
 
 @pytest.mark.sampled(2)
 @pytest.mark.parametrize("kind", [XXH3, XXH64, MURMUR3, SIPHASH13])
-def test_twins(simd: str, kind: int) -> None:
+def test_implementations(simd: str, kind: int) -> None:
     names = [str(number) for number in range(37)]
     one = placer("_native", native.State(kind, 5, 0, 37), names)
     two = placer("_reference", reference.State(kind, 5, 0, 37), names)

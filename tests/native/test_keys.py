@@ -61,7 +61,7 @@ def outcome(make: Callable[[], Any]) -> Any:
         return type(error), str(error)
 
 
-def assert_twins(container: Any) -> Any:
+def assert_implementations(container: Any) -> Any:
     """Both read `container` alike; returns what they read."""
     read = []
     for keys in (native, reference):
@@ -158,8 +158,8 @@ def test_one_text_has_the_same_bytes_in_every_container(keys: ModuleType, name: 
 
 
 @pytest.mark.parametrize("name", TEXT_CONTAINERS)
-def test_twins_agree_on_every_container(name: str) -> None:
-    assert_twins(TEXT_CONTAINERS[name]())
+def test_implementations_agree_on_every_container(name: str) -> None:
+    assert_implementations(TEXT_CONTAINERS[name]())
 
 
 @pytest.mark.parametrize(
@@ -443,9 +443,9 @@ def test_what_is_no_key_is_refused_by_position(
 
 
 @pytest.mark.parametrize("key", [key for key, _, _ in NO_KEYS])
-def test_twins_refuse_in_the_same_words(key: Any) -> None:
+def test_implementations_refuse_in_the_same_words(key: Any) -> None:
     assert outcome(lambda: native.key_bytes(key)) == outcome(lambda: reference.key_bytes(key))
-    assert_twins([key])
+    assert_implementations([key])
 
 
 def test_a_void_array_gives_all_its_bytes(keys: ModuleType) -> None:
@@ -453,7 +453,7 @@ def test_a_void_array_gives_all_its_bytes(keys: ModuleType) -> None:
     column = np.array(digests, "V16")
     assert keys.Column(column).tolist() == digests
     assert keys.Column(column[::-2]).tolist() == digests[::-2]
-    assert_twins(column)
+    assert_implementations(column)
 
 
 def test_the_advice_for_a_structured_array_works(keys: ModuleType) -> None:
@@ -559,8 +559,8 @@ def test_what_is_no_column_is_refused(keys: ModuleType, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", NO_COLUMNS)
-def test_twins_refuse_columns_in_the_same_words(name: str) -> None:
-    assert_twins(NO_COLUMNS[name][0]())
+def test_implementations_refuse_columns_in_the_same_words(name: str) -> None:
+    assert_implementations(NO_COLUMNS[name][0]())
 
 
 def test_a_masked_array_without_masked_keys_is_a_column(keys: ModuleType) -> None:
@@ -1204,7 +1204,7 @@ def test_fuzz_dictionaries(made: tuple[Any, Any, Expected | None]) -> None:
     assert_reads(made[0], [made[1:]])
 
 
-# --- Hypothesis: both twins, any sound column -------------------------------------------------
+# --- Hypothesis: both implementations, any sound column -------------------------------------------
 
 ANY_KEY = (
     st.text(st.characters(), max_size=20)
@@ -1221,11 +1221,11 @@ ANY_KEY = (
 @settings(max_examples=300, deadline=None)
 @given(st.lists(ANY_KEY, max_size=30))
 def test_mixed_lists_agree(container: list[Any]) -> None:
-    assert_twins(container)
+    assert_implementations(container)
     objects = np.empty(len(container), object)
     objects[:] = container
-    assert_twins(objects)
-    assert_twins(objects[::-1])
+    assert_implementations(objects)
+    assert_implementations(objects[::-1])
 
 
 @settings(max_examples=150, deadline=None)
@@ -1233,12 +1233,12 @@ def test_mixed_lists_agree(container: list[Any]) -> None:
 def test_texts_agree_everywhere(texts: list[str]) -> None:
     expected = [t.encode() for t in texts]
     stripped = [t.rstrip("\0").encode() for t in texts]
-    assert assert_twins(np.array(texts, StringDType()))[1] == expected
-    assert assert_twins(np.array(texts, "U20"))[1] == stripped
-    assert assert_twins(np.array(texts, ">U21"))[1] == stripped
+    assert assert_implementations(np.array(texts, StringDType()))[1] == expected
+    assert assert_implementations(np.array(texts, "U20"))[1] == stripped
+    assert assert_implementations(np.array(texts, ">U21"))[1] == stripped
     for kind in (pa.string(), pa.large_string(), pa.string_view()):
-        assert assert_twins(pa.array(texts, kind))[1] == expected
-    assert assert_twins(pa.array(texts, pa.string()).dictionary_encode())[1] == expected
+        assert assert_implementations(pa.array(texts, kind))[1] == expected
+    assert assert_implementations(pa.array(texts, pa.string()).dictionary_encode())[1] == expected
 
 
 @settings(max_examples=100, deadline=None)
@@ -1249,4 +1249,4 @@ def test_texts_agree_everywhere(texts: list[str]) -> None:
 )
 def test_any_integers_agree(kind: str, raw: bytes, step: int) -> None:
     numbers = np.frombuffer(raw[: len(raw) // 8 * 8], kind)[::step]
-    assert assert_twins(numbers)[1] == [word(int(n)) for n in numbers]
+    assert assert_implementations(numbers)[1] == [word(int(n)) for n in numbers]

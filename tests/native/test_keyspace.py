@@ -1,4 +1,4 @@
-"""The keys of a store, and their twin: as a dict, byte for byte and refusal for refusal."""
+"""Both implementations of the keyspace act as a dict, with the same bytes and refusals."""
 
 from __future__ import annotations
 
@@ -110,7 +110,7 @@ def churn(seed: int, key_count: int) -> None:
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize(("seed", "key_count"), [(1, 9), (2, 80), (3, 500), (4, 5000)])
-def test_twins_agree_and_copies_stay_and_nothing_leaks(seed: int, key_count: int) -> None:
+def test_implementations_agree_and_copies_stay_and_nothing_leaks(seed: int, key_count: int) -> None:
     before = swept()
     churn(seed, key_count)
     assert swept() == before
@@ -139,7 +139,7 @@ def test_the_kernel_is_refused_without_the_gil(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_no_change_takes_or_frees_much_memory() -> None:
-    """A table that is built anew, or a hash that is copied or freed at once, would."""
+    """A table that is rebuilt, or a hash that is copied or freed at once, would."""
     keys, space = numbered(40_000), native.Keyspace()
     held = [swept()]
     for key in keys:
@@ -220,7 +220,7 @@ def test_cut_off_batches_change_nothing(kernel: ModuleType) -> None:
 
 @given(st.data())
 def test_damaged_bytes(data: st.DataObject) -> None:
-    """The twins take the same batches and maps; where the native one is stricter about how a number
+    """Both take the same batches and maps; where the native one is stricter about how a number
     is written, it takes nothing, and its caller looks more closely."""
     packed = bytearray(
         data.draw(

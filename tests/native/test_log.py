@@ -160,16 +160,16 @@ def test_the_documented_block_is_golden() -> None:
 
 def test_a_block_shows_its_entries(log: ModuleType) -> None:
     block = filled(log, [1, 2 | CONTROL, 2], 6, 1).block(7, 10)
-    twin = filled(other(log), [1, 2 | CONTROL, 2], 6, 1).block(7, 10)
-    assert content(block) == content(twin)
+    clone = filled(other(log), [1, 2 | CONTROL, 2], 6, 1).block(7, 10)
+    assert content(block) == content(clone)
     assert (block.first, block.last, block.last_term, len(block)) == (7, 9, 2, 3)
     assert (block.payload_bytes, block.nbytes) == (3, 32 + 3 * 16 + 3)
     assert block.crc == struct.unpack_from("<I", bytes(block), 20)[0]
-    assert bytes(block) == bytes(twin)
+    assert bytes(block) == bytes(clone)
     assert list(block) == [(7, b"7"), (9, b"9")]
     assert isinstance(block[7], memoryview)
     assert block[7].readonly
-    assert repr(block) == repr(twin) == f"<Block of entries 7 ... 9, {block.nbytes} bytes>"
+    assert repr(block) == repr(clone) == f"<Block of entries 7 ... 9, {block.nbytes} bytes>"
     for index in (0, 6, 10, INDEX_MAX):
         for call in (block.term, block.is_control, block.__getitem__):
             with pytest.raises(LogIndexError, match=r"7 \.\.\. 9"):
@@ -384,7 +384,7 @@ def outcome(call: Callable[[], Any]) -> Any:
 @settings(max_examples=400)
 @given(data=st.data(), seal=st.booleans())
 def test_hostile_bytes_meet_the_same_answer(data: st.DataObject, seal: bool) -> None:
-    """Truncations, bit flips, overwritten fields: sealed anew, so that the deep checks see them."""
+    """Truncations, bit flips, overwritten fields: sealed again, so that deep checks see them."""
     count = data.draw(st.integers(1, 12))
     words = sorted(data.draw(st.lists(st.integers(1, 5), min_size=count, max_size=count)))
     marks = data.draw(st.lists(st.sampled_from([0, 0, CONTROL]), min_size=count, max_size=count))
@@ -949,7 +949,7 @@ def test_views_never_change(log: ModuleType) -> None:
 def test_large_logs_keep_their_bytes(seed: int) -> None:
     """Regions that are pages of their own: they grow, slide, are left to their holders, shrink."""
     rng = random.Random(seed)
-    made, twin = native.Log(), bytearray()
+    made, clone = native.Log(), bytearray()
     held: list[tuple[Any, bytes]] = []
     noise = rng.randbytes(2**20)
     for step in range(60):
@@ -957,24 +957,24 @@ def test_large_logs_keep_their_bytes(seed: int) -> None:
         at = rng.randrange(2**19)
         batch = [noise[at + i : at + i + rng.choice([0, 90, 300])] for i in range(count)]
         made.append(1, batch)
-        twin += b"".join(batch)
+        clone += b"".join(batch)
         if rng.randrange(3) == 0:
-            held.append((made.payload, bytes(twin)))
+            held.append((made.payload, bytes(clone)))
         if rng.randrange(4) == 0:
             held = held[: rng.randint(0, len(held))]
         if step % 11 == 10:
             index = rng.randint(made.base, made.last)
             kept = made.payload_bytes
             made.compact(index)
-            del twin[: kept - made.payload_bytes]
+            del clone[: kept - made.payload_bytes]
         elif step % 7 == 6:
             made.truncate(rng.randint(made.first, made.last + 1))
-            del twin[made.payload_bytes :]
+            del clone[made.payload_bytes :]
         elif step % 25 == 24:
             made.compact(made.last)
-            twin.clear()
-        assert made.payload.tobytes() == twin
-        assert len(made.ends) == 0 or made.ends[-1] - np.uint64(made.ends_origin) == len(twin)
+            clone.clear()
+        assert made.payload.tobytes() == clone
+        assert len(made.ends) == 0 or made.ends[-1] - np.uint64(made.ends_origin) == len(clone)
     assert all(payload.tobytes() == shown for payload, shown in held)
     held.clear()
     size = made.nbytes
@@ -1024,7 +1024,7 @@ def test_views_cannot_be_made_or_written() -> None:
 payload_lists = st.lists(st.binary(max_size=40) | st.binary(min_size=60, max_size=600), max_size=12)
 
 
-class Twins(RuleBasedStateMachine):
+class Implementations(RuleBasedStateMachine):
     """One native log and one reference log, driven alike; and views that must never change."""
 
     views = Bundle("views")
@@ -1150,5 +1150,5 @@ class Twins(RuleBasedStateMachine):
         assert all(before <= after for before, after in pairwise(terms))
 
 
-Twins.TestCase.settings = settings(max_examples=100, stateful_step_count=40)
-TestTwins = Twins.TestCase
+Implementations.TestCase.settings = settings(max_examples=100, stateful_step_count=40)
+TestImplementations = Implementations.TestCase

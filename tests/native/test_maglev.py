@@ -40,7 +40,7 @@ def both(
         if sum(weight > 0 for weight in weights) <= slot_count
     ],
 )
-def test_twins_fill_alike(weights: list[float], slot_count: int) -> None:
+def test_implementations_fill_alike(weights: list[float], slot_count: int) -> None:
     one, two = both(weights, slot_count)
     assert one.slots().tolist() == two.slots().tolist()
     assert one.counts().tolist() == two.counts().tolist()
@@ -53,7 +53,9 @@ def test_twins_fill_alike(weights: list[float], slot_count: int) -> None:
     st.integers(0, 2**64 - 2),
 )
 @settings(max_examples=150)
-def test_twins_fill_alike_at_any_weight(weights: list[float], slots: int, seed: int) -> None:
+def test_implementations_fill_alike_at_any_weight(
+    weights: list[float], slots: int, seed: int
+) -> None:
     weights = [max(weight, 1e-300) if weight else 0.0 for weight in weights][:60]
     if not any(weights):
         weights.append(1.0)
@@ -102,7 +104,7 @@ def test_the_modulus_is_exact(simd: str, slot_count: int) -> None:
 @pytest.mark.sampled(10)
 @pytest.mark.parametrize("kind", [XXH3, XXH64, MURMUR3, SIPHASH13])
 @pytest.mark.parametrize("slot_count", [7, 1009, 65_537])
-def test_twins_look_up_alike(simd: str, kind: int, slot_count: int) -> None:
+def test_implementations_look_up_alike(simd: str, kind: int, slot_count: int) -> None:
     one, two = both([1, 2, 0, 1, 1], slot_count, kind, 9)
     names = [f"node-{number}" for number in range(5)]
     first, second = placer("_native", one, names), placer("_reference", two, names)

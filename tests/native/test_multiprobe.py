@@ -36,13 +36,13 @@ def compare(counts: list[int], keys: Any, wanted: tuple[int, ...] = (1, 2), **ho
 
 
 @pytest.mark.parametrize("kind", [XXH3, XXH64, MURMUR3, SIPHASH13])
-def test_twins(simd: str, kind: int) -> None:
+def test_implementations(simd: str, kind: int) -> None:
     compare([1, 2, 0, 1, 5], KEYS, (1, 2, 4), kind=kind, seed=3)
     compare([1, 2, 0, 1, 5], words(100), (1, 4), kind=kind, seed=3)
 
 
 @pytest.mark.parametrize("count", [1, 2, 3, 50, 1000])
-def test_twins_with_many_nodes(simd: str, count: int) -> None:
+def test_implementations_with_many_nodes(simd: str, count: int) -> None:
     one, two, names = both([1] * count)
     first, second = placer("_native", one, names), placer("_reference", two, names)
     keys = words(700)
@@ -77,7 +77,7 @@ def test_equal_tokens_belong_to_the_first_name(simd: str, pair: tuple[str, str])
     st.integers(0, 2**64 - 1),
 )
 @settings(max_examples=60)
-def test_twins_at_any_counts(counts: list[int], probes: int, seed: int) -> None:
+def test_implementations_at_any_counts(counts: list[int], probes: int, seed: int) -> None:
     live = sum(count > 0 for count in counts)
     compare(counts, words(33), (1, live), probes=probes, seed=seed)
 

@@ -40,7 +40,7 @@ def node(number: int, weight: float, region: int, zone: int, server: int) -> Nod
 
 
 class Planned:
-    """Both twins' trees for some nodes, and what is wanted."""
+    """Both implementations' trees for some nodes, and what is wanted."""
 
     def __init__(
         self,
@@ -149,7 +149,7 @@ def test_every_node_meets_every_other() -> None:
 
 @settings(max_examples=60)
 @given(st.data())
-def test_twins_rebalance_alike_and_by_the_rules(data: st.DataObject) -> None:
+def test_implementations_rebalance_alike_and_by_the_rules(data: st.DataObject) -> None:
     replicas = data.draw(st.sampled_from([1, 2, 3, 2.5]))
     power = data.draw(st.integers(0, 6))
     cluster = dict(enumerate(data.draw(clusters)))
@@ -267,7 +267,7 @@ KEYS: list[Any] = [*range(-40, 40), *(f"user:{i}" for i in range(60)), "", 2**64
 @pytest.mark.parametrize("kind", [XXH3, XXH64, MURMUR3, SIPHASH13])
 @pytest.mark.parametrize("power", [0, 1, 5])
 @pytest.mark.parametrize("fraction", [False, True])
-def test_twins_look_up_alike(simd: str, kind: int, power: int, fraction: bool) -> None:
+def test_implementations_look_up_alike(simd: str, kind: int, power: int, fraction: bool) -> None:
     cells = table(power, 3, 9, fraction)
     full = 2 if (cells[-1] == NO_POSITION).any() else 3
     words = np.random.default_rng(1).integers(0, 2**64, 203, dtype=np.uint64)
@@ -310,7 +310,7 @@ def test_the_top_bits_of_the_hash_are_the_partition(simd: str, nodes: int) -> No
 
 @settings(max_examples=40)
 @given(st.integers(0, 5), st.integers(1, 3), st.integers(3, 12), st.booleans(), st.data())
-def test_twins_hand_off_alike(
+def test_implementations_hand_off_alike(
     power: int, rows: int, nodes: int, fraction: bool, data: st.DataObject
 ) -> None:
     cells = table(power, rows, nodes, fraction and rows > 1)

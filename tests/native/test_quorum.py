@@ -251,14 +251,14 @@ def test_rows_fire_in_order_and_leave_the_others(simd: str) -> None:
     rng = np.random.default_rng(5)
     ticks = rng.integers(1, 700, 1000).astype(np.uint16)
     rows = rng.permutation(1000).astype(np.uint32)
-    twins = [native.Timers(1000), reference.Timers(1000)]
-    for timers in twins:
+    implementations = [native.Timers(1000), reference.Timers(1000)]
+    for timers in implementations:
         timers.set_many(rows, ticks)
     want = np.empty(1000, int)
     want[rows] = ticks
     for now in range(1, 702):
         expected = np.flatnonzero(want == now).tolist()
-        assert [fired(timers) for timers in twins] == [expected, expected]
+        assert [fired(timers) for timers in implementations] == [expected, expected]
 
 
 def test_set_again_and_stop(quorum: ModuleType) -> None:
@@ -340,50 +340,50 @@ def test_timers_refuse(quorum: ModuleType) -> None:
 
 
 class TimersMachine(RuleBasedStateMachine):
-    """The twins after any calls."""
+    """The implementations after any calls."""
 
     @initialize(rows=st.integers(0, 130))
     def start(self, rows: int) -> None:
-        self.twins = [native.Timers(rows), reference.Timers(rows)]
+        self.implementations = [native.Timers(rows), reference.Timers(rows)]
 
     def both(self, call: Any) -> None:
         answers = []
-        for twin in self.twins:
+        for implementation in self.implementations:
             try:
-                answers.append(call(twin))
+                answers.append(call(implementation))
             except (RowError, SettingError) as error:
                 answers.append((type(error), str(error)))
         assert answers[0] == answers[1]
 
     @rule(row=st.integers(-1, 140), ticks=st.one_of(st.integers(0, 3), st.integers(1, 33000)))
     def set(self, row: int, ticks: int) -> None:
-        self.both(lambda twin: twin.set(row, ticks))
+        self.both(lambda implementation: implementation.set(row, ticks))
 
     @rule(
         rows=st.lists(st.integers(0, 140), max_size=8),
         ticks=st.one_of(st.integers(0, 600), st.just(TIMER_TICKS_MAX)),
     )
     def set_many(self, rows: list[int], ticks: int) -> None:
-        self.both(lambda twin: twin.set_many(np.array(rows, np.uint32), ticks))
+        self.both(lambda implementation: implementation.set_many(np.array(rows, np.uint32), ticks))
 
     @rule(row=st.integers(0, 140))
     def stop(self, row: int) -> None:
-        self.both(lambda twin: twin.stop(row))
+        self.both(lambda implementation: implementation.stop(row))
 
     @rule(row=st.integers(0, 140))
     def remaining(self, row: int) -> None:
-        self.both(lambda twin: twin.remaining(row))
+        self.both(lambda implementation: implementation.remaining(row))
 
     @rule(rows=st.integers(0, 300))
     def grow(self, rows: int) -> None:
-        self.both(lambda twin: twin.grow(rows))
+        self.both(lambda implementation: implementation.grow(rows))
         self.both(len)
 
     @rule(ticks=st.one_of(st.integers(1, 3), st.integers(200, 300)))
     def tick(self, ticks: int) -> None:
         for _ in range(ticks):
             self.both(fired)
-        self.both(lambda twin: twin.now)
+        self.both(lambda implementation: implementation.now)
 
 
 TestTimers = TimersMachine.TestCase

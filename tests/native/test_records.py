@@ -1,4 +1,4 @@
-"""Records and their twin: the same bytes, and the same refusals."""
+"""Records and their reference implementation: the same bytes, and the same refusals."""
 
 from __future__ import annotations
 
@@ -16,7 +16,9 @@ LONG = 2**30
 
 
 @given(U32, st.binary(max_size=100), U32, U64, U64)
-def test_twins_seal_alike(word: int, payload: bytes, tag: int, sequence: int, durable: int) -> None:
+def test_implementations_seal_alike(
+    word: int, payload: bytes, tag: int, sequence: int, durable: int
+) -> None:
     sealed = native.seal(word, payload, tag, sequence, durable)
     assert sealed == reference.seal(word, memoryview(payload), tag, sequence, durable)
     assert len(sealed) % 8 == 0
@@ -29,7 +31,7 @@ def test_twins_seal_alike(word: int, payload: bytes, tag: int, sequence: int, du
 
 
 @given(st.binary(max_size=100), st.integers(-5, 110))
-def test_twins_refuse_alike(data: bytes, at: int) -> None:
+def test_implementations_refuse_alike(data: bytes, at: int) -> None:
     assert native.parse(data, at, LONG) == reference.parse(data, at, LONG)
 
 

@@ -76,7 +76,7 @@ WEIGHTS = {
 
 
 @pytest.mark.parametrize("name", WEIGHTS)
-def test_twins_agree(name: str, simd: str) -> None:
+def test_implementations_agree(name: str, simd: str) -> None:
     weights = WEIGHTS[name]
     ours, plain = (flat(module, weights) for module in (native, reference))
     assert owners(ours) == owners(plain)
@@ -156,7 +156,7 @@ def skeleton(module: ModuleType) -> Any:
     return module.State(0, 0, 0, SALTS[:14], weights, targets, starts, 3)
 
 
-def test_skeleton_twins_agree(simd: str) -> None:
+def test_skeleton_implementations_agree(simd: str) -> None:
     ours, plain = (placer(module, skeleton(module), 9) for module in (native, reference))
     assert owners(ours) == owners(plain)
     assert replicas(ours, KEYS[:50], 5) == replicas(plain, KEYS[:50], 5)
@@ -202,7 +202,7 @@ TEXTS = ["", "a", "ab", "abc", "abcd", "abcde", "é", "日本語", "x" * 100, b"
 
 
 @pytest.mark.parametrize("seed", [0, 1, 2**32 - 1])
-def test_pymemcache_twins_agree(seed: int) -> None:
+def test_pymemcache_implementations_agree(seed: int) -> None:
     names = sorted(["a", "bb", "ccc", "dddd", "10.0.0.1:11211", "é", "日本語:1"])
     ours, plain = (pymemcache(module, names, seed) for module in (native, reference))
     assert owners(ours, TEXTS) == owners(plain, TEXTS)

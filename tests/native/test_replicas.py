@@ -28,7 +28,7 @@ from ringleader._reference import ring as reference_ring
 NONE = native.NO_GROUP
 
 
-class Twin(NamedTuple):
+class Implementation(NamedTuple):
     """The modules of one implementation."""
 
     replicas: ModuleType
@@ -38,15 +38,17 @@ class Twin(NamedTuple):
     keys: ModuleType
 
 
-TWINS = {
-    "native": Twin(native, native_ring, native_placer, native_jump, native_keys),
-    "reference": Twin(reference, reference_ring, reference_placer, reference_jump, reference_keys),
+IMPLEMENTATIONS = {
+    "native": Implementation(native, native_ring, native_placer, native_jump, native_keys),
+    "reference": Implementation(
+        reference, reference_ring, reference_placer, reference_jump, reference_keys
+    ),
 }
 
 
-@pytest.fixture(params=list(TWINS))
-def twin(request: pytest.FixtureRequest) -> Twin:
-    return TWINS[request.param]
+@pytest.fixture(params=list(IMPLEMENTATIONS))
+def implementation(request: pytest.FixtureRequest) -> Implementation:
+    return IMPLEMENTATIONS[request.param]
 
 
 class Layout(NamedTuple):
@@ -84,28 +86,28 @@ def named(count: int) -> tuple[Named, ...]:
     return tuple(Named(f"n{i:06}") for i in range(count))
 
 
-def lookup(twin: Twin, replicas: Any, table: Any, keys: Any) -> list[list[int]]:
+def lookup(implementation: Implementation, replicas: Any, table: Any, keys: Any) -> list[list[int]]:
     out = np.empty((len(keys), replicas.rule.total), dtype=np.uint32)
-    replicas.lookup(table, twin.keys.Column(keys), out, 0, len(keys))
+    replicas.lookup(table, implementation.keys.Column(keys), out, 0, len(keys))
     return out.tolist()
 
 
-def ring_of(twin: Twin, counts: list[int], seed: int = 0) -> Any:
-    return twin.ring.Table(0, seed, 0, named(len(counts)), counts)
+def ring_of(implementation: Implementation, counts: list[int], seed: int = 0) -> Any:
+    return implementation.ring.Table(0, seed, 0, named(len(counts)), counts)
 
 
 @pytest.mark.sampled(60)
 @pytest.mark.parametrize("by_dc", [False, True])
 @pytest.mark.parametrize("spread", range(5))
 @pytest.mark.parametrize("seed", range(12))
-def test_twins_on_rings(simd: str, seed: int, spread: int, by_dc: bool) -> None:
+def test_implementations_on_rings(simd: str, seed: int, spread: int, by_dc: bool) -> None:
     """Walked, in rows, and by keys that hit a token and its neighbours."""
     rng = random.Random(f"{seed} {spread} {by_dc}")
     node_count = rng.randint(1, 20)
     rule = layout(rng, node_count, by_dc, spread)
     counts = [0 if group == NONE and rng.random() < 0.5 else rng.randint(1, 12)
               for group in rule.groups]  # fmt: skip
-    one, two = TWINS["native"], TWINS["reference"]
+    one, two = IMPLEMENTATIONS["native"], IMPLEMENTATIONS["reference"]
     table, plain = ring_of(one, counts, seed), ring_of(two, counts, seed)
     walked = native.RingReplicas(table, native.Rule(*rule), 0)
     made = native.RingReplicas(table, native.Rule(*rule), 2**30)
@@ -131,7 +133,7 @@ def test_twins_on_rings(simd: str, seed: int, spread: int, by_dc: bool) -> None:
 @pytest.mark.sampled(10)
 @pytest.mark.parametrize("total", [1, 2, 3, 4, 5, 8, 9, 16, 17, 40, 255])
 def test_rows_of_every_width(simd: str, total: int) -> None:
-    one, two = TWINS["native"], TWINS["reference"]
+    one, two = IMPLEMENTATIONS["native"], IMPLEMENTATIONS["reference"]
     node_count = 300
     zones = [i % 7 for i in range(node_count)]
     rule = ([0] * node_count, [0] * node_count, zones, [total], 1)
@@ -152,7 +154,7 @@ def test_rows_of_every_width(simd: str, total: int) -> None:
 
 
 def test_positions_beyond_16_bits(simd: str) -> None:
-    one = TWINS["native"]
+    one = IMPLEMENTATIONS["native"]
     node_count = 70_000
     rule = ([0] * node_count, [0] * node_count, [i % 3 for i in range(node_count)], [3], 1)
     table = ring_of(one, [1] * node_count)
@@ -172,23 +174,25 @@ def test_equal_tokens(simd: str) -> None:
     made = native.RingReplicas(table, native.Rule(*rule), 2**30)
     want = reference.RingReplicas(plain, reference.Rule(*rule), 0)
     keys = undo(around(table.tokens()))
-    rows = lookup(TWINS["native"], made, table, np.tile(keys, 3))
-    assert rows[: len(keys)] == lookup(TWINS["reference"], want, plain, keys)
+    rows = lookup(IMPLEMENTATIONS["native"], made, table, np.tile(keys, 3))
+    assert rows[: len(keys)] == lookup(IMPLEMENTATIONS["reference"], want, plain, keys)
 
 
 def rows_on_a_placer(name: str, seed: int, spread: int, by_dc: bool) -> list[Any]:
-    twin, rng = TWINS[name], random.Random(f"{seed} {spread} {by_dc}")
+    implementation, rng = IMPLEMENTATIONS[name], random.Random(f"{seed} {spread} {by_dc}")
     node_count = rng.randint(1, 40)
-    rule = twin.replicas.Rule(*layout(rng, node_count, by_dc, spread))
-    placer = twin.placer.Placer(twin.jump.State(0, 0, 0, node_count), named(node_count))
-    made = twin.replicas.PlacerReplicas(placer, rule)
+    rule = implementation.replicas.Rule(*layout(rng, node_count, by_dc, spread))
+    placer = implementation.placer.Placer(
+        implementation.jump.State(0, 0, 0, node_count), named(node_count)
+    )
+    made = implementation.replicas.PlacerReplicas(placer, rule)
     keys = np.random.default_rng(seed).integers(0, 2**64, 300, dtype=np.uint64)
     texts = [f"{key}" for key in keys[:40].tolist()]
-    rows = lookup(twin, made, placer, texts)
+    rows = lookup(implementation, made, placer, texts)
     assert [made.walk(placer, key) for key in texts] == rows
     names = [[f"n{position:06}" for position in row] for row in rows]
     assert [made.names(placer, key) for key in texts] == names
-    return [rows, lookup(twin, made, placer, keys)]
+    return [rows, lookup(implementation, made, placer, keys)]
 
 
 #: Slow, and the same at every instruction level.
@@ -199,7 +203,7 @@ reference_rows = cache(partial(rows_on_a_placer, "reference"))
 @pytest.mark.parametrize("by_dc", [False, True])
 @pytest.mark.parametrize("spread", range(5))
 @pytest.mark.parametrize("seed", range(6))
-def test_twins_on_placers(simd: str, seed: int, spread: int, by_dc: bool) -> None:
+def test_implementations_on_placers(simd: str, seed: int, spread: int, by_dc: bool) -> None:
     assert rows_on_a_placer("native", seed, spread, by_dc) == reference_rows(seed, spread, by_dc)
 
 
@@ -217,15 +221,18 @@ def test_select_is_the_definition(seed: int, by_dc: bool, spread: int) -> None:
         assert one.select(candidates) == two.choose(order)
 
 
-def test_by_rank(twin: Twin) -> None:
+def test_by_rank(implementation: Implementation) -> None:
     ranks = np.array([2, 0, 1, 0, 2], dtype=np.uint8)
     rows = np.array([[0, 1, 2, 3, 4], [4, 3, 2, 1, 0]], dtype=np.uint32)
-    assert twin.replicas.by_rank(rows, ranks).tolist() == [[1, 3, 2, 0, 4], [3, 1, 2, 4, 0]]
-    assert twin.replicas.by_rank(rows[:0], ranks).shape == (0, 5)
-    assert twin.replicas.by_rank(rows[:, :0].copy(), ranks).shape == (2, 0)
+    assert implementation.replicas.by_rank(rows, ranks).tolist() == [
+        [1, 3, 2, 0, 4],
+        [3, 1, 2, 4, 0],
+    ]
+    assert implementation.replicas.by_rank(rows[:0], ranks).shape == (0, 5)
+    assert implementation.replicas.by_rank(rows[:, :0].copy(), ranks).shape == (2, 0)
     for wrong_rows, wrong_ranks in [(rows + 1, ranks), (rows, ranks + 1), (rows, ranks[:0])]:
         with pytest.raises(ValueError, match=r"position|rank"):
-            twin.replicas.by_rank(wrong_rows, wrong_ranks)
+            implementation.replicas.by_rank(wrong_rows, wrong_ranks)
 
 
 # --- what both refuse ---------------------------------------------------------------------------
@@ -250,35 +257,35 @@ def test_by_rank(twin: Twin) -> None:
         ([], [], [], [1], 0),
     ],
 )
-def test_rules_that_are_refused(twin: Twin, rule: Any) -> None:
+def test_rules_that_are_refused(implementation: Implementation, rule: Any) -> None:
     with pytest.raises(ValueError, match=r"group|node|replicas|numbered"):
-        twin.replicas.Rule(*rule)
+        implementation.replicas.Rule(*rule)
 
 
-def test_a_rule_of_other_nodes_is_refused(twin: Twin) -> None:
-    rule = twin.replicas.Rule([0, 0], [0, 0], [0, 1], [2], 1)
-    column = twin.keys.Column(["a"])
-    table = ring_of(twin, [3, 3])
-    replicas = twin.replicas.RingReplicas(table, rule, 2**20)
+def test_a_rule_of_other_nodes_is_refused(implementation: Implementation) -> None:
+    rule = implementation.replicas.Rule([0, 0], [0, 0], [0, 1], [2], 1)
+    column = implementation.keys.Column(["a"])
+    table = ring_of(implementation, [3, 3])
+    replicas = implementation.replicas.RingReplicas(table, rule, 2**20)
     with pytest.raises(ValueError, match="does not match this table"):
-        twin.replicas.RingReplicas(ring_of(twin, [3, 3, 3]), rule, 2**20)
+        implementation.replicas.RingReplicas(ring_of(implementation, [3, 3, 3]), rule, 2**20)
     with pytest.raises(ValueError, match="does not match this table"):
-        replicas.walk(ring_of(twin, [3, 3, 3]), "a")
+        replicas.walk(ring_of(implementation, [3, 3, 3]), "a")
     # A node that the rule counts on has no point.
-    unfit = twin.replicas.RingReplicas(ring_of(twin, [3, 3]), rule, 2**20)
-    half = ring_of(twin, [3, 0])
-    unfit = twin.replicas.RingReplicas(half, rule, 2**20)
+    unfit = implementation.replicas.RingReplicas(ring_of(implementation, [3, 3]), rule, 2**20)
+    half = ring_of(implementation, [3, 0])
+    unfit = implementation.replicas.RingReplicas(half, rule, 2**20)
     with pytest.raises(ValueError, match="does not match this table"):
         unfit.walk(half, "a")
     with pytest.raises(ValueError, match="does not match this table"):
         unfit.rows(half)
     with pytest.raises(ValueError, match="does not match this table"):
         unfit.lookup(half, column, np.empty((1, 2), np.uint32), 0, 1)
-    placer = twin.placer.Placer(twin.jump.State(0, 0, 0, 3), named(3))
+    placer = implementation.placer.Placer(implementation.jump.State(0, 0, 0, 3), named(3))
     with pytest.raises(ValueError, match="does not match this table"):
-        twin.replicas.PlacerReplicas(placer, rule)
+        implementation.replicas.PlacerReplicas(placer, rule)
     with pytest.raises(ValueError, match="does not match this table"):
-        twin.replicas.PlacerReplicas(twin.placer.Placer(None, named(2)), rule)
+        implementation.replicas.PlacerReplicas(implementation.placer.Placer(None, named(2)), rule)
     for lo, hi in [(0, 2), (1, 0), (-1, 1)]:
         with pytest.raises(ValueError, match="range"):
             replicas.lookup(table, column, np.empty((3, 2), np.uint32), lo, hi)
@@ -288,7 +295,10 @@ def test_a_rule_of_other_nodes_is_refused(twin: Twin) -> None:
 
 def test_what_is_native_keeps_to_its_table() -> None:
     rule = native.Rule([0, 0], [0, 0], [0, 1], [2], 1)
-    table, other = ring_of(TWINS["native"], [3, 3]), ring_of(TWINS["native"], [3, 3])
+    table, other = (
+        ring_of(IMPLEMENTATIONS["native"], [3, 3]),
+        ring_of(IMPLEMENTATIONS["native"], [3, 3]),
+    )
     replicas = native.RingReplicas(table, rule, 2**20)
     with pytest.raises(ValueError, match="another table"):
         replicas.walk(other, "a")

@@ -1,4 +1,4 @@
-"""Cutting commands out of bytes: the twins agree, and take nothing but whole arrays of strings."""
+"""Parsing commands: both implementations agree, and accept only whole arrays of strings."""
 
 from __future__ import annotations
 
@@ -15,14 +15,16 @@ from support.resp import encoded
 from ringleader._native import requests as native
 from ringleader._reference import requests as reference
 
-TWINS = pytest.mark.parametrize("kernel", [native, reference], ids=["native", "reference"])
+IMPLEMENTATIONS = pytest.mark.parametrize(
+    "kernel", [native, reference], ids=["native", "reference"]
+)
 BOUNDS = (1000, 100, 1000, 5000)
 
 
 GET = encoded(b"GET", b"key")
 
 
-@TWINS
+@IMPLEMENTATIONS
 def test_commands_and_what_is_between_them(kernel: ModuleType) -> None:
     data = b"\r\n\n" + GET + b"\r\n*0\r\n" + encoded(b"", b"a\r\nb") + b"\n" + GET[:-1]
     assert kernel.cut(data, *BOUNDS) == (
@@ -34,7 +36,7 @@ def test_commands_and_what_is_between_them(kernel: ModuleType) -> None:
     assert kernel.cut(b"", *BOUNDS) == ([], 0, 0)
 
 
-@TWINS
+@IMPLEMENTATIONS
 @pytest.mark.parametrize(
     "data",
     [
@@ -72,7 +74,9 @@ def test_it_stops_before_all_else(kernel: ModuleType, data: bytes) -> None:
     st.integers(0, 5),
     st.tuples(st.integers(0, 4), st.integers(0, 12), st.integers(0, 60)),
 )
-def test_twins_agree(pieces: list[bytes], count: int, bounds: tuple[int, int, int]) -> None:
+def test_implementations_agree(
+    pieces: list[bytes], count: int, bounds: tuple[int, int, int]
+) -> None:
     data = b"".join(pieces)
     assert native.cut(data, count, *bounds) == reference.cut(data, count, *bounds)
 
@@ -81,7 +85,9 @@ def test_twins_agree(pieces: list[bytes], count: int, bounds: tuple[int, int, in
     st.lists(st.one_of(st.binary(max_size=9), st.just(b"$1\r\na\r\n"), st.just(b"$0\r\n\r\n"))),
     st.tuples(st.integers(0, 5), st.integers(0, 3), st.integers(0, 30)),
 )
-def test_twins_cut_arguments_alike(pieces: list[bytes], bounds: tuple[int, int, int]) -> None:
+def test_implementations_cut_arguments_alike(
+    pieces: list[bytes], bounds: tuple[int, int, int]
+) -> None:
     data = b"xy" + b"".join(pieces)
     found: list[tuple[int, list[bytes]]] = []
     for kernel in (native, reference):
@@ -112,7 +118,7 @@ def test_twins_cut_arguments_alike(pieces: list[bytes], bounds: tuple[int, int, 
         st.binary(max_size=20),
     )
 )
-def test_twins_split_alike(line: bytes) -> None:
+def test_implementations_split_alike(line: bytes) -> None:
     assert native.split(line) == reference.split(line)
 
 

@@ -73,7 +73,7 @@ def test_xxh3_is_undone(seed: int) -> None:
 
 
 @pytest.mark.parametrize("kind", [XXH3, XXH64, MURMUR3, SIPHASH13])
-def test_twins_build_the_same_table(kind: int) -> None:
+def test_implementations_build_the_same_table(kind: int) -> None:
     nodes = named(*(f"node-{i}" for i in range(20)))
     counts = [(i * 7) % 23 for i in range(20)]
     seed, seed_hi = (7, 0) if kind != SIPHASH13 else (2**64 - 5, 2**63 + 9)
@@ -96,14 +96,14 @@ def test_twins_build_the_same_table(kind: int) -> None:
 def test_every_instruction_level_gives_the_same_owners(simd: str, kind: int, size: int) -> None:
     nodes = named(*(f"n{i}" for i in range(50)))
     table = native.Table(kind, 3, 0, nodes, [40] * 50)
-    twin = reference.Table(kind, 3, 0, nodes, [40] * 50)
+    other_table = reference.Table(kind, 3, 0, nodes, [40] * 50)
     rng = np.random.default_rng(size)
     words = rng.integers(0, 2**64, size, dtype=np.uint64)
-    assert owners(native, table, words) == owners(reference, twin, words[:200])[:size] + owners(
-        native, table, words[200:]
-    )
+    assert owners(native, table, words) == owners(reference, other_table, words[:200])[
+        :size
+    ] + owners(native, table, words[200:])
     texts = [f"{word:x}"[: 1 + word % 16] for word in words[:300].tolist()]
-    assert owners(native, table, texts) == owners(reference, twin, texts)
+    assert owners(native, table, texts) == owners(reference, other_table, texts)
 
 
 @pytest.mark.sampled(7)
@@ -124,8 +124,8 @@ def test_tables_of_every_size_find_the_successor(simd: str, points: int) -> None
     some = words[:2000].tolist()
     assert owners(native, table, some) == want[:2000]
     if points <= 1000:
-        twin = reference.Table(XXH3, 0, 0, nodes, counts)
-        assert owners(reference, twin, words[:5000]) == want[:5000]
+        other_table = reference.Table(XXH3, 0, 0, nodes, counts)
+        assert owners(reference, other_table, words[:5000]) == want[:5000]
 
 
 @pytest.mark.parametrize("counts", [[1, 1], [40, 40], [3, 160], [160, 3]])
@@ -135,19 +135,21 @@ def test_equal_tokens_belong_to_the_first_name(simd: str, counts: list[int]) -> 
     given = {name: count for pair in COLLIDING for name, count in zip(pair, counts, strict=True)}
     all_counts = [given.get(node.name, 20) for node in nodes]
     table = native.Table(XXH3, 0, 0, nodes, all_counts)
-    twin = reference.Table(XXH3, 0, 0, nodes, all_counts)
+    other_table = reference.Table(XXH3, 0, 0, nodes, all_counts)
     tokens = table.tokens()
     assert (tokens[1:] == tokens[:-1]).sum() == len(COLLIDING) * min(counts)
-    assert tokens.tolist() == twin.tokens().tolist()
-    assert table.owners().tolist() == twin.owners().tolist()
+    assert tokens.tolist() == other_table.tokens().tolist()
+    assert table.owners().tolist() == other_table.owners().tolist()
     hashes = around(tokens)
     words = undo(hashes)
     want = successors(table, hashes)
-    assert owners(native, table, words) == owners(reference, twin, words) == want
+    assert owners(native, table, words) == owners(reference, other_table, words) == want
     for wanted in (2, len(nodes)):
-        assert replicas(native, table, words, wanted) == replicas(reference, twin, words, wanted)
+        assert replicas(native, table, words, wanted) == replicas(
+            reference, other_table, words, wanted
+        )
     arcs = table.arcs()
-    assert arcs == twin.arcs()
+    assert arcs == other_table.arcs()
     assert sum(arcs) == 2**64
     for pair in COLLIDING:
         first, second = (nodes.index(Named(name)) for name in sorted(pair))
@@ -255,8 +257,8 @@ class Rings(RuleBasedStateMachine):
     @rule(name=st.sampled_from(NAMES), count=POINTS)
     def add_or_set(self, name: str, count: int) -> None:
         position, found = self.position(name)
-        for twin in (self.native, self.reference):
-            (twin._set if found else twin._add)(position, Named(name), count)
+        for ring in (self.native, self.reference):
+            (ring._set if found else ring._add)(position, Named(name), count)
 
     @rule(name=st.sampled_from(NAMES))
     def drop(self, name: str) -> None:
@@ -279,7 +281,7 @@ class Rings(RuleBasedStateMachine):
         self.native = other
 
     @invariant()
-    def twins_agree(self) -> None:
+    def implementations_agree(self) -> None:
         one, two = self.native.table, self.reference.table
         assert [node.name for node in one.nodes] == [node.name for node in two.nodes]
         assert one.counts().tolist() == two.counts().tolist()

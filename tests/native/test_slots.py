@@ -36,7 +36,7 @@ def table(seed: int) -> Any:
     return np.random.default_rng(seed).choice(some, 16384).astype(np.uint16)
 
 
-def test_twins_place_alike(simd: str) -> None:
+def test_implementations_place_alike(simd: str) -> None:
     owners = table(1)
     one = native_placer.Placer(native.State(owners, 20), NODES)
     two = reference_placer.Placer(reference.State(owners, 20), NODES)

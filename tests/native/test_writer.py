@@ -1,4 +1,4 @@
-"""The disk's worker and its twin: what is written, what fails, and what a fork or a close does."""
+"""Both implementations of the disk writer: writes, failures, forks and closing."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def contents(fd: int) -> bytes:
     return os.pread(fd, os.fstat(fd).st_size, 0)
 
 
-def test_twins_have_the_same_constants() -> None:
+def test_implementations_have_the_same_constants() -> None:
     for name in ("NONE", "DATA", "FILE", "DIRECT", "BLOCK_BYTES"):
         assert getattr(native, name) == getattr(reference, name)
 

@@ -106,17 +106,17 @@ def test_the_hash_and_seed_place_keys_not_points() -> None:
 def test_copies_change_on_their_own() -> None:
     ring = balanced(names(10), vnodes=16)
     data = ring.to_bytes()
-    twin, deep, pickled = ring.copy(), copy.deepcopy(ring), pickle.loads(pickle.dumps(ring))
-    assert twin == deep == pickled == ring
-    twin.remove_node("node-003")
-    twin.add_node("node-003")
-    assert twin.nodes == ring.nodes
-    assert twin != ring
+    clone, deep, pickled = ring.copy(), copy.deepcopy(ring), pickle.loads(pickle.dumps(ring))
+    assert clone == deep == pickled == ring
+    clone.remove_node("node-003")
+    clone.add_node("node-003")
+    assert clone.nodes == ring.nodes
+    assert clone != ring
     assert ring.to_bytes() == data
-    twin = ring.copy()
-    twin.add_node("x")
+    clone = ring.copy()
+    clone.add_node("x")
     deep.add_node("x")
-    assert twin == deep
+    assert clone == deep
 
 
 # --- evenness -----------------------------------------------------------------------------------

@@ -334,7 +334,7 @@ class Balancer(RuleBasedStateMachine):
         self.locator: Any = HashRing(nodes, vnodes=vnodes) if is_ring else Plain(nodes)
         self.is_ring = is_ring
         self.loads = BoundedLoads(self.locator, c)
-        self.twin = BoundedLoads(self.locator, c)
+        self.clone = BoundedLoads(self.locator, c)
         self.c = checked_bound(c)
         self.held: list[str] = []
 
@@ -347,7 +347,7 @@ class Balancer(RuleBasedStateMachine):
         live = sum(weight > 0 for weight in nodes.values())
         want = next(n for n in self.locator.get_nodes(key, live) if before[n] < room[n])
         got = self.loads.acquire(key)
-        assert got == want == self.twin.acquire(key)
+        assert got == want == self.clone.acquire(key)
         assert before[got] + 1 <= room[got]
         self.held.append(got)
 
@@ -357,7 +357,7 @@ class Balancer(RuleBasedStateMachine):
         name = data.draw(st.sampled_from(sorted(self.held)))
         self.held.remove(name)
         self.loads.release(name)
-        self.twin.release(name)
+        self.clone.release(name)
 
     @rule(name=st.sampled_from(NAMES), weight=WEIGHTS)
     def change(self, name: str, weight: float) -> None:

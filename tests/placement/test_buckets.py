@@ -299,11 +299,11 @@ def test_capacity() -> None:
 def test_copies_go_their_own_ways(make: Callable[..., Any]) -> None:
     on = make(NAMES)
     on.remove_node("node-2")
-    for twin in (on.copy(), copy.copy(on), copy.deepcopy(on), pickle.loads(pickle.dumps(on))):
-        assert twin == on
-        assert type(twin) is type(on)
-        twin.add_node("x")
-        assert twin != on
+    for clone in (on.copy(), copy.copy(on), copy.deepcopy(on), pickle.loads(pickle.dumps(on))):
+        assert clone == on
+        assert type(clone) is type(on)
+        clone.add_node("x")
+        assert clone != on
         assert "x" not in on
 
 

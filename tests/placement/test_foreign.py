@@ -66,8 +66,8 @@ def test_the_choice_is_kept(make: Any) -> None:
     for choice, start in (None, b"\1\0"), ("bytes", b"\2\0\0"), ("text", b"\2\0\1"):
         ring = make(NAMES, int_keys=choice)
         assert ring.to_bytes()[16:].startswith(start)
-        for twin in ring.copy(), pickle.loads(pickle.dumps(ring)):
-            assert (twin, twin.int_keys) == (ring, choice)
+        for clone in ring.copy(), pickle.loads(pickle.dumps(ring)):
+            assert (clone, clone.int_keys) == (ring, choice)
     assert ring != make(NAMES)
     with pytest.raises(errors.SettingError, match="int_keys='decimal'"):
         make(NAMES, int_keys="decimal")
@@ -81,9 +81,9 @@ def test_slots_of_ints() -> None:
         table.diff(RedisSlots(NAMES))
 
 
-@pytest.mark.parametrize("twin", ["_native", "_reference"])
-def test_columns_as_text(twin: str) -> None:
-    column = import_module(f"ringleader.{twin}.keys").Column
+@pytest.mark.parametrize("implementation", ["_native", "_reference"])
+def test_columns_as_text(implementation: str) -> None:
+    column = import_module(f"ringleader.{implementation}.keys").Column
     for dtype in "i1", "u1", "i4", "i8", "u8":
         cells = np.array([1, np.iinfo(dtype).min, np.iinfo(dtype).max, 0] * 300, dtype)
         arrow = pa.array(cells)
@@ -105,12 +105,12 @@ def test_ketama_as_the_real_programs(vector: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize(("kind", "seed"), [(8, 0), (9, 0), (9, 0x7D7B), (9, 0x2424)])
-def test_twins_of_their_hashes(kind: int, seed: int) -> None:
+def test_implementations_of_their_hashes(kind: int, seed: int) -> None:
     for keys in make_ketama.keys(2, 99) + make_ketama.TAGGED, np.array(INTS):
         found = np.empty((2, len(keys)), np.uint64)
-        for twin, out in zip(["_native", "_reference"], found, strict=True):
-            column = import_module(f"ringleader.{twin}.keys").Column(keys)
-            hashing = import_module(f"ringleader.{twin}.hashing")
+        for implementation, out in zip(["_native", "_reference"], found, strict=True):
+            column = import_module(f"ringleader.{implementation}.keys").Column(keys)
+            hashing = import_module(f"ringleader.{implementation}.hashing")
             hashing.hash_column(column, kind, seed, 0, out, 0, len(keys))
         assert found[0].tolist() == found[1].tolist()
 

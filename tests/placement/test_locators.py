@@ -318,12 +318,12 @@ def test_altered_bytes_are_refused_or_read(kind: Kind, data: st.DataObject) -> N
 
 
 def test_a_copy_goes_its_own_way(kind: Kind, locator: Any) -> None:
-    twin = locator.copy()
-    assert twin == locator
-    assert type(twin) is type(locator)
+    clone = locator.copy()
+    assert clone == locator
+    assert type(clone) is type(locator)
     if kind.changes:
-        twin.add_node("10.0.0.99:11211")
-        assert twin != locator
+        clone.add_node("10.0.0.99:11211")
+        assert clone != locator
         assert len(locator) == 9
 
 
@@ -535,7 +535,7 @@ def test_a_zone_moves_at_most_one_replica(locator: Any) -> None:
 
 
 def test_update_node_is_set_weight_or_nothing(locator: Any) -> None:
-    twin = locator.copy()
+    clone = locator.copy()
     with pytest.raises(errors.WeightError):
         locator.update_node(NAMES[2], weight=-1, address="new:1")
     with pytest.raises(errors.NodeNotFound):
@@ -545,8 +545,8 @@ def test_update_node_is_set_weight_or_nothing(locator: Any) -> None:
             locator.update_node(NAMES[2], weight=0)
     else:
         locator.update_node(NAMES[2], weight=0)
-        twin.set_weight(NAMES[2], 0)
-    assert locator == twin
+        clone.set_weight(NAMES[2], 0)
+    assert locator == clone
 
 
 def test_tables_with_a_history_keep_it() -> None:

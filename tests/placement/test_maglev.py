@@ -62,7 +62,7 @@ def test_shares_are_exact(sized: Callable[[int], int]) -> None:
 @pytest.mark.parametrize("count", [10, 100, 1000])
 def test_even_to_one_percent(count: int, sized: Callable[[int], int]) -> None:
     if sized(50) == 1:
-        pytest.skip("takes long on the twins")
+        pytest.skip("takes long on the reference implementations")
     maglev = Maglev(f"node-{number}" for number in range(count))
     assert maglev.stats().peak_to_mean <= 1.01
     assert maglev.stats().least_to_mean >= 0.99
@@ -198,7 +198,7 @@ def test_ranges_are_slots() -> None:
 def test_what_moves_besides_what_has_to(sized: Callable[[int], int]) -> None:
     """The figures of the docstring, roughly."""
     if sized(50) == 1:
-        pytest.skip("takes long on the twins")
+        pytest.skip("takes long on the reference implementations")
     names = [f"node-{number}" for number in range(100)]
     before = Maglev(names)
     after = before.copy()

@@ -92,8 +92,8 @@ def test_every_locator(kind: Kind) -> None:
         changed.add_node("10.0.0.0:1")
         yield from keys
 
-    twin = locator.copy()
-    assert twin.lookup_names(changing(twin)).tolist() == names
+    clone = locator.copy()
+    assert clone.lookup_names(changing(clone)).tolist() == names
     assert locator.group_keys(changing(locator)) == batches
 
 

@@ -641,28 +641,28 @@ def aged() -> Partitions:
 
 def test_copies_part_ways() -> None:
     table = aged()
-    for twin in (
+    for clone in (
         table.copy(),
         copy.copy(table),
         copy.deepcopy(table),
         pickle.loads(pickle.dumps(table)),
         Partitions.from_bytes(bytearray(table.to_bytes())),
     ):
-        assert twin == table
-        assert type(twin) is Partitions
-        assert twin.to_bytes() == table.to_bytes()
-        twin.rebalance(now=200)
-        assert twin != table
+        assert clone == table
+        assert type(clone) is Partitions
+        assert clone.to_bytes() == table.to_bytes()
+        clone.rebalance(now=200)
+        assert clone != table
         assert "z0n0" in table
 
 
 def test_saved_states_go_on_alike() -> None:
     table = aged()
-    twin = Partitions.from_bytes(table.to_bytes())
+    clone = Partitions.from_bytes(table.to_bytes())
     for now in (120, 161, 300):
         table.rebalance(now=now)
-        twin.rebalance(now=now)
-        assert twin == table
+        clone.rebalance(now=now)
+        assert clone == table
 
 
 def test_saved_bytes_are_as_published() -> None:
@@ -793,7 +793,7 @@ def from_swift(device: list[Any]) -> Node:
     return Node(name, weight, f"r{region}", f"z{zone}", f"{server}:6200")
 
 
-@pytest.mark.skipif(kernels.PURE, reason="takes the twin in plain Python minutes")
+@pytest.mark.skipif(kernels.PURE, reason="takes the reference implementation minutes")
 @pytest.mark.parametrize("scenario", SWIFT["scenarios"], ids=lambda scenario: scenario["name"])
 def test_no_worse_than_swift(scenario: dict[str, Any]) -> None:
     """Balance and dispersion of Swift's own builder for the same devices and changes.

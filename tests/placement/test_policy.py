@@ -323,7 +323,7 @@ def test_a_change_is_seen_and_checked_again() -> None:
     assert (ring.lookup_replicas(keys, policy) == before).all()
 
 
-def test_many_changes_against_rings_built_anew(sized: Callable[[int], int]) -> None:
+def test_many_changes_against_rebuilt_rings(sized: Callable[[int], int]) -> None:
     rng = random.Random(7)
     ring = HashRing(fleet(12), vnodes=30)
     policy = Replicas({"eu": 2, "us": 1, "ap": 1}, "zone")
@@ -434,10 +434,10 @@ def test_handoffs_are_the_policys_next_choices(policy: Replicas) -> None:
         for name in row:  # whichever fails, the one that replaces it is among the first
             one_less = ring.copy()
             one_less.remove_node(name)
-            (heir,) = set(one_less.get_nodes(key, policy)) - set(row)
-            assert heir in handoffs[: policy.total]
+            (replacement,) = set(one_less.get_nodes(key, policy)) - set(row)
+            assert replacement in handoffs[: policy.total]
             if policy.by_dc is not None:
-                assert ring.node(heir).dc == ring.node(name).dc
+                assert ring.node(replacement).dc == ring.node(name).dc
 
 
 def test_handoffs_that_are_refused() -> None:

@@ -331,13 +331,13 @@ def test_empty(make: Callable[..., Rendezvous]) -> None:
 
 def test_copies_go_their_own_ways(make: Callable[..., Rendezvous]) -> None:
     on = make(NAMES)
-    for twin in (on.copy(), copy.copy(on), copy.deepcopy(on), pickle.loads(pickle.dumps(on))):
-        assert twin == on
-        twin.add_node("x")
-        assert twin != on
+    for clone in (on.copy(), copy.copy(on), copy.deepcopy(on), pickle.loads(pickle.dumps(on))):
+        assert clone == on
+        clone.add_node("x")
+        assert clone != on
         assert "x" not in on
-        twin.remove_node("x")
-        assert (twin.lookup(KEYS) == on.lookup(KEYS)).all()
+        clone.remove_node("x")
+        assert (clone.lookup(KEYS) == on.lookup(KEYS)).all()
 
 
 def test_damaged_bytes_are_refused(make: Callable[..., Rendezvous]) -> None:

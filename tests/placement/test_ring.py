@@ -388,21 +388,21 @@ def test_threads_give_the_same_answer(ring: HashRing, sized: Callable[[int], int
 
 
 def test_copies_part_ways(ring: HashRing) -> None:
-    for twin in (
+    for clone in (
         ring.copy(),
         copy.copy(ring),
         copy.deepcopy(ring),
         pickle.loads(pickle.dumps(ring)),
     ):
-        assert twin == ring
-        assert type(twin) is HashRing
-        twin.add_node("new")
+        assert clone == ring
+        assert type(clone) is HashRing
+        clone.add_node("new")
         assert "new" not in ring
-        twin.remove_node("new")
+        clone.remove_node("new")
         ring.add_node("other")
-        assert "other" not in twin
+        assert "other" not in clone
         ring.remove_node("other")
-        assert twin == ring
+        assert clone == ring
 
 
 def test_subclasses_survive_copy_and_pickle() -> None:

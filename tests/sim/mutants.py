@@ -26,10 +26,10 @@ from sim.mutation import (
     DRIVER,
     FORGETFUL,
     GROUP_LOG,
-    LOG_TWIN,
     OWN,
     RECORD,
     RECOVERY,
+    REFERENCE_LOG,
     REPAIRING,
     REPAIRS_AT_ONCE,
     RETURNS,
@@ -359,7 +359,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "Raft figure 2, AppendEntries 3; shipped in a widely used Raft for Python; the "
         "students' guide to MIT 6.824",
         _in(
-            LOG_TWIN,
+            REFERENCE_LOG,
             (
                 "            if at <= self.last and "
                 "self._entries[at - self.first][0] == entry[0]:\n"
@@ -374,7 +374,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "entries that conflict are replaced one by one, and what follows them stays",
         "Raft §5.3; mofa-org/mofa#1150",
         _in(
-            LOG_TWIN,
+            REFERENCE_LOG,
             (
                 "            del self._entries[at - self.first :]\n"
                 "            self._entries += arrived[at - index - 1 :]",
@@ -572,7 +572,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "Raft §7; hashicorp/raft#697",
         (
             *_in(
-                LOG_TWIN,
+                REFERENCE_LOG,
                 (
                     "        self._base, self._base_term = at, of_term\n"
                     "        self._entries: list[Entry] = []\n",

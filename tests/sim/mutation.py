@@ -25,7 +25,7 @@ WAL = "storage/wal.py"
 GROUP_LOG = "storage/group_log.py"
 RECORD = "storage/record.py"
 RECOVERY = "storage/recovery.py"
-LOG_TWIN = "_reference/log.py"
+REFERENCE_LOG = "_reference/log.py"
 
 OWN = "not known from a tracker"
 

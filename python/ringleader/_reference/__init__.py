@@ -1,4 +1,4 @@
-"""Plain-Python twins of ringleader._native, module for module and name for name.
+"""Plain-Python reference implementations of ringleader._native, with the same modules and names.
 
 They are slow, simple, and written independently of the C. The tests compare the two.
 """

@@ -1,6 +1,6 @@
 """Points that divide a circle evenly, in plain Python: a list that is sorted after each change.
 
-csrc/balance.h has the rules. All arithmetic is on integers. The C twin uses other data structures
+csrc/balance.h has the rules. All arithmetic is on integers. The C code uses other data structures
 and must produce the same points, bit for bit.
 """
 

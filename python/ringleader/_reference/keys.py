@@ -244,7 +244,7 @@ class Column:
             import pyarrow as pa
         except ImportError as error:
             raise MissingExtra(
-                "ringleader's plain-Python twin reads Arrow columns through pyarrow; "
+                "ringleader's reference implementation reads Arrow columns through pyarrow; "
                 'pip install "ringleader[arrow]"'
             ) from error
         if hasattr(keys, "__arrow_c_stream__"):

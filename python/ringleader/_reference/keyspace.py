@@ -1,4 +1,4 @@
-"""The twin of the kernel `keyspace`, on dicts.  It copies and sorts where the kernel need not."""
+"""The kernel `keyspace` in plain Python, on dicts. It copies and sorts where C need not."""
 
 from __future__ import annotations
 

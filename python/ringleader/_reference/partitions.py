@@ -1,7 +1,7 @@
 """Tables of partitions in plain Python: filled by halving, rebalanced step by step.
 
 The rules are in csrc/rebalance.h and csrc/partitions.h. Ties are broken in the same order as in C,
-because both twins must build the same table.
+because both implementations must build the same table.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Replica policies in plain Python, from their definition (docs/formats/placement.md).
 
-A group's replicas are its first nodes by (tier, walk order), listed in walk order. The native twin
+A group's replicas are its first nodes by (tier, walk order), listed in walk order. The C code
 decides on each node as the walk meets it, and derives each point's row from the next point's.
-This twin walks all nodes and sorts them.
+This reference implementation walks all nodes and sorts them.
 """
 
 from __future__ import annotations

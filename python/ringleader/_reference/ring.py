@@ -1,6 +1,6 @@
 """A ring's table of points in plain Python: a sorted list, and bisect.
 
-Every change rebuilds the whole table. The native twin's patches must give the same result.
+Every change rebuilds the whole table. The C code's patches must give the same result.
 """
 
 from __future__ import annotations

@@ -129,7 +129,7 @@ class Availability:
     @property
     def downtime(self) -> str:
         """The expected downtime of a year, in words: `52 min 36 s`."""
-        return in_words(self.unavailable * YEAR_S)
+        return describe_downtime(self.unavailable * YEAR_S)
 
     def __float__(self) -> float:
         return float(self.available)
@@ -153,7 +153,7 @@ def _scientific(value: Fraction) -> str:
     return f"{mantissa}e{exponent}"
 
 
-def in_words(down_s: Fraction) -> str:
+def describe_downtime(down_s: Fraction) -> str:
     """Yearly downtime in its two largest units, or as `1 s in N years`."""
     if not down_s:
         return "never"

@@ -123,10 +123,10 @@ def zsh(tree: Tree) -> str:
     for path, command in tree.items():
         specs = []
         for flag, summary, option in _options(command):
-            told = re.sub(r"([][:\\])", r"\\\1", summary)
+            escaped = re.sub(r"([][:\\])", r"\\\1", summary)
             again = "*" * bool(option and option.multiple)
-            takes = f"{'=' if flag[1] == '-' else '+'}[{told}]:value:{offer(option)}"
-            specs.append(f"{again}{flag}{takes if option else f'[{told}]'}")
+            takes = f"{'=' if flag[1] == '-' else '+'}[{escaped}]:value:{offer(option)}"
+            specs.append(f"{again}{flag}{takes if option else f'[{escaped}]'}")
         below = [f"{name}:{summary}" for name, summary in _below(tree, path).items()]
         last = f"*:argument:{offer(_argument(command))}"
         specs.append("1:command:{_describe command below}" if below else last)

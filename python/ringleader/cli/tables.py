@@ -91,7 +91,7 @@ def loads_of(ring: HashRing) -> list[Load]:
     ]
 
 
-def dues_of(nodes: Sequence[Node]) -> list[Load]:
+def ideal_loads(nodes: Sequence[Node]) -> list[Load]:
     """Each node's ideal share. Actual shares are NaN."""
     ideal = ideal_shares(np.array([node.weight for node in nodes], dtype=np.float64))
     return [
@@ -100,7 +100,7 @@ def dues_of(nodes: Sequence[Node]) -> list[Load]:
     ]
 
 
-def together(name: str, dc: str, loads: Sequence[Load]) -> Load:
+def sum_loads(name: str, dc: str, loads: Sequence[Load]) -> Load:
     """The sum of several loads."""
     return Load(
         name=name,
@@ -118,7 +118,7 @@ def by_datacenter(loads: Iterable[Load]) -> list[Load]:
     """The sums of the datacenters, in the order of their names; [] if there is only one."""
     ordered = sorted(loads, key=lambda load: load.dc)
     sums = [
-        together("all of " + (dc or "no datacenter"), dc, list(members))
+        sum_loads("all of " + (dc or "no datacenter"), dc, list(members))
         for dc, members in groupby(ordered, key=lambda load: load.dc)
     ]
     return sums if len(sums) > 1 else []
@@ -191,7 +191,9 @@ def load_table(
         for load in sums:
             add(load)
     table.add_section()
-    add(together(f"{len(loads)} node{'s' * (len(loads) != 1)}", "", loads), bar=False, style="bold")
+    add(
+        sum_loads(f"{len(loads)} node{'s' * (len(loads) != 1)}", "", loads), bar=False, style="bold"
+    )
     return table
 
 

@@ -115,9 +115,9 @@ class LiveRing(HashRing):
 
     def copy(self) -> HashRing:  # type: ignore[override]
         """A plain `HashRing` of the present members. O(1)."""
-        twin = self._state.ring.copy()
-        twin._share(self)  # `_state` is set a moment later, and a lookup may have seen more
-        return twin
+        clone = self._state.ring.copy()
+        clone._share(self)  # `_state` is set a moment later, and a lookup may have seen more
+        return clone
 
     def __reduce__(self) -> tuple[Any, ...]:
         return self.copy().__reduce__()

@@ -293,13 +293,13 @@ class BucketLocator(CopyMixin, SampledLocator):
 
     def copy(self: Self) -> Self:
         """Make a copy. Later changes of one do not affect the other. O(1)."""
-        twin = type(self).__new__(type(self))
-        twin._settings = self._settings
-        twin._changing = forks.Lock()
+        clone = type(self).__new__(type(self))
+        clone._settings = self._settings
+        clone._changing = forks.Lock()
         with self._changing:
-            twin._now = self._now
-            twin._publish(self.table)
-        return twin
+            clone._now = self._now
+            clone._publish(self.table)
+        return clone
 
     def to_bytes(self) -> bytes:
         """Save the whole state (docs/formats/saved.md). The bytes are the same on all platforms."""

@@ -540,11 +540,11 @@ class JumpHash(CopyMixin, PlacerLocator):
 
     def copy(self: Self) -> Self:
         """Make a copy. Later changes of one do not affect the other. O(1)."""
-        twin = type(self).__new__(type(self))
-        twin._hash, twin._seed = self._hash, self._seed
-        twin._changing = forks.Lock()
-        twin._publish(self.table)
-        return twin
+        clone = type(self).__new__(type(self))
+        clone._hash, clone._seed = self._hash, self._seed
+        clone._changing = forks.Lock()
+        clone._publish(self.table)
+        return clone
 
     def to_bytes(self) -> bytes:
         """Save the settings and the nodes, with a checksum (docs/formats/saved.md)."""

@@ -208,13 +208,13 @@ class ListedRing(PointRing):
 
     def copy(self: Self) -> Self:
         """Copy the ring. Later changes of one do not affect the other. O(1)."""
-        twin = type(self).__new__(type(self))
-        twin._int_key = self._int_key
-        twin._changing = forks.Lock()
+        clone = type(self).__new__(type(self))
+        clone._int_key = self._int_key
+        clone._changing = forks.Lock()
         with self._changing:
-            twin._settings, twin._servers = self._settings, self._servers
-            twin._share(self)
-        return twin
+            clone._settings, clone._servers = self._settings, self._servers
+            clone._share(self)
+        return clone
 
     def to_bytes(self) -> bytes:
         """Save settings, nodes and their order, with a checksum (docs/formats/saved.md)."""

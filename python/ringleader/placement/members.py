@@ -157,8 +157,8 @@ class MemberPlacer(CopyMixin, PlacerLocator):
 
     def copy(self: Self) -> Self:
         """Make a copy. Later changes of one do not affect the other. O(1)."""
-        twin = type(self).__new__(type(self))
-        twin._hash, twin._seed, twin._options = self._hash, self._seed, self._options
-        twin._changing = forks.Lock()
-        twin._publish(self.table)
-        return twin
+        clone = type(self).__new__(type(self))
+        clone._hash, clone._seed, clone._options = self._hash, self._seed, self._options
+        clone._changing = forks.Lock()
+        clone._publish(self.table)
+        return clone

@@ -690,17 +690,17 @@ class Partitions(CopyMixin, PlacerLocator):
 
     def copy(self: Self) -> Self:
         """Make a copy. Later changes of one do not affect the other. O(1)."""
-        twin = type(self).__new__(type(self))
+        clone = type(self).__new__(type(self))
         with self._changing:
-            twin._kernel_hash = self._kernel_hash
-            twin._settings = self._settings
-            twin._power = self._power
-            twin._staged = self._staged
-            twin._built = self._built
+            clone._kernel_hash = self._kernel_hash
+            clone._settings = self._settings
+            clone._power = self._power
+            clone._staged = self._staged
+            clone._built = self._built
             if self._built is not None:
-                twin._publish(self.table)
-        twin._changing = forks.Lock()
-        return twin
+                clone._publish(self.table)
+        clone._changing = forks.Lock()
+        return clone
 
     def to_bytes(self) -> bytes:
         """Save the table, its history and staged changes (docs/formats/saved.md)."""
@@ -718,7 +718,7 @@ class Partitions(CopyMixin, PlacerLocator):
             FormatTypeError: `data` is not bytes.
         """
         power, settings, staged, built = saved.unframe(data, KIND, read_table)
-        twin = cls(
+        clone = cls(
             power,
             staged.replicas,
             hash=settings[0],
@@ -726,7 +726,7 @@ class Partitions(CopyMixin, PlacerLocator):
             overload=staged.overload,
             min_move_seconds=staged.min_move_seconds,
         )
-        twin._staged = staged
+        clone._staged = staged
         if built is not None:
-            twin._adopt(built)
-        return twin
+            clone._adopt(built)
+        return clone

@@ -353,14 +353,14 @@ class Rendezvous(CopyMixin, SampledLocator):
 
     def copy(self: Self) -> Self:
         """Make a copy. Later changes of one do not affect the other. O(1)."""
-        twin = type(self).__new__(type(self))
-        twin._int_key = self._int_key
-        twin._settings = self._settings
-        twin._changing = forks.Lock()
+        clone = type(self).__new__(type(self))
+        clone._int_key = self._int_key
+        clone._settings = self._settings
+        clone._changing = forks.Lock()
         with self._changing:
-            twin._salts = self._salts
-            twin._publish(self.table)
-        return twin
+            clone._salts = self._salts
+            clone._publish(self.table)
+        return clone
 
     def to_bytes(self) -> bytes:
         """Save the settings and the nodes, with a checksum (docs/formats/saved.md)."""

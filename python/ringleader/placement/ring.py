@@ -395,12 +395,12 @@ class HashRing(PointRing):
 
     def copy(self: Self) -> Self:
         """Copy the ring. Later changes of one do not affect the other. O(1)."""
-        twin = type(self).__new__(type(self))
-        twin._settings = self._settings
-        twin._placement, twin._policy = self._placement, self._policy
-        twin._changing = forks.Lock()
-        twin._share(self)
-        return twin
+        clone = type(self).__new__(type(self))
+        clone._settings = self._settings
+        clone._placement, clone._policy = self._placement, self._policy
+        clone._changing = forks.Lock()
+        clone._share(self)
+        return clone
 
     def to_bytes(self) -> bytes:
         """Save the ring's settings and nodes, with a checksum (docs/formats/saved.md).

@@ -405,13 +405,13 @@ class RedisSlots(CopyMixin, PlacerLocator):
 
     def copy(self: Self) -> Self:
         """Make a copy. Later changes of one do not affect the other. O(1)."""
-        twin = type(self).__new__(type(self))
-        twin._choose(self._int_key)
-        twin._changing = forks.Lock()
+        clone = type(self).__new__(type(self))
+        clone._choose(self._int_key)
+        clone._changing = forks.Lock()
         with self._changing:
-            twin._owners = self._owners
-            twin._publish(self.table)
-        return twin
+            clone._owners = self._owners
+            clone._publish(self.table)
+        return clone
 
     def to_bytes(self) -> bytes:
         """Save the nodes and runs of slots, with a checksum (docs/formats/saved.md)."""

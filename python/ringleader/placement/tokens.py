@@ -417,12 +417,12 @@ class TokenRing(PointRing):
 
     def copy(self: Self) -> Self:
         """Make a copy. Later changes of one do not affect the other. O(1)."""
-        twin = type(self).__new__(type(self))
-        twin._changing = forks.Lock()
+        clone = type(self).__new__(type(self))
+        clone._changing = forks.Lock()
         with self._changing:
-            twin._vnodes, twin._given = self._vnodes, self._given
-            twin._share(self)
-        return twin
+            clone._vnodes, clone._given = self._vnodes, self._given
+            clone._share(self)
+        return clone
 
     def to_bytes(self) -> bytes:
         """Save the nodes and the given tokens, with a checksum (docs/formats/saved.md)."""

@@ -11,18 +11,18 @@ from contextlib import ExitStack
 from typing import Any
 
 from ringleader import limits
-from ringleader.cli.files.reading import Piece, Reading, chosen, counted, damage
-from ringleader.cli.files.streams import Stream
+from ringleader.cli.files.reading import Piece, ReadOptions, arrow_errors, key_column, row_namer
+from ringleader.cli.files.streams import InputStream
 from ringleader.containers import arrow_bytes
 from ringleader.errors import FormatError
 
 
-def read_parquet(stream: Stream, how: Reading) -> Iterator[Piece]:
+def read_parquet(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
     import pyarrow.parquet as pq
 
     # A buffered read takes a column a page at a time, however large its row groups are.
     with (
-        damage(stream.name),
+        arrow_errors(stream.name),
         pq.ParquetFile(stream.path or _mapped(stream), pre_buffer=False, buffer_size=2**20) as file,
     ):
         path = _key_path(file.schema_arrow, how, stream.name)
@@ -37,12 +37,12 @@ def read_parquet(stream: Stream, how: Reading) -> Iterator[Piece]:
             raise FormatError(f"{stream.name}: damaged: it ends after {done} of {row_count} rows")
 
 
-def read_arrow(stream: Stream, how: Reading) -> Iterator[Piece]:
+def read_arrow(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
     from pyarrow import ipc
 
     if stream.head.startswith(b"FEA1"):
         raise FormatError(f"{stream.name}: this is Feather V1; save it as V2")
-    with damage(stream.name), _mapped(stream) as mapped, ExitStack() as opened:
+    with arrow_errors(stream.name), _mapped(stream) as mapped, ExitStack() as opened:
         is_file = stream.head.startswith(b"ARROW1")
         open_reader = ipc.open_file if is_file else ipc.open_stream
 
@@ -67,7 +67,7 @@ def read_arrow(stream: Stream, how: Reading) -> Iterator[Piece]:
             raise FormatError(f"{stream.name}: data follows the Arrow stream; name each file")
 
 
-def _mapped(stream: Stream) -> Any:
+def _mapped(stream: InputStream) -> Any:
     import pyarrow as pa
 
     if not stream.head:  # which cannot be mapped
@@ -92,20 +92,22 @@ def _paths(fields: Any) -> Iterator[list[str]]:
             yield from ([field.name, *path] for path in _paths(field.type))
 
 
-def _key_path(schema: Any, how: Reading, file: str) -> list[str]:
+def _key_path(schema: Any, how: ReadOptions, file: str) -> list[str]:
     """The key's column, and its fields within structs.  A column named "a.b" comes first."""
     flat = how.column is None or how.column in schema.names
     paths = [[name] for name in schema.names] if flat else list(_paths(schema))
-    return paths[chosen([".".join(path) for path in paths], how, file)]
+    return paths[key_column([".".join(path) for path in paths], how, file)]
 
 
-def _piece(batch: Any, path: list[str], done: int, share: float, file: str, how: Reading) -> Piece:
+def _piece(
+    batch: Any, path: list[str], done: int, share: float, file: str, how: ReadOptions
+) -> Piece:
     names = batch.schema.names
     keys = batch.column(names.index(path[0]))
     for field in path[1:]:
         keys = keys.flatten()[keys.type.get_field_index(field)]  # null where the struct is null
     name = ".".join(path)
-    where = counted(f"{file}: column {name!r}, row", range(done + 1, done + len(batch) + 1))
+    where = row_namer(f"{file}: column {name!r}, row", range(done + 1, done + len(batch) + 1))
     columns = list(zip(names, batch.columns, strict=True)) if how.keep_columns else []
     return Piece(name, keys, where, columns, fraction=share)
 

@@ -23,8 +23,8 @@ from numpy.typing import NDArray
 
 from ringleader import limits
 from ringleader.cli.files.cells import checked_text
-from ringleader.cli.files.reading import Piece, Reading, chosen, damage, header_of
-from ringleader.cli.files.streams import ENCODING_HINT, Stream, line_blocks
+from ringleader.cli.files.reading import Piece, ReadOptions, arrow_errors, header_of, key_column
+from ringleader.cli.files.streams import ENCODING_HINT, InputStream, line_blocks
 from ringleader.errors import FormatError
 
 _LINE = re.compile(rb"[^\r\n]*(?:\r\n?|\n)")
@@ -39,7 +39,7 @@ class _Block:
     line: int
     separator: str
     file: str
-    how: Reading
+    how: ReadOptions
 
     def line_at(self, offset: int) -> int:
         text = np.frombuffer(self.data, np.uint8, offset)
@@ -118,7 +118,7 @@ class _Block:
         # A thread of Arrow's may free the text.  If Python owned it, that could abort the exit.
         owned = pa.allocate_buffer(len(data))
         memoryview(owned).cast("B")[:] = data
-        with damage(self.file):
+        with arrow_errors(self.file):
             try:
                 table = pa_csv.read_csv(
                     pa.BufferReader(owned),
@@ -160,7 +160,7 @@ class _Block:
                 )
 
 
-def read_csv(stream: Stream, how: Reading) -> Iterator[Piece]:
+def read_csv(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
     import pyarrow as pa
 
     pa.enable_signal_handlers(False)  # a block takes milliseconds, and signals are ours to handle
@@ -179,7 +179,7 @@ def read_csv(stream: Stream, how: Reading) -> Iterator[Piece]:
     except (UnicodeDecodeError, csv.Error) as error:
         raise FormatError(f"{file}: the header cannot be read: {error}; {ENCODING_HINT}") from None
     names = header_of(cells, how, file)
-    key = chosen(names, how, file, "" if how.column in names else _hint(head, line, how))
+    key = key_column(names, how, file, "" if how.column in names else _hint(head, line, how))
     if not how.no_header:
         first = _Block(first.data[len(header) :], first.line_at(len(header)), separator, file, how)
     wanted = list(range(len(names))) if how.keep_columns else [key]
@@ -202,32 +202,32 @@ def read_csv(stream: Stream, how: Reading) -> Iterator[Piece]:
         done += len(keys)
 
 
-def _start(texts: Iterator[bytes], how: Reading, file: str) -> tuple[bytes, int, str | None]:
+def _start(texts: Iterator[bytes], how: ReadOptions, file: str) -> tuple[bytes, int, str | None]:
     """Text that begins with the first row, that row's line, and what Excel's `sep=` line says."""
     number, declared = 0, None
     for text in texts:
         for line in _LINE.finditer(text):
             number += 1
-            said = re.fullmatch(rb'"?sep=([\t !#-~])"?\1*[\r\n]+', line[0], re.I)
-            if said and declared is None:
-                declared = said[1].decode()
+            declaration = re.fullmatch(rb'"?sep=([\t !#-~])"?\1*[\r\n]+', line[0], re.I)
+            if declaration and declared is None:
+                declared = declaration[1].decode()
             elif number > how.skip_lines and line[0].strip(b"\r\n"):
                 return text[line.start() :], number, declared
     raise FormatError(f"{file}: the file is empty; a CSV file needs a header")
 
 
-def _cells(lines: Iterable[str], separator: str, how: Reading) -> list[str]:
+def _cells(lines: Iterable[str], separator: str, how: ReadOptions) -> list[str]:
     if how.no_quotes:
         return next(iter(lines)).rstrip("\r\n").split(separator)
     return next(csv.reader(lines, delimiter=separator))
 
 
-def _first_row(text: bytes, separator: str, how: Reading) -> list[str]:
+def _first_row(text: bytes, separator: str, how: ReadOptions) -> list[str]:
     lines = text[: limits.FILE_HEAD_BYTES].splitlines(keepends=True)
     return _cells((line.decode(errors="replace") for line in lines), separator, how)
 
 
-def _separator(head: bytes, stream: Stream, how: Reading) -> str:
+def _separator(head: bytes, stream: InputStream, how: ReadOptions) -> str:
     """The one that gives the header the wanted column, or else the most columns."""
     usual = "\t" if stream.suffix == ".tsv" else ","
     rows = {each: _first_row(head, each, how) for each in usual + ",;\t|"}
@@ -242,7 +242,7 @@ def _separator(head: bytes, stream: Stream, how: Reading) -> str:
     return usual
 
 
-def _hint(head: bytes, first: int, how: Reading) -> str:
+def _hint(head: bytes, first: int, how: ReadOptions) -> str:
     """What may help if the column is not in the header."""
     lines = head[: limits.FILE_HEAD_BYTES].splitlines(keepends=True)[1:50]
     for above, line in enumerate(lines, first):
@@ -252,7 +252,7 @@ def _hint(head: bytes, first: int, how: Reading) -> str:
 
 
 def _blocks(
-    texts: Iterator[bytes], line: int, separator: str, file: str, how: Reading
+    texts: Iterator[bytes], line: int, separator: str, file: str, how: ReadOptions
 ) -> Iterator[_Block]:
     """Cut blocks of whole lines into blocks of whole rows."""
     rest = b""

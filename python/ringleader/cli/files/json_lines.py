@@ -14,9 +14,9 @@ from typing import Any
 from ringleader import limits
 from ringleader.cli.files.cells import Numeral
 from ringleader.cli.files.keytypes import NOT_WHOLE, WHOLE_HINT
-from ringleader.cli.files.reading import Piece, Reading, chosen
+from ringleader.cli.files.reading import Piece, ReadOptions, key_column
 from ringleader.cli.files.records import Records, key_text, pieces_of
-from ringleader.cli.files.streams import ENCODING_HINT, Stream, line_blocks
+from ringleader.cli.files.streams import ENCODING_HINT, InputStream, line_blocks
 from ringleader.errors import FormatError, KeyTypeError
 
 _ABSENT = object()
@@ -30,11 +30,11 @@ def _number(text: str) -> float | Numeral:
 _decode = json.JSONDecoder(parse_float=_number).decode
 
 
-def read_json_lines(stream: Stream, how: Reading) -> Iterator[Piece]:
+def read_json_lines(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
     blocks = _objects(stream, how)
     first = next(blocks, [])
     names = list(dict.fromkeys(name for _, row in first for name in row))
-    name = how.column or (names[chosen(names, how, stream.name)] if first else "key")
+    name = how.column or (names[key_column(names, how, stream.name)] if first else "key")
     prefix = f"{stream.name}: column {name!r}, line"
     kind: type | None = None  # of the first key
 
@@ -64,7 +64,7 @@ def read_json_lines(stream: Stream, how: Reading) -> Iterator[Piece]:
                 break
             yield batch
         if not seen:
-            chosen(names, how, stream.name, "; a nested field is written user.id")
+            key_column(names, how, stream.name, "; a nested field is written user.id")
 
     for piece in pieces_of(batches(), name, prefix, how):
         piece.written = "int" if kind is int else "text"
@@ -80,7 +80,7 @@ def _field(row: Any, name: str) -> Any:
     return None if row is None else _ABSENT
 
 
-def _objects(stream: Stream, how: Reading) -> Iterator[list[tuple[int, dict[str, Any]]]]:
+def _objects(stream: InputStream, how: ReadOptions) -> Iterator[list[tuple[int, dict[str, Any]]]]:
     number = 0
     for block in line_blocks(stream.text(how), stream.name, cr=True):
         rows = []

@@ -20,7 +20,7 @@ from ringleader.cli.files.cells import (
     is_uuid,
     plain,
 )
-from ringleader.cli.files.reading import Cells, Piece, Reading, Where, listed
+from ringleader.cli.files.reading import Cells, Piece, ReadOptions, Where, listed
 from ringleader.errors import FormatError, KeyRangeError, KeyTypeError
 from ringleader.keys import Column
 
@@ -34,7 +34,7 @@ AGREE_HINT = (
 NOT_WHOLE = "is not a whole number, or so large that it may have lost digits"
 
 
-def keys_of(piece: Piece, how: Reading, file: str) -> Cells:
+def keys_of(piece: Piece, how: ReadOptions, file: str) -> Cells:
     """The keys of a piece, as they are hashed."""
     key_type = how.key_type or piece.written or ""
     if isinstance(piece.keys, list):
@@ -59,7 +59,7 @@ def keys_of(piece: Piece, how: Reading, file: str) -> Cells:
     return keys
 
 
-def _typed(piece: Piece, how: Reading, column: str) -> Cells:
+def _typed(piece: Piece, how: ReadOptions, column: str) -> Cells:
     import pyarrow as pa
 
     keys = plain(piece.keys)

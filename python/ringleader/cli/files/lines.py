@@ -14,12 +14,12 @@ from itertools import chain
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader.cli.files.reading import Cells, Piece, Reading, counted
-from ringleader.cli.files.streams import ENCODING_HINT, Stream, line_blocks
+from ringleader.cli.files.reading import Cells, Piece, ReadOptions, row_namer
+from ringleader.cli.files.streams import ENCODING_HINT, InputStream, line_blocks
 from ringleader.errors import FormatError
 
 
-def read_lines(stream: Stream, how: Reading) -> Iterator[Piece]:
+def read_lines(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
     binary = how.key_type == "bytes"
     chunks = stream.chunks() if binary and how.encoding is None else stream.text(how)
     has_arrow = find_spec("pyarrow") is not None
@@ -44,12 +44,12 @@ def read_lines(stream: Stream, how: Reading) -> Iterator[Piece]:
         if how.nulls == "refuse" and len(blanks := blanks[blanks >= skipped]):
             _note_blank(f"{stream.name}: line {numbers[blanks[0]]}", how)
         done += len(keys)
-        where = counted(f"{stream.name}: line", numbers[skipped:])
+        where = row_namer(f"{stream.name}: line", numbers[skipped:])
         written = "text" if how.typed else "bytes"
         yield Piece("key", keys[skipped:], where, written=written, untyped=True)
 
 
-def _note_blank(place: str, how: Reading) -> None:
+def _note_blank(place: str, how: ReadOptions) -> None:
     if how.key_type in ("int", "uint"):
         raise FormatError(f"{place} is blank: --nulls skip leaves such lines out")
     how.notes.setdefault(
@@ -59,7 +59,7 @@ def _note_blank(place: str, how: Reading) -> None:
     )
 
 
-def _note_table(block: bytes, name: str, how: Reading) -> None:
+def _note_table(block: bytes, name: str, how: ReadOptions) -> None:
     lines = block[:4096].split(b"\n")[:-1]
     if len(lines) > 1 and any(all(mark in line for line in lines) for mark in b",;\t|{"):
         how.notes.setdefault(
@@ -67,7 +67,7 @@ def _note_table(block: bytes, name: str, how: Reading) -> None:
         )
 
 
-def _note_encoding(block: bytes, done: int, name: str, how: Reading) -> None:
+def _note_encoding(block: bytes, done: int, name: str, how: ReadOptions) -> None:
     try:
         block.decode()
     except UnicodeDecodeError as error:

@@ -20,7 +20,7 @@ Where: TypeAlias = Callable[[int], str]
 
 
 @dataclass(frozen=True)
-class Reading:
+class ReadOptions:
     """How to read.  Fields without a comment are the options of `ringleader assign`."""
 
     column: str | None = None
@@ -69,7 +69,7 @@ class Piece:
     untyped: bool = False
 
 
-def counted(prefix: str, numbers: Sequence[int]) -> Where:
+def row_namer(prefix: str, numbers: Sequence[int]) -> Where:
     return lambda index: f"{prefix} {numbers[index]}"
 
 
@@ -77,7 +77,7 @@ def listed(names: Sequence[str]) -> str:
     return ", ".join(repr(name[:80]) for name in names[:20]) + ", ..." * (len(names) > 20)
 
 
-def chosen(names: list[str], how: Reading, file: str, hint: str = "") -> int:
+def key_column(names: list[str], how: ReadOptions, file: str, hint: str = "") -> int:
     """The index of the key column.  `hint` ends the message if there is none."""
     if how.column is None or how.keyless:
         if len(names) == 1 or (names and how.keyless):
@@ -98,7 +98,7 @@ def chosen(names: list[str], how: Reading, file: str, hint: str = "") -> int:
     return names.index(how.column)
 
 
-def header_of(cells: list[str], how: Reading, file: str) -> list[str]:
+def header_of(cells: list[str], how: ReadOptions, file: str) -> list[str]:
     """The names of the columns of a table that has `cells` in its first row."""
     if how.no_header:
         return [str(number + 1) for number in range(len(cells))]
@@ -110,7 +110,7 @@ def header_of(cells: list[str], how: Reading, file: str) -> list[str]:
 
 
 @contextmanager
-def damage(where: str) -> Iterator[None]:
+def arrow_errors(where: str) -> Iterator[None]:
     """Turn pyarrow's errors into a `FormatError` that names the file."""
     import pyarrow as pa
 

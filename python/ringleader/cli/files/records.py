@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from ringleader.cli.files.cells import Cell, Numeral, cell_array, text_of
 from ringleader.cli.files.keytypes import NOT_WHOLE
-from ringleader.cli.files.reading import Piece, Reading, counted, damage
+from ringleader.cli.files.reading import Piece, ReadOptions, arrow_errors, row_namer
 from ringleader.cli.files.sheet_writer import cell_of
 from ringleader.errors import FormatError, KeyTypeError
 
@@ -49,7 +49,7 @@ def pieces_of(
     batches: Iterable[Records],
     name: str,
     prefix: str,
-    how: Reading,
+    how: ReadOptions,
     title: Callable[[Any], str] = str,
     known: Iterable[Any] = (),
 ) -> Iterator[Piece]:
@@ -59,16 +59,16 @@ def pieces_of(
     kinds: dict[Any, set[type]] = defaultdict(set)
     if how.keep_columns:
         kinds.update((column, set()) for column in known)
-        batches = _surveyed(batches, kinds)
+        batches = _after_collecting_types(batches, kinds)
     try:
         for batch in batches:
             columns = []
-            with damage(f"{prefix} {min(batch.numbers, default=1)} or later"):
+            with arrow_errors(f"{prefix} {min(batch.numbers, default=1)} or later"):
                 for column, found in kinds.items():
                     values = [row.get(column) for row in batch.cells]
                     columns.append((title(column), _array(values, found, title(column), how)))
                 keys = pa.array(batch.keys, pa.large_binary())
-            yield Piece(name, keys, counted(prefix, batch.numbers), columns, written="text")
+            yield Piece(name, keys, row_namer(prefix, batch.numbers), columns, written="text")
     except RecursionError:
         raise FormatError(f"{prefix} 1 or later: a value is nested too deeply") from None
 
@@ -81,7 +81,9 @@ class _Long(int):
 _NUMBERS = {int, _Long, float, Numeral}
 
 
-def _surveyed(batches: Iterable[Records], kinds: dict[Any, set[type]]) -> Iterator[Records]:
+def _after_collecting_types(
+    batches: Iterable[Records], kinds: dict[Any, set[type]]
+) -> Iterator[Records]:
     """The same batches, after the types of all their cells were added to `kinds`."""
     with tempfile.TemporaryFile() as spool:
         for batch in batches:
@@ -100,7 +102,7 @@ def _surveyed(batches: Iterable[Records], kinds: dict[Any, set[type]]) -> Iterat
             yield pickle.load(spool)
 
 
-def _array(values: list[Any], kinds: set[type], name: str, how: Reading) -> Any:
+def _array(values: list[Any], kinds: set[type], name: str, how: ReadOptions) -> Any:
     """A column that changes no value: of cells, of the type that holds all `kinds`, or of text."""
     import pyarrow as pa
 

@@ -31,7 +31,7 @@ from ringleader.cli.files.cells import (
     is_cell,
     is_number,
 )
-from ringleader.cli.files.reading import Cells, damage
+from ringleader.cli.files.reading import Cells, arrow_errors
 from ringleader.cli.files.sheet_writer import SheetWriter
 from ringleader.cli.files.source import Batch
 from ringleader.containers import arrow_bytes
@@ -43,7 +43,7 @@ _FORMULA = b"^[-=+@\t\r]"
 
 
 @dataclass(frozen=True)
-class Writing:
+class WriteOptions:
     """What to write, and where: "-" is standard output, None is nowhere."""
 
     path: str | None
@@ -78,7 +78,7 @@ class Sink(ABC):
         """Release the file without completing it."""
 
 
-class Nowhere(Sink):
+class NullSink(Sink):
     """Writes nothing."""
 
     def write(self, batch: Batch, positions: NDArray[np.uint32]) -> None:
@@ -86,7 +86,7 @@ class Nowhere(Sink):
 
 
 @contextmanager
-def open_sink(how: Writing, first: Batch, stdout: BinaryIO) -> Iterator[Sink]:
+def open_sink(how: WriteOptions, first: Batch, stdout: BinaryIO) -> Iterator[Sink]:
     """A sink for batches with the columns of `first`.
 
     The file is in place when the `with` block ends, and untouched when it ends in an error.
@@ -98,7 +98,7 @@ def open_sink(how: Writing, first: Batch, stdout: BinaryIO) -> Iterator[Sink]:
         OSError: the file cannot be written.
     """
     if how.path is None:
-        yield Nowhere()
+        yield NullSink()
         return
     check_output(how)
     names = [name for name, _ in first.columns]
@@ -114,7 +114,7 @@ def open_sink(how: Writing, first: Batch, stdout: BinaryIO) -> Iterator[Sink]:
         if isinstance(first.keys, list):
             sink: Sink = _PlainCsvSink(file, header, how)
         else:
-            stack.enter_context(damage(how.path))
+            stack.enter_context(arrow_errors(how.path))
             if how.suffix == ".xlsx":
                 sink = _SheetSink(file, header, how)
             else:
@@ -127,7 +127,7 @@ def open_sink(how: Writing, first: Batch, stdout: BinaryIO) -> Iterator[Sink]:
             raise
 
 
-def check_output(how: Writing) -> None:
+def check_output(how: WriteOptions) -> None:
     """Refuse a path that `open_sink` would refuse."""
     path, suffix = how.path, how.suffix
     if path is None or path == "-":
@@ -177,7 +177,7 @@ def _binaries(cells: Sequence[bytes]) -> Cells:
 class _PlainCsvSink(Sink):
     """CSV from lists of keys, where pyarrow is not installed."""
 
-    def __init__(self, file: BinaryIO, header: list[str], how: Writing) -> None:
+    def __init__(self, file: BinaryIO, header: list[str], how: WriteOptions) -> None:
         self._file, self._how = file, how
         self._separator = b"\t" if how.suffix == ".tsv" else b","
         # A spreadsheet may also cut at ; or a tab, and find a formula behind it.
@@ -205,7 +205,7 @@ class _PlainCsvSink(Sink):
 class _CsvSink(_PlainCsvSink):
     """The same bytes, from Arrow arrays: one `take` puts all parts of the text in order."""
 
-    def __init__(self, file: BinaryIO, header: list[str], how: Writing) -> None:
+    def __init__(self, file: BinaryIO, header: list[str], how: WriteOptions) -> None:
         super().__init__(file, header, how)
         # Each name with the separator before it, then no name; then all again to end a row.
         cells = [self._separator + name for name in [*self._names, b""]]
@@ -247,7 +247,7 @@ class _CsvSink(_PlainCsvSink):
 
 
 class _SheetSink(Sink):
-    def __init__(self, file: BinaryIO, header: list[str], how: Writing) -> None:
+    def __init__(self, file: BinaryIO, header: list[str], how: WriteOptions) -> None:
         self._file, self._writer = file, SheetWriter(str(how.path), header)
         self._names = _binaries([name.encode() for name in how.names])
 
@@ -276,7 +276,7 @@ class _SheetSink(Sink):
 class _TypedSink(Sink):
     """Parquet and Arrow: collects rows into row groups."""
 
-    def __init__(self, file: BinaryIO, first: Batch, how: Writing) -> None:
+    def __init__(self, file: BinaryIO, first: Batch, how: WriteOptions) -> None:
         import pyarrow as pa
 
         self._names = _binaries([name.encode() for name in how.names]).cast(pa.string())

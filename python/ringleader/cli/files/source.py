@@ -21,8 +21,8 @@ from ringleader.cli.files.json_lines import read_json_lines
 from ringleader.cli.files.keytypes import AGREE_HINT, keys_of
 from ringleader.cli.files.lines import read_lines
 from ringleader.cli.files.paths import Input
-from ringleader.cli.files.reading import Cells, Piece, Reading, damage, listed
-from ringleader.cli.files.streams import Stream
+from ringleader.cli.files.reading import Cells, Piece, ReadOptions, arrow_errors, listed
+from ringleader.cli.files.streams import InputStream
 from ringleader.cli.files.whole_floats import WholeFloats
 from ringleader.cli.files.workbook import read_workbook
 from ringleader.errors import ColumnNotFound, FormatError, KeyTypeError, SettingError
@@ -52,7 +52,7 @@ class Batch:
 
 
 def read_batches(
-    inputs: Sequence[Input], how: Reading, stdin: BinaryIO
+    inputs: Sequence[Input], how: ReadOptions, stdin: BinaryIO
 ) -> Generator[Batch, None, None]:
     """At least one batch.  All have the columns of the first, and with `how.typed` its types.
 
@@ -92,9 +92,9 @@ def read_batches(
         how.notes["nulls"] = f"{null_count:,} row{'s' * (null_count != 1)} without a key {fate}."
 
 
-def _pieces(path: str, how: Reading, stdin: BinaryIO) -> Iterator[tuple[str, Piece]]:
+def _pieces(path: str, how: ReadOptions, stdin: BinaryIO) -> Iterator[tuple[str, Piece]]:
     with ExitStack() as opened:
-        stream = Stream(path, stdin, opened)
+        stream = InputStream(path, stdin, opened)
         format = stream.format(how)
         if format != "lines":
             with needed("xlsx" if format == "xlsx" else "arrow", f"reading {format} files"):
@@ -110,7 +110,7 @@ def _pieces(path: str, how: Reading, stdin: BinaryIO) -> Iterator[tuple[str, Pie
             yield stream.name, piece
 
 
-def _partitioned(each: Input, how: Reading, stdin: BinaryIO) -> Iterator[tuple[str, Piece]]:
+def _partitioned(each: Input, how: ReadOptions, stdin: BinaryIO) -> Iterator[tuple[str, Piece]]:
     """The pieces of a file, with the columns that only the names of its folders hold."""
     if how.column in each.partition:
         try:
@@ -139,7 +139,7 @@ def _repeated(value: str | None, count: int) -> Cells:
     return pa.repeat(pa.scalar(value, pa.large_string()), count)
 
 
-def _batch(piece: Piece, how: Reading, file: str) -> Batch:
+def _batch(piece: Piece, how: ReadOptions, file: str) -> Batch:
     if isinstance(piece.keys, list):
         keys = keys_of(piece, how, file)
         if None not in keys:
@@ -148,7 +148,7 @@ def _batch(piece: Piece, how: Reading, file: str) -> Batch:
         if how.nulls == "skip":
             return Batch(present, [(piece.name, present)])
         return Batch(present, [(piece.name, keys)], np.array([key is None for key in keys]))
-    with damage(file):
+    with arrow_errors(file):
         keys = keys_of(piece, how, file)
         can_be_empty = piece.written is not None and is_text(keys.type)
         if can_be_empty and how.nulls == "empty":
@@ -186,7 +186,7 @@ def _present(cells: Cells, missing: NDArray[np.bool_]) -> Cells:
 
 
 def _like(
-    model: list[tuple[str, Cells]], columns: list[tuple[str, Cells]], how: Reading, file: str
+    model: list[tuple[str, Cells]], columns: list[tuple[str, Cells]], how: ReadOptions, file: str
 ) -> list[tuple[str, Cells]]:
     """The columns in the order of the first batch, and in its types if the output needs that."""
     import pyarrow as pa
@@ -206,7 +206,7 @@ def _like(
                 f"{file}: column {name!r} is {cells.type}, but {first.type} in earlier rows "
                 f"({'CSV output' if how.keep_columns else '--key-type text'} takes both)"
             )
-            with damage(clash):
+            with arrow_errors(clash):
                 if cells.null_count == len(cells):
                     cells = pa.nulls(len(cells), first.type)
                 elif is_text(first.type):

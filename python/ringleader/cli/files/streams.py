@@ -20,7 +20,7 @@ from typing import IO, Any, BinaryIO
 from ringleader import limits
 from ringleader._text import encoding_of
 from ringleader.cli.extras import needed
-from ringleader.cli.files.reading import Reading
+from ringleader.cli.files.reading import ReadOptions
 from ringleader.errors import FormatError
 
 FORMATS = ("lines", "csv", "jsonl", "parquet", "arrow", "xlsx")
@@ -115,7 +115,7 @@ class _Unpacked(io.RawIOBase):
                 return bytes(content)
 
 
-class Stream:
+class InputStream:
     """The content of a file, or of `stdin` for "-".  It is read once, and closed by `opened`."""
 
     def __init__(self, path: str, stdin: BinaryIO, opened: ExitStack) -> None:
@@ -146,7 +146,7 @@ class Stream:
         """How much of the file was read, 0 ... 1; None where its size is not known."""
         return min(1.0, self._raw.bytes_read / self._size) if self._size else None
 
-    def format(self, how: Reading) -> str:
+    def format(self, how: ReadOptions) -> str:
         """One of `FORMATS`."""
         if known := how.format or _recognised(_MAGIC, self.head) or _SUFFIXES.get(self.suffix):
             return known
@@ -173,7 +173,7 @@ class Stream:
         file.seek(0)
         return file
 
-    def text(self, how: Reading) -> Iterator[bytes]:
+    def text(self, how: ReadOptions) -> Iterator[bytes]:
         """The text in UTF-8, without a byte order mark.  UTF-8 itself is not checked here."""
         encoding = self._encoding(how)
         if codecs.lookup(encoding).name in ("utf-8", "utf-8-sig"):
@@ -202,7 +202,7 @@ class Stream:
                 f"{self.name}: line {line} is not valid {encoding}; give another --encoding"
             ) from None
 
-    def _encoding(self, how: Reading) -> str:
+    def _encoding(self, how: ReadOptions) -> str:
         head = self.head
         marked = encoding_of(head)
         if head.startswith(codecs.BOM_UTF8):

@@ -12,7 +12,7 @@ import re
 
 from ringleader.cli.files.cells import as_bytes, cell_bytes
 from ringleader.cli.files.keytypes import NOT_WHOLE
-from ringleader.cli.files.reading import Cells, Piece, Reading
+from ringleader.cli.files.reading import Cells, Piece, ReadOptions
 from ringleader.errors import KeyTypeError
 
 _DIGITS = b"-0123456789"
@@ -25,7 +25,7 @@ _ADVICE = 'leave out --key-type to hash all keys as they are written, or write t
 class WholeFloats:
     """Reads the keys of all files of a run, piece by piece."""
 
-    def __init__(self, how: Reading, file_count: int) -> None:
+    def __init__(self, how: ReadOptions, file_count: int) -> None:
         self._how = how
         self._can_disagree = how.key_type == "text" and file_count > 1
         #: The first key of the run that lost its ".0", and the first that kept it, with places.
@@ -94,12 +94,12 @@ class WholeFloats:
                 )
             self._is_settled = True
             if floats:
-                said = f"{shown(floats[0])} was hashed as it is written, with its decimal point"
+                message = f"{shown(floats[0])} was hashed as it is written, with its decimal point"
                 if texts:
-                    said += f", because {shown(texts[0])} is not a whole number"
+                    message += f", because {shown(texts[0])} is not a whole number"
                 else:
-                    said += "; --key-type text or --key-type int reads it as a whole number"
-                self._note(piece, floats[0], said)
+                    message += "; --key-type text or --key-type int reads it as a whole number"
+                self._note(piece, floats[0], message)
             for index in texts:
                 if _SCIENTIFIC.fullmatch(cells[index] or b""):
                     self._note(piece, index, f"{shown(index)} looks like an id that lost digits")
@@ -112,8 +112,8 @@ class WholeFloats:
         if floats and self._changed is None and how.key_type == "text":
             self._changed = shown(floats[0])
             self._dropped = self._dropped or f"{piece.where(floats[0])}: {self._changed}"
-            said = f"{self._changed} was hashed as a whole number, without its decimal point"
-            self._note(piece, floats[0], f"{said}; without --key-type, keys stay as written")
+            message = f"{self._changed} was hashed as a whole number, without its decimal point"
+            self._note(piece, floats[0], f"{message}; without --key-type, keys stay as written")
         return result
 
     def _note(self, piece: Piece, index: int, sentence: str) -> None:

@@ -14,9 +14,9 @@ from typing import Any
 from ringleader import limits
 from ringleader.cli.files.cells import Cell, Heading, text_of
 from ringleader.cli.files.number_formats import pads_with_zeros, shown_number, shown_text
-from ringleader.cli.files.reading import Piece, Reading, chosen, header_of, listed
+from ringleader.cli.files.reading import Piece, ReadOptions, header_of, key_column, listed
 from ringleader.cli.files.records import Records, key_text, pieces_of
-from ringleader.cli.files.streams import Stream
+from ringleader.cli.files.streams import InputStream
 from ringleader.cli.files.xlsx import Row, Workbook, escape_left_in, time_kind, unescaped
 from ringleader.errors import FormatError, SettingError, nearest
 
@@ -24,7 +24,7 @@ _EXACT_MAX = 10**limits.SHEET_DIGITS
 _RECALCULATE = "save the file in a spreadsheet program"
 
 
-def read_workbook(stream: Stream, how: Reading) -> Iterator[Piece]:
+def read_workbook(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
     file = stream.name
     if not stream.head:
         raise FormatError(f"{file}: the file is empty")
@@ -34,7 +34,7 @@ def read_workbook(stream: Stream, how: Reading) -> Iterator[Piece]:
     if first is None:
         raise FormatError(f"{file}: the sheet is empty")
     names = header_of(_headings(first[1], how), how, file)
-    key = chosen(names, how, file, "; if these are wrong, see --skip-lines and --no-header")
+    key = key_column(names, how, file, "; if these are wrong, see --skip-lines and --no-header")
     prefix = f"{file}: column {names[key]!r}, row"
 
     def batches() -> Iterator[Records]:
@@ -72,7 +72,7 @@ def read_workbook(stream: Stream, how: Reading) -> Iterator[Piece]:
         yield piece
 
 
-def _sheet(book: Workbook, how: Reading, file: str) -> str:
+def _sheet(book: Workbook, how: ReadOptions, file: str) -> str:
     names = list(book.sheets)
     if how.sheet in names:
         return how.sheet
@@ -86,7 +86,7 @@ def _sheet(book: Workbook, how: Reading, file: str) -> str:
     raise SettingError(f"{file}: choose one of its sheets with --sheet: {listed(names)}{near}")
 
 
-def _headings(row: Row, how: Reading) -> list[str]:
+def _headings(row: Row, how: ReadOptions) -> list[str]:
     names = [""] * (max(row) + 1)
     for column, cell in row.items():
         if cell.type != "f":
@@ -94,7 +94,7 @@ def _headings(row: Row, how: Reading) -> list[str]:
     return names
 
 
-def _note_formula(cell: Cell | None, book: Workbook, how: Reading, place: str) -> None:
+def _note_formula(cell: Cell | None, book: Workbook, how: ReadOptions, place: str) -> None:
     if cell is None:
         return
     # XlsxWriter, which pandas uses, saves 0 as the value of every formula.
@@ -108,7 +108,7 @@ def _note_formula(cell: Cell | None, book: Workbook, how: Reading, place: str) -
         how.notes.setdefault("formulas", f"{place}: formulas were replaced by their values.")
 
 
-def _key(cell: Cell | None, how: Reading, prefix: str, number: int) -> str | None:
+def _key(cell: Cell | None, how: ReadOptions, prefix: str, number: int) -> str | None:
     if cell is None:
         return None
     kind, stored, format = cell
@@ -148,7 +148,7 @@ def _key(cell: Cell | None, how: Reading, prefix: str, number: int) -> str | Non
     return shown or stored
 
 
-def _kept(row: Row, key: int, text: str | None, how: Reading) -> dict[int, Any]:
+def _kept(row: Row, key: int, text: str | None, how: ReadOptions) -> dict[int, Any]:
     """The cells of a row for the output.  Only a sheet can hold a number format."""
     cells = {column: cell for column, cell in row.items() if cell.type != "f"}
     if how.to_sheet:
@@ -159,7 +159,7 @@ def _kept(row: Row, key: int, text: str | None, how: Reading) -> dict[int, Any]:
     return values
 
 
-def _value(cell: Cell, how: Reading) -> Any:
+def _value(cell: Cell, how: ReadOptions) -> Any:
     """A cell as a Python value.  An id that is shown as 00042 is that text."""
     kind, text, format = cell
     if kind == "s":

@@ -20,8 +20,8 @@ from numpy.typing import NDArray
 
 from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.files.paths import Input, inputs_of
-from ringleader.cli.files.reading import KEY_TYPES, NULLS, Reading
-from ringleader.cli.files.sinks import Sink, Writing, check_output, open_sink
+from ringleader.cli.files.reading import KEY_TYPES, NULLS, ReadOptions
+from ringleader.cli.files.sinks import Sink, WriteOptions, check_output, open_sink
 from ringleader.cli.files.source import Batch, read_batches
 from ringleader.cli.files.streams import FORMATS
 from ringleader.cli.progress import Bar, working
@@ -176,7 +176,7 @@ def _warnings_as(notes: dict[str, str]) -> Iterator[None]:
 def _report(
     ring: Locator, counts: NDArray[np.int64], seconds: float, *, stderr: bool, as_json: bool
 ) -> None:
-    from ringleader.cli.tables import ascii_only, console, dues_of, load_table
+    from ringleader.cli.tables import ascii_only, console, ideal_loads, load_table
 
     total = int(counts[:, 0].sum())
     copies = counts.sum(axis=1)
@@ -187,7 +187,7 @@ def _report(
             keys=int(counts[position, 0]),
             copies=int(copies[position]),
         )
-        for position, load in enumerate(dues_of(ring.nodes))
+        for position, load in enumerate(ideal_loads(ring.nodes))
     ]
     if as_json:
         fields = ("name", "dc", "zone", "weight", "keys", "copies", "share", "ideal", "load")
@@ -341,10 +341,10 @@ def assign(
         else [f"{node_column}_{number}" for number in range(1, replicas + 1)]
     )
     nullable = options["keep_columns"] or options["nulls"] == "keep"
-    writing = Writing(output, node_columns, ring.names, force, guard_formulas, nullable)
+    writing = WriteOptions(output, node_columns, ring.names, force, guard_formulas, nullable)
     ints_are_text = getattr(ring, "int_keys", None) == "text"
     to_sheet = writing.suffix == ".xlsx"
-    reading = Reading(
+    reading = ReadOptions(
         **options, typed=writing.typed, to_sheet=to_sheet, ints_are_text=ints_are_text
     )
     check_output(writing)

@@ -247,7 +247,7 @@ def _sampled(choice: Choice, sample: int, seed: int) -> dict[str, tuple[Estimate
     return {"write": (write, choice.write), "read": (read, choice.read)}
 
 
-def _told(value: Availability) -> dict[str, Any]:
+def _availability_json(value: Availability) -> dict[str, Any]:
     return {
         "available": float(value),
         "unavailable": float(value.unavailable),
@@ -257,14 +257,14 @@ def _told(value: Availability) -> dict[str, Any]:
     }
 
 
-def _choice_told(choice: Choice) -> dict[str, Any]:
+def _choice_json(choice: Choice) -> dict[str, Any]:
     return {
         "policy": dict(choice.counts),
         "replicas": choice.model.total,
         "read_quorum": choice.read_quorum.words,
         "write_quorum": choice.write_quorum.words,
-        "read": _told(choice.read),
-        "write": _told(choice.write),
+        "read": _availability_json(choice.read),
+        "write": _availability_json(choice.write),
         "consistent": choice.consistent,
         "nodes_survived": choice.nodes_survived,
         "datacenters_survived": choice.datacenters_survived,
@@ -277,8 +277,8 @@ def describe(
 ) -> dict[str, Any]:
     """The content of the tables for JSON.  If the unavailability is 0, `nines` is None."""
     total = choice.model.total
-    told = _choice_told(choice)
-    told["random_quorum"] = [
+    result = _choice_json(choice)
+    result["random_quorum"] = [
         {
             "quorum": total // 2 + 1,
             "failed": failed,
@@ -287,7 +287,7 @@ def describe(
         for failed in range(total + 1)
     ]
     if sample is not None:
-        told["sampled"] = {
+        result["sampled"] = {
             name: {
                 "failures": estimate.failures,
                 "samples": estimate.samples,
@@ -297,9 +297,9 @@ def describe(
             }
             for name, (estimate, exact) in _sampled(choice, sample, seed).items()
         }
-    told["compared"] = compared
-    told["placements"] = [_choice_told(other) for other in others]
-    return told
+    result["compared"] = compared
+    result["placements"] = [_choice_json(other) for other in others]
+    return result
 
 
 # --- for people ---------------------------------------------------------------------------------

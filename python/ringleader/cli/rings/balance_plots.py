@@ -12,7 +12,7 @@ import numpy as np
 from ringleader.cli.files.atomic import replacing
 from ringleader.cli.plots import _ALERT, _FAINT, _HUES, _INK, _short
 from ringleader.cli.progress import working
-from ringleader.cli.rings.shared import bins_of, facts
+from ringleader.cli.rings.shared import bins_of, load_statistics
 from ringleader.cli.tables import Load
 
 if TYPE_CHECKING:
@@ -52,17 +52,17 @@ def balance_figure(loads: Sequence[Load]) -> Figure:
     figure = Figure(figsize=(12.4, 5.4), facecolor="white")
     _draw_histogram(figure.add_axes((0.055, 0.13, 0.43, 0.68)), live, hues)
     _draw_order(figure.add_axes((0.555, 0.13, 0.42, 0.68)), live, hues)
-    told = facts(live)
+    stats = load_statistics(live)
     figure.text(0.5, 0.945, "How evenly the nodes are loaded", ha="center", fontsize=14, color=_INK)
     line = (
-        f"{len(live):,} node{'s' * (len(live) != 1)}  ·  fullest {told['peak_to_mean']:.3f}  ·  "
-        f"emptiest {told['least_to_mean']:.3f}  ·  deviation {told['deviation']:.1%}"
+        f"{len(live):,} node{'s' * (len(live) != 1)}  ·  fullest {stats['peak_to_mean']:.3f}  ·  "
+        f"emptiest {stats['least_to_mean']:.3f}  ·  deviation {stats['deviation']:.1%}"
     )
     figure.text(0.5, 0.885, line, ha="center", fontsize=10, color=_FAINT)
     return figure
 
 
-def _quiet(axes: Axes) -> None:
+def _style_axes(axes: Axes) -> None:
     axes.tick_params(colors=_INK, labelsize=8.5, length=0)
     for side in ("top", "right", "left"):
         axes.spines[side].set_visible(False)
@@ -92,7 +92,7 @@ def _draw_histogram(axes: Axes, live: Sequence[Load], hues: dict[str, str]) -> N
     axes.set_xlim(bounds[0] - margin, bounds[-1] + margin)
     if 1 < len(hues) <= DCS_MAX:
         axes.legend(loc="upper right", frameon=False, fontsize=9, handlelength=1, labelcolor=_INK)
-    _quiet(axes)
+    _style_axes(axes)
 
 
 def _draw_order(axes: Axes, live: Sequence[Load], hues: dict[str, str]) -> None:
@@ -123,7 +123,7 @@ def _draw_order(axes: Axes, live: Sequence[Load], hues: dict[str, str]) -> None:
     )
     axes.set_xlim(-0.03 * len(ranked) - 0.6, 1.03 * len(ranked) - 0.4)
     axes.set_ylabel("load", fontsize=9.5, color=_INK)
-    _quiet(axes)
+    _style_axes(axes)
     if len(ranked) <= NAMED_MAX:
         names = [_short(load.name, 12) for load in ranked]
         axes.set_xticks(places, names, rotation=40, ha="right", rotation_mode="anchor")

@@ -128,7 +128,7 @@ def _measured(quick: bool, seed: int) -> Comparison:
 
 
 @dataclass(frozen=True)
-class Shown:
+class ResultTable:
     """A table: the first `words` columns are words, the others numbers.
 
     A row with an empty first cell continues the row above.
@@ -142,7 +142,7 @@ class Shown:
     note: str
 
 
-def tables(found: Comparison) -> list[Shown]:
+def tables(found: Comparison) -> list[ResultTable]:
     return [make(found) for make in TABLES.values()]
 
 
@@ -158,7 +158,7 @@ def _cases(found: Comparison) -> Iterator[tuple[Geometry, str, dict[str, CommitL
             yield place, arrangement.name, rows
 
 
-def cost_table(found: Comparison) -> Shown:
+def cost_table(found: Comparison) -> ResultTable:
     rows = []
     for raft in found.costs:
         if raft.algorithm != "raft":
@@ -177,7 +177,7 @@ def cost_table(found: Comparison) -> Shown:
         f"{idle['raft', nodes]:.0f} and {idle['paxos', nodes]:.0f} with {nodes} nodes"
         for nodes in sorted({row.nodes for row in found.costs})
     )
-    return Shown(
+    return ResultTable(
         "cost",
         "What a commit costs, all nodes together",
         2,
@@ -192,7 +192,7 @@ def cost_table(found: Comparison) -> Shown:
     )
 
 
-def latency_table(found: Comparison) -> Shown:
+def latency_table(found: Comparison) -> ResultTable:
     rows = []
     for place, quorums, each in _cases(found):
         paxos = each["paxos"]
@@ -212,7 +212,7 @@ def latency_table(found: Comparison) -> Shown:
                 str(system.dcs_spared),
             ]
         )
-    return Shown(
+    return ResultTable(
         "latency",
         "How long a commit takes",
         2,
@@ -234,7 +234,7 @@ def _latency_cells(row: CommitLatency) -> list[str]:
     return ["refused", ""] if row.refused else [ms(row.p50_us), ms(row.p99_us)]
 
 
-def recovery_table(found: Comparison) -> Shown:
+def recovery_table(found: Comparison) -> ResultTable:
     rows = []
     for place, quorums, each in _cases(found):
         cells = [place.name if quorums == MAJORITY.name else "", quorums]
@@ -248,7 +248,7 @@ def recovery_table(found: Comparison) -> Shown:
     head = []
     for title in TITLES.values():
         head += [f"{title} p50", "p95", "missed", "elected", "committed", "rivals"]
-    return Shown(
+    return ResultTable(
         "recovery",
         "From the loss of the leader to the next commit",
         2,
@@ -274,8 +274,8 @@ def _recovery_cells(row: Recovery) -> list[str]:
     ]
 
 
-def gap_table(found: Comparison) -> Shown:
-    return Shown(
+def gap_table(found: Comparison) -> ResultTable:
+    return ResultTable(
         "gaps",
         "Gaps in the log: 1 % of messages are lost, 5 % overtaken",
         2,
@@ -300,11 +300,11 @@ def gap_table(found: Comparison) -> Shown:
     )
 
 
-def throughput_table(found: Comparison) -> Shown:
+def throughput_table(found: Comparison) -> ResultTable:
     by_case: dict[tuple[int, int], dict[str, Throughput]] = {}
     for row in found.throughputs:
         by_case.setdefault((row.nodes, row.batch), {})[row.algorithm] = row
-    return Shown(
+    return ResultTable(
         "throughput",
         "In process: until every node has applied a command",
         0,
@@ -325,10 +325,10 @@ def throughput_table(found: Comparison) -> Shown:
     )
 
 
-def lines_table(found: Comparison) -> Shown:
+def lines_table(found: Comparison) -> ResultTable:
     rows = [[row.part, f"{row.raft:,}", f"{row.paxos:,}"] for row in found.lines]
     total = [sum(row.raft for row in found.lines), sum(row.paxos for row in found.lines)]
-    return Shown(
+    return ResultTable(
         "lines",
         "Lines of code",
         1,
@@ -339,7 +339,7 @@ def lines_table(found: Comparison) -> Shown:
     )
 
 
-TABLES: dict[str, Callable[[Comparison], Shown]] = {
+TABLES: dict[str, Callable[[Comparison], ResultTable]] = {
     "cost": cost_table,
     "latency": latency_table,
     "recovery": recovery_table,

@@ -54,7 +54,7 @@ def _figure(width: float, height: float, title: str) -> Figure:
     return figure
 
 
-def _tidy(axes: Axes, title: str = "") -> None:
+def _style_axes(axes: Axes, title: str = "") -> None:
     if title:
         axes.set_title(title, fontsize=10, color=_INK, loc="left")
     axes.tick_params(colors=_INK, labelsize=8.5, length=0)
@@ -129,7 +129,7 @@ def latency_figure(found: Comparison) -> Figure:
     height = 8.6
     figure = _figure(10, height, "How long a commit takes")
     axes = figure.add_axes((0.34, 0.07, 0.63, 0.85))
-    _tidy(axes)
+    _style_axes(axes)
     by_case = {(row.geometry, row.quorums, row.algorithm): row for row in found.latencies}
     for at, where, quorums in _places():
         floor_us = None
@@ -162,7 +162,7 @@ def cdf_figure(found: Comparison) -> Figure:
     )
     for at, place in enumerate(GEOMETRIES):
         axes = figure.add_subplot(grid[at // 3, at % 3])
-        _tidy(axes, f"{place.name}, ms")
+        _style_axes(axes, f"{place.name}, ms")
         for turn, arrangement in enumerate(place.arrangements):
             for name in TITLES:
                 for row in found.latencies:
@@ -224,7 +224,7 @@ def recovery_figure(found: Comparison) -> Figure:
     height = 8.6
     figure = _figure(10, height, "From the loss of the leader to the next commit")
     axes = figure.add_axes((0.34, 0.07, 0.63, 0.85))
-    _tidy(axes)
+    _style_axes(axes)
     by_case = {(row.geometry, row.quorums, row.algorithm): row for row in found.recoveries}
     for at, where, quorums in _places():
         for turn, name in enumerate(TITLES):
@@ -254,7 +254,7 @@ def throughput_figure(found: Comparison) -> Figure:
     figure = _figure(9, height, "In process: a proposal until every node has applied it")
     for at, nodes in enumerate(sorted({row.nodes for row in found.throughputs})):
         axes = figure.add_axes((0.08 + 0.48 * at, 0.14, 0.41, 0.66))
-        _tidy(axes, f"{nodes} nodes")
+        _style_axes(axes, f"{nodes} nodes")
         for name, title in TITLES.items():
             rows = [row for row in found.throughputs if (row.algorithm, row.nodes) == (name, nodes)]
             axes.plot(
@@ -292,7 +292,7 @@ def cost_figure(found: Comparison) -> Figure:
     names = [workload.name for workload in WORKLOADS]
     for at, (field, title) in enumerate(questions):
         axes = figure.add_axes((0.27 + 0.245 * at, 0.1, 0.21, 0.72))
-        _tidy(axes, title)
+        _style_axes(axes, title)
         _draw_costs(axes, found, field, sizes, names)
         axes.set_yticks(
             [2.6 * len(sizes) * turn + 2.3 for turn in range(len(names))],

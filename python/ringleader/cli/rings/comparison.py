@@ -195,7 +195,7 @@ def measure(
     if node_count < 2:
         raise SettingError(f"{node_count} nodes: compare needs at least 2, to remove one")
     names = sorted(node_names(node_count + CHANGES))
-    names, newcomers = names[:node_count], names[node_count:]
+    names, new_names = names[:node_count], names[node_count:]
     tick("build")
     build_seconds = _median_seconds(lambda: algorithm.make(names).lookup([0]))
     locator = algorithm.make(names)
@@ -210,10 +210,10 @@ def measure(
     tick("movement")
     before = _by_name(locator, keys, names)
     added = removed = strays = 0.0
-    for newcomer in newcomers:
+    for new_name in new_names:
         larger = algorithm.make(names)
-        algorithm.add(larger, newcomer)
-        after = _by_name(larger, keys, [*names, newcomer])
+        algorithm.add(larger, new_name)
+        after = _by_name(larger, keys, [*names, new_name])
         moved = before != after
         added += float(moved.mean()) / CHANGES
         strays = max(strays, float((moved & (after != node_count)).mean()))

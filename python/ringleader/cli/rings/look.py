@@ -11,7 +11,7 @@ import numpy as np
 
 from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.progress import working
-from ringleader.cli.rings.shared import bins_of, facts, parsed_policy, policy_options
+from ringleader.cli.rings.shared import bins_of, load_statistics, parsed_policy, policy_options
 from ringleader.cli.tables import Load
 from ringleader.cli.words import PATH
 from ringleader.errors import EmptyRingError, SettingError
@@ -122,9 +122,15 @@ def _described(loads: Sequence[Load]) -> dict[str, Any]:
     bounds = bins_of(values)
     return {
         "nodes": len(loads),
-        **{name: value for name, value in facts(loads).items() if name not in {"share", "ideal"}},
+        **{
+            name: value
+            for name, value in load_statistics(loads).items()
+            if name not in {"share", "ideal"}
+        },
         "histogram": {"bounds": bounds, "counts": counts_in(values, bounds)},
-        "datacenters": [{"dc": dc, **facts(group)} for dc, group in _by_dc(loads).items()],
+        "datacenters": [
+            {"dc": dc, **load_statistics(group)} for dc, group in _by_dc(loads).items()
+        ],
         "loads": [
             {
                 "name": load.name,
@@ -161,11 +167,11 @@ def _print(loads: Sequence[Load]) -> None:
         bar.stylize("yellow" if low >= 1 - 1e-9 else "green")
         table.add_row(f"{low:.{digits}f} to {high:.{digits}f}", f"{count:,}" if count else "-", bar)
     out.print(table)
-    told = facts(loads)
+    stats = load_statistics(loads)
     out.print()
     out.print(
-        f"{len(loads):,} node{'s' * (len(loads) != 1)}; peak-to-mean {told['peak_to_mean']:.3f}, "
-        f"least-to-mean {told['least_to_mean']:.3f}, deviation {told['deviation']:.1%}"
+        f"{len(loads):,} node{'s' * (len(loads) != 1)}; peak-to-mean {stats['peak_to_mean']:.3f}, "
+        f"least-to-mean {stats['least_to_mean']:.3f}, deviation {stats['deviation']:.1%}"
     )
     if len(live) < len(loads):
         out.print(f"not counted: {len(loads) - len(live):,} of weight 0")
@@ -184,15 +190,15 @@ def _print(loads: Sequence[Load]) -> None:
         dcs.add_column(name, justify="right")
     dcs.add_column(f"loads {bounds[0]:.{digits}f} to {bounds[-1]:.{digits}f}", no_wrap=True)
     for dc, group in groups.items():
-        told = facts(group)
+        stats = load_statistics(group)
         line = sparkline(counts_in([load.load for load in group], bounds), plain)
         dcs.add_row(
             Text(dc or "none"),
             f"{len(group):,}",
-            f"{told['share']:.2%}",
-            f"{told['ideal']:.2%}",
-            f"{told['least_to_mean']:.3f}",
-            f"{told['peak_to_mean']:.3f}",
+            f"{stats['share']:.2%}",
+            f"{stats['ideal']:.2%}",
+            f"{stats['least_to_mean']:.3f}",
+            f"{stats['peak_to_mean']:.3f}",
             Text(line, style="green"),
         )
     out.print()

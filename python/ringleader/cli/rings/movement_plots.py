@@ -112,19 +112,19 @@ def _draw_circles(axes: Axes, movement: Movement, colours: Sequence[Colour]) -> 
     changed = [f"{come} new" * bool(come), f"{gone} gone" * bool(gone)]
     live = sum(1 for new in movement.after if new)
     nodes = f"{live:,} node{'s' * (live != 1)}"
-    told = ", ".join(part for part in changed if part)
-    told_of = f"of the key space {'moves' if movement.policy is None else 'is copied'}"
+    label = ", ".join(part for part in changed if part)
+    caption = f"of the key space {'moves' if movement.policy is None else 'is copied'}"
     lines = [
         (0.27, percent(movement.share), 25, _INK),
         (
             0.12,
-            told_of,
+            caption,
             10,
             _INK,
         ),
         (-0.05, f"had to:  {percent(movement.needed_share)}", 10.5, _INK),
         (-0.15, f"ideal by weight:  {percent(movement.ideal_share)}", 9, _INK),
-        (-0.31, nodes + (f"  ({told})" if told else ""), 9, _INK),
+        (-0.31, nodes + (f"  ({label})" if label else ""), 9, _INK),
         (-0.40, "inside: before · outside: after", 8, _FAINT),
     ]
     for y, text, font, colour in lines:
@@ -135,13 +135,13 @@ def _paint_moved(image: Any, movement: Movement, palette: Any) -> None:
     """Paint the moved pieces in their targets' colours, on a pale background."""
     starts = movement.piece_starts.astype(np.float64) / 2.0**64
     ends = movement.piece_ends.astype(np.float64) / 2.0**64
-    takers = np.full(len(starts), -1, dtype=np.int64)
-    takers[movement.add_pieces[::-1]] = movement.add_targets[::-1]  # the first of several
+    targets = np.full(len(starts), -1, dtype=np.int64)
+    targets[movement.add_pieces[::-1]] = movement.add_targets[::-1]  # the first of several
     around = starts >= ends
     order = np.argsort(np.append(starts, np.zeros(int(around.sum()))), kind="stable")
     begins = np.append(starts, np.zeros(int(around.sum())))[order]
     finishes = np.append(np.where(around, 1.0, ends), ends[around])[order]
-    whose = np.append(takers, takers[around])[order]
+    whose = np.append(targets, targets[around])[order]
     bounds = np.concatenate([[0.0], np.column_stack([begins, finishes]).ravel(), [1.0]])
     bounds = np.maximum.accumulate(bounds)
     pale = np.array([int(_PALE[at : at + 2], 16) / 255 for at in (1, 3, 5)])
@@ -165,12 +165,12 @@ def _flow_groups(
     movement: Movement, colours: Sequence[Colour]
 ) -> tuple[dict[tuple[str, str], int], dict[str, Colour], str]:
     """The flows between groups, each group's colour, and the kind of the groups."""
-    givers = [name for name, out in zip(movement.names, movement.outgoing, strict=True) if out]
-    takers = [
+    sources = [name for name, out in zip(movement.names, movement.outgoing, strict=True) if out]
+    targets = [
         name for name, coming in zip(movement.names, movement.incoming, strict=True) if coming
     ]
     by_name = dict(zip(movement.names, colours, strict=True))
-    if len(givers) <= FLOWS_MAX and len(takers) <= FLOWS_MAX:
+    if len(sources) <= FLOWS_MAX and len(targets) <= FLOWS_MAX:
         return dict(movement.pairs), by_name, "nodes"
     dcs = {node.dc for node in movement.nodes}
     if 1 < len(dcs) <= FLOWS_MAX:
@@ -182,13 +182,13 @@ def _flow_groups(
         return flows, {dc or "none": shade for dc, shade in shades.items()}, "datacenters"
     kept = [
         set(sorted(side, key=lambda name: -amounts[movement.names.index(name)])[: FLOWS_MAX - 1])
-        for side, amounts in ((givers, movement.outgoing), (takers, movement.incoming))
+        for side, amounts in ((sources, movement.outgoing), (targets, movement.incoming))
     ]
     flows = {}
     for (one, other), length in movement.pairs.items():
         pair = (
-            one if one in kept[0] or len(givers) <= FLOWS_MAX else "others",
-            other if other in kept[1] or len(takers) <= FLOWS_MAX else "others",
+            one if one in kept[0] or len(sources) <= FLOWS_MAX else "others",
+            other if other in kept[1] or len(targets) <= FLOWS_MAX else "others",
         )
         flows[pair] = flows.get(pair, 0) + length
     return flows, {**by_name, "others": _OTHERS}, "nodes"
@@ -322,11 +322,11 @@ def _draw_bars(axes: Axes, movement: Movement, colours: Sequence[Colour]) -> Non
     axes.set_xticks([])
     for side in ("top", "right", "left", "bottom"):
         axes.spines[side].set_visible(False)
-    for shift, align, told in ((-0.02, "right", "gives ◂"), (0.02, "left", "▸ gets")):
+    for shift, align, label in ((-0.02, "right", "gives ◂"), (0.02, "left", "▸ gets")):
         axes.text(
             shift * limit,
             -0.75 - 0.012 * count,
-            told,
+            label,
             ha=align,
             va="bottom",
             fontsize=9.5,

@@ -63,7 +63,7 @@ def bins_of(values: Sequence[float], bins_max: int = BINS_MAX) -> list[float]:
     return [1 + number * width for number in range(below, above + 1)]
 
 
-def facts(loads: Sequence[Load]) -> dict[str, float]:
+def load_statistics(loads: Sequence[Load]) -> dict[str, float]:
     """Statistics of a group of loads.  At least one load must be finite."""
     values = np.array([load.load for load in loads if not math.isnan(load.load)])
     return {
