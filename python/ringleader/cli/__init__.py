@@ -21,7 +21,7 @@
 
 Exit codes: 0 success; 1 `simulate`, `demo` or `wal verify` found an error, or a node has a problem;
 2 refused, with the reason on stderr and nothing changed; 130 interrupted; 141 the reader of the
-output closed it.  `lock` and `cell` have more: see their help.
+output closed it. `lock` and `cell` have more: see their help.
 
 Only this package imports click and rich, so `import ringleader` needs only NumPy.
 """

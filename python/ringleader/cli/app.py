@@ -1,4 +1,4 @@
-"""The command group, and the handling of errors."""
+"""The `ringleader` command group, which loads commands on demand and reports their errors."""
 
 from __future__ import annotations
 
@@ -23,12 +23,14 @@ EXIT_PIPE_CLOSED = 141
 
 
 class Refusal(click.ClickException):
+    """An error that is printed as one line on stderr, and ends the command with exit code 2."""
+
     exit_code = EXIT_REFUSED
 
 
-#: The module of each command.  It is imported on demand, so that a node does not load the plotting
-#: code.  Help and completion import all of them, so at their top they may import only what the
-#: extra `cli` installs.  `extras.extra_for` knows what each command needs in order to run.
+#: The module of each command. It is imported on demand, so that a node does not load the plotting
+#: code. Help and completion import all of them, so at their top they may import only what the
+#: extra `cli` installs. `extras.extra_for` knows what each command needs in order to run.
 MODULES = {
     "assign": "rings.assign",
     "availability": "rings.availability",
@@ -57,12 +59,14 @@ MODULES = {
 
 
 class App(click.Group):
-    """A group whose errors are one line on stderr, never a traceback."""
+    """The top-level command group. It reports errors as one line on stderr, without a traceback."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
+        """Return the names of all commands, without importing their modules."""
         return sorted(MODULES)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """Import and return the command of this name, or return None if there is none."""
         if cmd_name not in MODULES:
             return None
         module = importlib.import_module(f"ringleader.cli.{MODULES[cmd_name]}")
@@ -78,6 +82,7 @@ class App(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Find the command that `args` name. For an unknown name, suggest similar commands."""
         try:
             return super().resolve_command(ctx, args)
         except click.NoSuchCommand as error:  # click knows only commands that are loaded
@@ -88,13 +93,16 @@ class App(click.Group):
             raise click.NoSuchCommand(name, possibilities=MODULES, ctx=ctx) from None
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the list of commands for `--help`, grouped by task."""
         write_commands(self, ctx, formatter)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Parse the arguments, and keep a copy to choose the extra that an error recommends."""
         ctx.meta["ringleader.words"] = list(args)
         return super().parse_args(ctx, args)
 
     def invoke(self, ctx: click.Context) -> Any:
+        """Run the command, and turn errors, Ctrl-C and a closed pipe into their exit codes."""
         try:
             with needed_by(ctx.meta["ringleader.words"]):
                 result = super().invoke(ctx)
@@ -111,7 +119,7 @@ class App(click.Group):
 
 
 def describe_error(error: Exception) -> str:
-    """The message of an error, for people."""
+    """Return an error's message for the user. An `OSError` is shown without its errno."""
     if isinstance(error, OSError) and error.strerror and not isinstance(error, RingleaderError):
         return f"{error.filename}: {error.strerror}" if error.filename else error.strerror
     return str(error)

@@ -1,4 +1,4 @@
-"""`--json`: the option of all commands, and what it prints."""
+"""Defines the `--json` option that commands share, and prints their results as JSON."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 json_option = click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
-#: For commands whose result is worth keeping.
+#: The form of `--json` that takes a file, for commands whose result is worth keeping.
 json_file_option = click.option(
     "--json",
     "json_path",
@@ -21,7 +21,7 @@ json_file_option = click.option(
 
 
 def json_text(value: object, indent: int | None = None) -> str:
-    """JSON has neither NaN nor infinity: they become null."""
+    """Encode a value as JSON. NaN and infinity, which JSON lacks, become null."""
     try:
         return json.dumps(value, indent=indent, allow_nan=False)
     except ValueError:
@@ -29,11 +29,12 @@ def json_text(value: object, indent: int | None = None) -> str:
 
 
 def print_json(value: object, indent: int | None = None) -> None:
-    """Print one value to standard output; without `indent`, on one line."""
+    """Print a value as JSON to standard output. Without `indent`, it takes one line."""
     click.echo(json_text(value, indent))
 
 
 def _finite(value: Any) -> Any:
+    """Return a copy of a nested value in which NaN and infinity are replaced by None."""
     if isinstance(value, dict):
         return {key: _finite(each) for key, each in value.items()}
     if isinstance(value, list | tuple):

@@ -18,7 +18,7 @@ _PATHS = {"FILE": "file", "[FILE]": "file", "OUT": "file", "DIR": "dir"}
 
 
 def tree_of(command: click.Command, path: str = "ringleader") -> Tree:
-    """A command, and all below it."""
+    """Return a command and all its visible subcommands, keyed by the words that invoke them."""
     tree = {path: command}
     if isinstance(command, click.Group):
         context = click.Context(command)
@@ -29,7 +29,7 @@ def tree_of(command: click.Command, path: str = "ringleader") -> Tree:
 
 
 def _below(tree: Tree, path: str) -> dict[str, str]:
-    """The summary of each subcommand."""
+    """Return the summary of each direct subcommand of the command at `path`, by name."""
     return {
         each.rpartition(" ")[2]: _summary(command.help)
         for each, command in tree.items()
@@ -38,11 +38,12 @@ def _below(tree: Tree, path: str) -> dict[str, str]:
 
 
 def _summary(help: str | None) -> str:
+    """Return the first sentence of a help text, on one line and without its full stop."""
     return re.split(r"\.(?: |$)", " ".join((help or "").split()))[0]
 
 
 def _options(command: click.Command) -> Iterator[tuple[str, str, click.Option | None]]:
-    """Each spelling of each option, its summary, and the option if it takes a value."""
+    """Yield each flag of a command, its summary, and its option if the flag takes a value."""
     for option in command.params:
         if isinstance(option, click.Option) and not option.hidden:
             for flag in (*option.opts, *option.secondary_opts):
@@ -51,11 +52,12 @@ def _options(command: click.Command) -> Iterator[tuple[str, str, click.Option | 
 
 
 def _words(parameter: click.Parameter | None) -> str:
+    """Return the values that a parameter offers for completion, separated by spaces."""
     return " ".join(getattr(parameter.type, "choices", ())) if parameter else ""
 
 
 def _path(parameter: click.Parameter | None) -> str:
-    """If the value is a path, its kind: file or dir."""
+    """Return "file" or "dir" if the parameter's value is such a path, and otherwise ""."""
     if parameter is None:
         return ""
     is_path = isinstance(parameter.type, click.Path)
@@ -63,15 +65,18 @@ def _path(parameter: click.Parameter | None) -> str:
 
 
 def _argument(command: click.Command) -> click.Parameter | None:
-    """The first argument.  Later ones are completed like it."""
+    """Return a command's first positional argument. Later ones are completed like the first."""
     return next((each for each in command.params if isinstance(each, click.Argument)), None)
 
 
 def _paths(tree: Tree, between: str) -> str:
+    """Return the shell-quoted invocations of all commands, joined by `between`."""
     return between.join(map(quote, tree))
 
 
 def bash(tree: Tree) -> str:
+    """Return the bash script that completes the commands in `tree`."""
+
     def offer(parameter: click.Parameter | None) -> str:
         paths = {"file": "compopt -o default", "dir": "compopt -o dirnames"}
         return paths.get(_path(parameter), f"words={quote(_words(parameter))}")
@@ -114,6 +119,8 @@ complete -F _ringleader ringleader"""
 
 
 def zsh(tree: Tree) -> str:
+    """Return the zsh script that completes the commands in `tree`."""
+
     def offer(parameter: click.Parameter | None) -> str:
         if words := _words(parameter):
             return f"{{compset -P '*,'; compadd {words}}}"
@@ -156,6 +163,8 @@ fi"""
 
 
 def fish(tree: Tree) -> str:
+    """Return the fish script that completes the commands in `tree`."""
+
     def offer(parameter: click.Parameter | None) -> str:
         paths = {"file": "-F", "dir": "-f -a '(__fish_complete_directories (commandline -ct))'"}
         return paths.get(_path(parameter), f"-f -a {quote(_words(parameter))}")
@@ -193,7 +202,7 @@ SHELLS = {"bash": bash, "zsh": zsh, "fish": fish}
 def completion(context: click.Context, shell: str) -> None:
     """Print the script with which a shell completes commands, options and their values.
 
-    Save it, and again after an upgrade.  Load it in the shell's start file; in zsh, after compinit.
+    Save it, and again after an upgrade. Load it in the shell's start file; in zsh, after compinit.
 
     \b
       ringleader completion bash > ~/.ringleader.bash

@@ -1,7 +1,7 @@
-"""What a command line needs beyond NumPy: one extra, and for the node also Linux.
+"""Tells the user which pip extra a command line needs, or that it needs Linux.
 
 A missing package is reported with the one extra that is enough for the whole command line, so that
-nobody has to install twice.  This module works without click, which may be the missing package.
+nobody has to install twice. This module works without click, which may be the missing package.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ EXTRAS = ("cli", "arrow", "xlsx", "plot", "node", "demo")
 #: The packages that the extra `node` adds to `cli`.
 NODE_PACKAGES = ("uvloop", "hiredis", "msgspec", "cryptography", "prometheus_client", "structlog")
 
-#: The commands that start nodes.  They are checked in advance, because a node imports some packages
+#: The commands that start nodes. They are checked in advance, because a node imports some packages
 #: late, and in a process of its own.
 _START_NODES = {"demo", "join", "serve", "up"}
 #: The commands that run nodes, or work with their directories.
@@ -37,10 +37,12 @@ _FILES_MAX = 10_000
 
 
 class UnsupportedSystem(RingleaderError):
-    """The command cannot run on this operating system, whatever is installed."""
+    """Raised when a command cannot run on this operating system, whatever is installed."""
 
 
 class _MissingPackage(MissingExtra):
+    """Raised when a package is not installed. The message names the extra that installs it."""
+
     def __init__(self, purpose: str, package: str, extra: str) -> None:
         super().__init__(
             f'{purpose} needs {package}, which is not installed: pip install "ringleader[{extra}]"'
@@ -50,10 +52,10 @@ class _MissingPackage(MissingExtra):
 
 @contextmanager
 def needed(extra: str, purpose: str) -> Iterator[None]:
-    """Turn a failed import into an error that says what to do.
+    """Turn a failed import in the `with` block into an error that says what to install.
 
     Raises:
-        MissingExtra: a package is missing.  The message names `extra`.
+        MissingExtra: a package is missing. The message names `extra`.
         UnsupportedSystem: a module is missing that only POSIX systems have.
     """
     try:
@@ -69,7 +71,7 @@ def needed(extra: str, purpose: str) -> Iterator[None]:
 
 @contextmanager
 def needed_by(words: Sequence[str]) -> Iterator[None]:
-    """Like `needed`, around everything that a command line does.
+    """Report a package that a command line lacks, with one pip extra that covers all it needs.
 
     Args:
         words: what the user typed after `ringleader`.
@@ -93,7 +95,10 @@ def needed_by(words: Sequence[str]) -> Iterator[None]:
 
 
 def extra_for(words: Sequence[str]) -> str:
-    """The extra that is enough for the words after `ringleader`."""
+    """Return the pip extra that installs all that a command line needs.
+
+    `words` are the arguments after `ringleader`.
+    """
     command, flags = words[0] if words else "", _flags(words)
     if command == "assign":
         return _extra_for_files(words[1:])
@@ -109,7 +114,7 @@ def extra_for(words: Sequence[str]) -> str:
 
 
 def _extra_for_files(arguments: Sequence[str]) -> str:
-    """The extra for `assign`, judged by its options and by the names of its files."""
+    """Return the pip extra that `assign` needs, judged by its options and its files' names."""
     flags, formats = _flags(arguments), _values(arguments, "--format")
     outputs = _values(arguments, "-o") | _values(arguments, "--output")
     others = outputs | _values(arguments, "--ring") | _values(arguments, "--separator")
@@ -133,19 +138,19 @@ def _extra_for_files(arguments: Sequence[str]) -> str:
 
 
 def _with_its_files(word: str) -> list[str]:
-    """A word, and the files that it stands for if it is a folder or a glob."""
+    """Return an argument, followed by the files that it matches if it is a folder or a glob."""
     pattern = os.path.join(glob.escape(word), "**") if os.path.isdir(word) else word
     return [word, *islice(glob.iglob(pattern, recursive=True), _FILES_MAX)]
 
 
 def _flags(words: Sequence[str]) -> set[str]:
-    """The options among the words.  What follows `--` is no option."""
+    """Return the names of the options in a command line. Nothing after `--` is an option."""
     own = words[: words.index("--")] if "--" in words else words
     return {word.partition("=")[0] for word in own if word.startswith("-")}
 
 
 def _values(words: Sequence[str], flag: str) -> set[str]:
-    """The values of an option, written as `--flag value`, `--flag=value` or `-fvalue`."""
+    """Return the values of an option, written as `--flag value`, `--flag=value` or `-fvalue`."""
     joined = f"{flag}=" if flag.startswith("--") else flag
     return {
         following if word == flag else word.removeprefix(joined)
@@ -155,7 +160,8 @@ def _values(words: Sequence[str], flag: str) -> set[str]:
 
 
 def _needs_linux(purpose: str) -> UnsupportedSystem:
+    """Build the error for a command that cannot run on this operating system."""
     return UnsupportedSystem(
-        f"{purpose} cannot run on this system: the node needs Linux.  On Windows, use WSL or a "
-        "container.  Placement works here: try `ringleader demo --no-cluster`."
+        f"{purpose} cannot run on this system: the node needs Linux. On Windows, use WSL or a "
+        "container. Placement works here: try `ringleader demo --no-cluster`."
     )

@@ -6,7 +6,7 @@ from typing import Final
 
 import click
 
-#: Each command is in exactly one group.  Within a group, the most used ones come first.
+#: Each command is in exactly one group. Within a group, the most used ones come first.
 GROUPS: Final = {
     "Start here": ("demo", "up", "assign"),
     "Place keys on nodes": ("ring", "balance", "plan", "plot", "availability"),
@@ -29,7 +29,7 @@ GROUPS: Final = {
 def write_commands(
     app: click.Group, context: click.Context, formatter: click.HelpFormatter
 ) -> None:
-    """Write a section for each group, with the summaries of all groups in one column."""
+    """Write the commands for `--help` in titled sections, with their summaries aligned."""
     width = max(map(len, app.list_commands(context)))
     for title, names in GROUPS.items():
         commands = {name: app.get_command(context, name) for name in names}

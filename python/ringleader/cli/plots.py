@@ -1,4 +1,4 @@
-"""Draws a ring: the owner of each arc, and each node's load.
+"""Draws a hash ring: the owner of each arc, and each node's load.
 
 On the left is the circle. Its outer band shows each arc in its owner's colour: a hue per
 datacenter, a shade per node. Its inner band shows the fullest node's arcs. On the right is a bar
@@ -73,7 +73,10 @@ def save_ring(ring: HashRing, path: str, *, force: bool) -> None:
 
 
 def check_output(path: str, force: bool) -> None:
-    """Check the path, and that matplotlib is installed."""
+    """Raise an error unless a picture may be saved to `path` and matplotlib is installed.
+
+    The suffix must be .png or .svg. An existing file is accepted only with `force`.
+    """
     suffix = Path(path).suffix.lower()
     if suffix not in SUFFIXES:
         raise FormatError(f"{path}: {suffix!r} is not one of {', '.join(SUFFIXES)}")
@@ -84,7 +87,7 @@ def check_output(path: str, force: bool) -> None:
 
 
 def ring_figure(ring: HashRing) -> Figure:
-    """The picture of a ring that has a node of positive weight."""
+    """Draw a hash ring and its nodes' loads. At least one node must have a positive weight."""
     from matplotlib.figure import Figure
 
     loads = loads_of(ring)
@@ -122,7 +125,7 @@ def ring_figure(ring: HashRing) -> Figure:
 
 
 def _inset(figure: Figure, cell: Any) -> Axes:
-    """Axes that leave room for names on their left."""
+    """Add axes to a cell of the figure's grid, with room for node names on their left."""
     box = cell.get_position(figure)
     axes: Axes = figure.add_axes((box.x0 + 0.31 * box.width, box.y0, 0.62 * box.width, box.height))
     axes.tick_params(colors=_INK, labelsize=8, length=0)
@@ -133,7 +136,10 @@ def _inset(figure: Figure, cell: Any) -> Axes:
 
 
 def _colours(loads: Sequence[Load]) -> list[Colour]:
-    """A hue for each datacenter and a shade for each of its nodes; without them, hues alone."""
+    """Return a colour for each node: a hue per datacenter, and a shade of it per node.
+
+    If there is only one datacenter, each node gets its own hue.
+    """
     from matplotlib.colors import to_rgb
 
     dcs = sorted({load.dc for load in loads})
@@ -156,12 +162,14 @@ def _colours(loads: Sequence[Load]) -> list[Colour]:
 
 
 def _fullest(loads: Sequence[Load]) -> int:
+    """Return the index of the node with the highest load."""
     return max(range(len(loads)), key=lambda at: (loads[at].ideal > 0, loads[at].load))
 
 
 def _draw_circle(
     axes: Axes, ring: HashRing, loads: Sequence[Load], colours: Sequence[Colour]
 ) -> None:
+    """Draw the ring's arcs in their owners' colours, with its statistics in the middle."""
     from matplotlib.colors import to_rgb
 
     axes.set_aspect("equal")
@@ -196,8 +204,10 @@ def _draw_circle(
 
 
 def _visible(begins: Any, ends: Any) -> Any:
-    """Widen arcs until they are visible, and merge those that touch. Return their bounds: 0, begin,
-    end, begin, end, ..., 1."""
+    """Widen arcs until they are visible, and merge those that touch.
+
+    Return their bounds as fractions of the circle: 0, begin, end, begin, end, ..., 1.
+    """
     least = 1.6 / (math.pi * CIRCLE_PIXELS * _FULLEST_BAND[0])
     wider = np.maximum(0.0, least - (ends - begins)) / 2
     begins = np.clip(begins - wider, 0.0, 1.0)
@@ -262,6 +272,7 @@ def _draw_key(axes: Axes, sums: Sequence[Load]) -> None:
 
 
 def _axis_end(loads: Sequence[Load]) -> float:
+    """Return the upper limit of the load axis, with room for the labels of the bars."""
     finite = [load.load for load in loads if not math.isnan(load.load)]
     return 1.25 * max(1.0, *finite)  # the rest is for the numbers
 
@@ -269,6 +280,7 @@ def _axis_end(loads: Sequence[Load]) -> float:
 def _draw_bars(
     axes: Axes, loads: Sequence[Load], colours: Sequence[Colour], rows: int, limit: float
 ) -> None:
+    """Draw one column of bars, one for each node's load, with gaps between datacenters."""
     gap = 0.6  # between datacenters
     at, dc, places = 0.0, loads[0].dc, []
     for load in loads:
@@ -326,7 +338,10 @@ def _draw_many(axes: Axes, loads: Sequence[Load], colours: Sequence[Colour]) -> 
 
 
 def _short(name: str, length: int) -> str:
-    """A name cut to `length` in its middle, where names differ least; without mathtext."""
+    """Shorten a name to `length` for a label, and escape the $ that would start mathtext.
+
+    The cut is in the middle, where names differ least.
+    """
     if len(name) > length:
         half = (length - 1) // 2
         name = f"{name[: length - 1 - half]}…{name[-half:]}"

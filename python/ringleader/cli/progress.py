@@ -1,7 +1,7 @@
 """The progress bar of all commands.
 
-It is drawn on stderr, only on a terminal, and only once the work has lasted a moment.  It leaves
-nothing behind.  Print after the `with` block, not inside it.
+It is drawn on stderr, only on a terminal, and only once the work has lasted a moment. It leaves
+nothing behind. Print after the `with` block, not inside it.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ MARGIN = 3
 
 
 class Bar:
-    """How far the work is.  One thread updates it, another draws it.
+    """The state of a progress bar. One thread updates the state, and another draws it.
 
     Attributes:
         words: what is being done.
@@ -43,11 +43,15 @@ class Bar:
         self._at_most = at_most
         self._begun = time.monotonic()
         self._done = self._total = 0.0
-        self._first = (self._begun, 0.0)  # when the pace is measured from, and what was done then
+        self._first = (self._begun, 0.0)  # the time and progress from which the rate is measured
         self._end: float | None = None
 
     def update(self, done: float, total: float, words: str | None = None) -> None:
-        """Another total, or less done than before, begins a new estimate of the time left."""
+        """Record that `done` of `total` units are finished, and estimate the time left.
+
+        A different total, or less done than before, restarts the estimate. `words` replaces the
+        label.
+        """
         now = time.monotonic()
         if total != self._total or done < self._done:
             self._first, self._end = (now, done), None
@@ -59,7 +63,9 @@ class Bar:
             self.words = words
 
     def state(self) -> tuple[float | None, str]:
-        """The share that is done, if it is known, and the time in words."""
+        """Return the finished fraction (None if unknown), and a text with the time left
+        or spent.
+        """
         now, total = time.monotonic(), self._total
         share, end = (min(1.0, self._done / total) if total else None), self._end
         if self._seconds:
@@ -70,6 +76,7 @@ class Bar:
 
 
 def _clock(seconds: float) -> str:
+    """Format seconds as m:ss, or as h:mm:ss from one hour on."""
     minutes, rest = divmod(int(seconds), 60)
     return (
         f"{minutes // 60}:{minutes % 60:02}:{rest:02}" if minutes > 59 else f"{minutes}:{rest:02}"
@@ -80,10 +87,10 @@ def _clock(seconds: float) -> str:
 def working(
     words: str, *, seconds: float | None = None, at_most: bool = False, shown: bool = True
 ) -> Iterator[Bar]:
-    """Show a bar while the block, or the decorated function, runs.
+    """Show a progress bar labelled `words` while the block, or the decorated function, runs.
 
     Args:
-        seconds: how long it takes, if the clock decides that.  Otherwise call `Bar.update`.
+        seconds: the duration of the work, if it is fixed. Otherwise call `Bar.update`.
         at_most: the work may end before its total.
         shown: False if the terminal is in use.
     """
@@ -104,6 +111,7 @@ def working(
 
 
 def _display(bar: Bar) -> Live:
+    """Build the rich display that renders `bar` on stderr."""
     from rich.live import Live
     from rich.progress_bar import ProgressBar
     from rich.table import Table
@@ -140,6 +148,7 @@ def _display(bar: Bar) -> Live:
 
 
 def _draw(live: Live, ended: threading.Event) -> None:
+    """Redraw the display until `ended` is set. Draw nothing during the first `DELAY_S` seconds."""
     if ended.wait(DELAY_S):
         return
     with suppress(OSError), live:  # the work outlives its terminal

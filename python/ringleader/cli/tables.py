@@ -1,4 +1,4 @@
-"""Prints tables of loads, to a terminal or as plain text."""
+"""Prints tables of the loads of nodes, to a terminal or as plain text."""
 
 from __future__ import annotations
 
@@ -31,8 +31,12 @@ TABLE_STYLE: dict[str, Any] = {
 
 
 class _Console(Console):
+    """A rich console that wraps wide tables instead of cutting them, and raises on a
+    closed pipe.
+    """
+
     def render(self, renderable: Any, options: ConsoleOptions | None = None) -> Iterable[Segment]:
-        """A table that is too wide gets narrower gaps, then more lines.  No digit is cut off."""
+        """Render an object. A table that is too wide gets narrower gaps, then wrapped cells."""
         if isinstance(table := renderable, Table):
             unlimited = self.options.update_width(10_000)
             if self.measure(table, options=unlimited).maximum > self.width:
@@ -43,11 +47,12 @@ class _Console(Console):
         return super().render(renderable, options)
 
     def on_broken_pipe(self) -> None:
+        """Raise `BrokenPipeError` instead of exiting, as rich would."""
         raise BrokenPipeError  # handled by the command group
 
 
 def console(*, stderr: bool = False, width: int = PLAIN_WIDTH) -> Console:
-    """A console as wide as the terminal, or `width` without a terminal."""
+    """Return a rich console that is as wide as the terminal, or `width` if there is none."""
     made = _Console(stderr=stderr, highlight=False, emoji=False, markup=False)
     if not made.is_terminal and "COLUMNS" not in os.environ:
         made.width = width
@@ -56,7 +61,7 @@ def console(*, stderr: bool = False, width: int = PLAIN_WIDTH) -> Console:
 
 @dataclass(frozen=True)
 class Load:
-    """The ideal and actual share of a node, or of a group of nodes."""
+    """The ideal and the actual share of keys of a node, or of a group of nodes."""
 
     name: str
     dc: str
@@ -70,12 +75,12 @@ class Load:
 
     @property
     def load(self) -> float:
-        """share / ideal: 1 is the fair share. NaN if the ideal share is 0."""
+        """The actual share divided by the ideal share: 1 is fair. NaN if the ideal share is 0."""
         return self.share / self.ideal if self.ideal > 0 else math.nan
 
 
 def loads_of(ring: HashRing) -> list[Load]:
-    """The exact share of the key space of each node, by position."""
+    """Return each node's exact share of a ring's key space, in the order of `ring.nodes`."""
     stats = ring.stats()
     return [
         Load(
@@ -92,7 +97,7 @@ def loads_of(ring: HashRing) -> list[Load]:
 
 
 def ideal_loads(nodes: Sequence[Node]) -> list[Load]:
-    """Each node's ideal share. Actual shares are NaN."""
+    """Return a `Load` for each node with its ideal share by weight. Actual shares are NaN."""
     ideal = ideal_shares(np.array([node.weight for node in nodes], dtype=np.float64))
     return [
         Load(node.name, node.dc, node.weight, float(due), math.nan, node.zone)
@@ -101,7 +106,7 @@ def ideal_loads(nodes: Sequence[Node]) -> list[Load]:
 
 
 def sum_loads(name: str, dc: str, loads: Sequence[Load]) -> Load:
-    """The sum of several loads."""
+    """Add up the loads of several nodes into one `Load` with the given name and datacenter."""
     return Load(
         name=name,
         dc=dc,
@@ -115,7 +120,7 @@ def sum_loads(name: str, dc: str, loads: Sequence[Load]) -> Load:
 
 
 def by_datacenter(loads: Iterable[Load]) -> list[Load]:
-    """The sums of the datacenters, in the order of their names; [] if there is only one."""
+    """Return the summed load of each datacenter, sorted by name, or [] if there is only one."""
     ordered = sorted(loads, key=lambda load: load.dc)
     sums = [
         sum_loads("all of " + (dc or "no datacenter"), dc, list(members))
@@ -148,7 +153,7 @@ def load_table(
     ascii_only: bool,
     rows_max: int | None = None,
 ) -> Table:
-    """A row for each node with a bar of its load, the datacenters' sums, and the total.
+    """Build a table with each node's load and a bar, then the datacenters' sums and the total.
 
     Args:
         columns: keys of `_COLUMNS`. Name, datacenter (if any) and bar are always shown.
@@ -198,7 +203,7 @@ def load_table(
 
 
 def _bar(load: float, scale: float, ascii_only: bool) -> Text:
-    """A bar that marks the shortfall or excess relative to 1, even without colour."""
+    """Return a bar that shows how far a load is below or above 1, even without colour."""
     full, above, missing = ("#", "+", ".") if ascii_only else ("█", "▓", "·")
     if math.isnan(load):
         return Text("")
@@ -211,5 +216,5 @@ def _bar(load: float, scale: float, ascii_only: bool) -> Text:
 
 
 def ascii_only(target: Console) -> bool:
-    """Whether this console's encoding has no block characters."""
+    """Return whether the console's encoding may lack block characters, because it is not UTF."""
     return not target.encoding.lower().startswith("utf")

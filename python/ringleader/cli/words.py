@@ -1,4 +1,4 @@
-"""Types of options that tell the shell what to complete, and the user what was meant."""
+"""Types of click parameters that offer values for shell completion and suggest corrections."""
 
 from __future__ import annotations
 
@@ -14,16 +14,19 @@ PATH = click.Path(readable=False)
 
 
 class OneOf(click.Choice[str]):
-    """A choice that suggests the nearest word.  The command group makes one of every choice."""
+    """A choice of values whose error suggests the nearest one. It replaces every `click.Choice`."""
 
     def get_invalid_choice_message(self, value: Any, ctx: click.Context | None) -> str:
+        """Return click's message for an invalid value, followed by the nearest valid one,
+        if any.
+        """
         message = super().get_invalid_choice_message(value, ctx)
         near = nearest(value, self.choices)
         return message.removesuffix(".") + near if near else message
 
 
 class Offered(click.types.StringParamType):
-    """Text that the command checks itself.  The shell completes these words."""
+    """A text parameter that the command validates itself. The shell completes it from `choices`."""
 
     def __init__(self, choices: Iterable[str]) -> None:
         self.choices = tuple(choices)

@@ -1,4 +1,6 @@
-"""Files of keys, read and written in pieces of bounded size.  A module imports only those below.
+"""Reads and writes files of keys, in pieces of bounded size.
+
+Each module imports only modules that are listed below it:
 
     sinks       writes rows and their nodes
     source      the rows of all input files, with checked keys
@@ -12,7 +14,7 @@
     streams     a file's compression, format and encoding
     paths       the files behind globs and folders
     reading     the options, and what every reader yields
-    atomic      a file that is whole or absent
+    atomic      replaces a file atomically
 
-pyarrow and openpyxl are imported on demand.  Lines in and CSV out work without them.
+pyarrow and openpyxl are imported on demand. Lines in and CSV out work without them.
 """

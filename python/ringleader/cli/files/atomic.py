@@ -1,7 +1,7 @@
-"""A file that is whole or absent.
+"""Replaces a file atomically, so that readers see either the old file or the whole new one.
 
-It is written under a temporary name beside its place.  The writer holds a lock on it, so the next
-run can tell the file of a killed process from that of a running one.
+The new file is written under a temporary name in the same folder. The writer holds a lock on it,
+so the next run can tell the file of a killed process from that of a running one.
 """
 
 from __future__ import annotations
@@ -24,10 +24,12 @@ if sys.platform != "win32":
 
 @contextmanager
 def replacing(path: str, *, mode: int = 0o666) -> Iterator[BinaryIO]:
-    """A new file that replaces `path` if the block succeeds.  Otherwise, it is deleted.
+    """Yield a temporary file that atomically replaces `path` if the `with` block succeeds.
 
-    It gets the mode of the file that it replaces, and its owner as far as this user may set it.
-    If there is none, it gets `mode`.  Its `name` is where it can be read meanwhile.
+    If the block fails, the temporary file is deleted.
+
+    The new file gets the mode of the old one, and its owner as far as this user may set it. If
+    there is no old file, it gets `mode`. Its `name` is where it can be read meanwhile.
     """
     target = Path(os.path.realpath(path))  # a link stays a link
     stem = os.fsdecode(os.fsencode(target.name)[:200].decode(errors="ignore").encode())
@@ -49,7 +51,7 @@ def replacing(path: str, *, mode: int = 0o666) -> Iterator[BinaryIO]:
         except BaseException as error:
             with suppress(OSError):
                 partial.unlink()
-            # Our own errors have no `strerror`, and a name would replace their words.
+            # Our own errors have no `strerror`, and a file name would replace their message.
             unnamed = None, str(partial)
             if isinstance(error, OSError) and error.strerror and error.filename in unnamed:
                 error.filename = path
@@ -57,6 +59,7 @@ def replacing(path: str, *, mode: int = 0o666) -> Iterator[BinaryIO]:
 
 
 def _create(partial: Path, mode: int, locked: ExitStack) -> int:
+    """Create and lock the temporary file, and return its descriptor. `locked` holds the lock."""
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | getattr(os, "O_BINARY", 0)
     while True:
         descriptor = os.open(partial, flags, mode)
@@ -70,6 +73,7 @@ def _create(partial: Path, mode: int, locked: ExitStack) -> int:
 
 
 def _clear_leftovers(folder: Path, stem: str) -> None:
+    """Delete the temporary files for `stem` that killed processes left, which nobody has locked."""
     pattern = re.compile(rf"\.{re.escape(stem)}\.[0-9a-f]{{8}}\.partial")
     with suppress(OSError):
         for name in filter(pattern.fullmatch, os.listdir(folder)):
@@ -82,6 +86,7 @@ def _clear_leftovers(folder: Path, stem: str) -> None:
 
 
 def _inherit(descriptor: int, target: Path) -> None:
+    """Give the open file the owner, group and mode of `target`, as far as this user may."""
     if sys.platform != "win32" and target.exists():
         old = target.stat()
         mode = stat.S_IMODE(old.st_mode)
@@ -96,7 +101,10 @@ def _inherit(descriptor: int, target: Path) -> None:
 
 @contextmanager
 def signals_unwind() -> Iterator[None]:
-    """SIGTERM and SIGHUP raise SystemExit, unless they are ignored (nohup) or handled."""
+    """Make SIGTERM and SIGHUP raise `SystemExit` in the `with` block, so that cleanup runs.
+
+    A signal that is ignored (nohup) or already has a handler is left alone.
+    """
     numbers = [
         number
         for number in signal.Signals

@@ -1,4 +1,4 @@
-"""Cells of any type as text, and cells that have a type of their own, as in a sheet."""
+"""Converts table cells of any type to text, and holds spreadsheet cells with their own types."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from ringleader.errors import FormatError
 
 
 class Cell(NamedTuple):
-    """A cell of a sheet, as it is stored."""
+    """One cell of a spreadsheet as the file stores it: its type, its text and its number format."""
 
     #: "n" for a number or a date, "s" for text, "b" for a boolean, "e" for an error such as #N/A.
     type: str
-    #: A date is the number of its day since 1900, and a boolean is 0 or 1.  Text has its
+    #: A date is the number of its day since 1900, and a boolean is 0 or 1. Text has its
     #: escapes, such as _x000D_.
     text: str
     format: str
@@ -33,6 +33,9 @@ class Heading(str):
 
     @classmethod
     def of(cls, name: str, cell: Cell) -> Heading:
+        """Return the column name `name`, with the spreadsheet cell that it was read from
+        attached.
+        """
         heading = cls(name)
         heading.cell = cell
         return heading
@@ -40,7 +43,7 @@ class Heading(str):
 
 @dataclass(frozen=True, slots=True)
 class Numeral:
-    """A number of JSON that Python would write differently, such as 1.50."""
+    """A JSON number kept as its text, because Python would write it differently, such as 1.50."""
 
     text: str
 
@@ -51,7 +54,9 @@ class Numeral:
         return float(self.text)
 
     def is_float(self) -> bool:
-        """Whether a float keeps its value: it is the shortest or the 17-digit form of one."""
+        """Return whether a float keeps the value: the text is a float's shortest or
+        17-digit form.
+        """
         number = float(self)
         try:
             return Decimal(self.text) in (Decimal(repr(number)), Decimal(f"{number:.17g}"))
@@ -60,31 +65,32 @@ class Numeral:
 
 
 def _cell_type() -> Any:
+    """Return the Arrow struct type that holds the fields of a `Cell`."""
     import pyarrow as pa
 
     return pa.struct([(f"ringleader.{name}", pa.large_string()) for name in Cell._fields])
 
 
 def is_cell(type_: Any) -> bool:
-    """Whether this is the type of a `cell_array`."""
+    """Return whether an Arrow type is the struct in which `cell_array` stores spreadsheet cells."""
     return bool(type_.num_fields and type_ == _cell_type())
 
 
 def cell_array(cells: Sequence[Cell | None]) -> Cells:
-    """An Arrow array in which each cell keeps its own type and format."""
+    """Pack spreadsheet cells into an Arrow array in which each keeps its own type and format."""
     import pyarrow as pa
 
     return pa.array(cells, _cell_type())
 
 
 def cell_list(cells: Cells) -> list[Cell | None]:
-    """The cells of a `cell_array`."""
+    """Unpack an Arrow array that `cell_array` made into a list of spreadsheet cells."""
     fields = (field.to_pylist() for field in cells.flatten())
     return [Cell(*each) if each[0] else None for each in zip(*fields, strict=True)]
 
 
 def cell_view(cells: Cells) -> memoryview:
-    """`cell_bytes` without a copy."""
+    """Return the concatenated bytes of a large_binary or large_string array, without a copy."""
     _, offsets, data = cells.buffers()
     if len(cells) == 0 or data is None:
         return memoryview(b"")
@@ -93,29 +99,31 @@ def cell_view(cells: Cells) -> memoryview:
 
 
 def cell_bytes(cells: Cells) -> bytes:
-    """The bytes of all cells of a large_binary or large_string array, one after the other."""
+    """Return a copy of the concatenated bytes of a large_binary or large_string array."""
     return bytes(cell_view(cells))
 
 
 def is_uuid(type_: Any) -> bool:
+    """Return whether an Arrow type is the UUID extension type."""
     return getattr(type_, "extension_name", None) == "arrow.uuid"
 
 
 def is_number(type_: Any) -> bool:
+    """Return whether an Arrow type is an integer, a float or a decimal."""
     from pyarrow import types
 
     return bool(types.is_integer(type_) or types.is_floating(type_) or types.is_decimal(type_))
 
 
 def is_text(type_: Any) -> bool:
-    """Whether this is one of Arrow's strings or binaries."""
+    """Return whether an Arrow type is a string or binary type."""
     return str(type_).startswith(
         ("string", "binary", "large_string", "large_binary", "fixed_size_binary")
     )
 
 
 def plain(cells: Cells) -> Cells:
-    """The values of a dictionary array; any other array as it is."""
+    """Decode a dictionary-encoded Arrow array. Return any other array unchanged."""
     import pyarrow as pa
 
     if pa.types.is_dictionary(cells.type):
@@ -124,13 +132,16 @@ def plain(cells: Cells) -> Cells:
 
 
 def unviewed(cells: Cells) -> Cells:
-    """Strings with offsets for Polars' views, from which Arrow cannot select rows."""
+    """Convert an Arrow array of string or binary views, as Polars writes, to one with offsets.
+
+    Arrow cannot select rows from views. Any other array is returned unchanged.
+    """
     name = str(cells.type)
     return cells.cast(f"large_{name[:6]}") if name in ("string_view", "binary_view") else cells
 
 
 def checked_text(cells: Cells, where: Where) -> Cells:
-    """A large_binary array as large_string."""
+    """Convert a large_binary array to large_string, or raise `FormatError` if it is not UTF-8."""
     import pyarrow as pa
 
     if np.frombuffer(cell_view(cells), np.uint8).max(initial=0) < 128:
@@ -149,14 +160,14 @@ def checked_text(cells: Cells, where: Where) -> Cells:
 
 
 def text_of(value: Any) -> str:
-    """A Python value in a cell of text.  Nested values are JSON."""
+    """Return the text that is written for a Python value: JSON if it is nested, hex for bytes."""
     if isinstance(value, dict | list | bool):
         return _json(value)
     return value.hex() if isinstance(value, bytes) else str(value)
 
 
 def _json(value: Any) -> str:
-    """As `json.dumps`, which cannot write a number with given digits."""
+    """Encode a value as JSON. Unlike `json.dumps`, write a `Numeral` with its original digits."""
     if isinstance(value, dict):
         return "{" + ", ".join(f"{_json(name)}: {_json(v)}" for name, v in value.items()) + "}"
     if isinstance(value, list | tuple):
@@ -168,7 +179,7 @@ _encode = json.JSONEncoder(ensure_ascii=False, default=text_of).encode
 
 
 def as_bytes(cells: Cells) -> Cells:
-    """The text of each cell, in a large_binary array.  Nulls stay."""
+    """Convert an Arrow array of any type to a large_binary array of its texts. Nulls stay null."""
     import pyarrow as pa
 
     cells = plain(cells)
@@ -185,6 +196,7 @@ def as_bytes(cells: Cells) -> Cells:
 
 
 def _uuid_texts(raw: Cells) -> Cells:
+    """Convert an Arrow array of 16-byte UUIDs to their usual text with hyphens."""
     import pyarrow as pa
 
     if len(raw) == 0:

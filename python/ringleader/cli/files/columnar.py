@@ -18,6 +18,7 @@ from ringleader.errors import FormatError
 
 
 def read_parquet(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
+    """Yield the rows of a Parquet file in pieces, beginning with an empty piece."""
     import pyarrow.parquet as pq
 
     # A buffered read takes a column a page at a time, however large its row groups are.
@@ -38,6 +39,7 @@ def read_parquet(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
 
 
 def read_arrow(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
+    """Yield the rows of an Arrow IPC file or stream in pieces, beginning with an empty piece."""
     from pyarrow import ipc
 
     if stream.head.startswith(b"FEA1"):
@@ -68,6 +70,7 @@ def read_arrow(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
 
 
 def _mapped(stream: InputStream) -> Any:
+    """Memory-map the input for Arrow. Piped or compressed input is first copied to a file."""
     import pyarrow as pa
 
     if not stream.head:  # which cannot be mapped
@@ -78,12 +81,14 @@ def _mapped(stream: InputStream) -> Any:
 
 
 def _empty(schema: Any) -> Any:
+    """Return a record batch with this schema and no rows."""
     import pyarrow as pa
 
     return pa.RecordBatch.from_arrays([pa.nulls(0, each) for each in schema.types], schema.names)
 
 
 def _paths(fields: Any) -> Iterator[list[str]]:
+    """Yield the path of names to each field, including the fields nested in structs."""
     import pyarrow as pa
 
     for field in fields:
@@ -93,7 +98,10 @@ def _paths(fields: Any) -> Iterator[list[str]]:
 
 
 def _key_path(schema: Any, how: ReadOptions, file: str) -> list[str]:
-    """The key's column, and its fields within structs.  A column named "a.b" comes first."""
+    """Return the path of names to the key: a column, then fields within structs.
+
+    A column that is named "a.b" takes precedence over the field b of the column a.
+    """
     flat = how.column is None or how.column in schema.names
     paths = [[name] for name in schema.names] if flat else list(_paths(schema))
     return paths[key_column([".".join(path) for path in paths], how, file)]
@@ -102,6 +110,7 @@ def _key_path(schema: Any, how: ReadOptions, file: str) -> list[str]:
 def _piece(
     batch: Any, path: list[str], done: int, share: float, file: str, how: ReadOptions
 ) -> Piece:
+    """Wrap a record batch as a `Piece`. `done` rows and `share` of the file were read before it."""
     names = batch.schema.names
     keys = batch.column(names.index(path[0]))
     for field in path[1:]:
@@ -113,6 +122,6 @@ def _piece(
 
 
 def _rows_of(batch: Any) -> int:
-    """Rows per piece, if they are as large as those of `batch`."""
+    """Return how many rows fit in a piece, if they are as large as those of `batch`."""
     row_bytes = max(1, arrow_bytes(batch) / max(1, len(batch)))
     return int(min(limits.FILE_BATCH_KEYS, max(1, limits.FILE_BATCH_BYTES_MAX // row_bytes)))

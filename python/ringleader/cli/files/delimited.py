@@ -1,8 +1,8 @@
 """Reads CSV (RFC 4180) with any separator.
 
-Blank lines are skipped.  An empty cell is a null; the empty key is written "".
+Blank lines are skipped. An empty cell is a null; the empty key is written "".
 
-Arrow parses the cells, but this module cuts the text into blocks of whole rows.  Arrow's streaming
+Arrow parses the cells, but this module cuts the text into blocks of whole rows. Arrow's streaming
 reader accepts a quote that is never closed, counts no lines, and loses the LF of a quoted CR LF on
 the border of two blocks (apache/arrow#51368).
 """
@@ -33,7 +33,7 @@ _PADDING = re.compile(rb" +[,\r\n]")
 
 @dataclass
 class _Block:
-    """Whole lines, the first of which begins a row and has the number `line`."""
+    """A run of whole lines of a CSV file. The first line begins a row, and its number is `line`."""
 
     data: bytes
     line: int
@@ -42,6 +42,7 @@ class _Block:
     how: ReadOptions
 
     def line_at(self, offset: int) -> int:
+        """Return the number of the file's line that holds the byte at `offset` in this block."""
         text = np.frombuffer(self.data, np.uint8, offset)
         ends = text == ord("\n")
         if b"\r" in self.data:
@@ -51,6 +52,7 @@ class _Block:
         return self.line + int(np.count_nonzero(ends))
 
     def unclosed(self, offset: int) -> FormatError:
+        """Build the error for a quoted cell that begins at `offset` and is not closed properly."""
         return FormatError(
             f"{self.file}: line {self.line_at(offset)}: a quote opens a cell and is not closed "
             'at its end; a quote inside a quoted cell is written "", and --no-quotes reads '
@@ -58,17 +60,19 @@ class _Block:
         )
 
     def _quoted_cell(self) -> re.Pattern[bytes]:
+        """Return a pattern that matches a quoted cell. Its group is the closing quote, if any."""
         before = re.escape(self.separator).encode()
         return re.compile(rb'"(?<![^%b\r\n]")[^"]*(?:""[^"]*)*("?)' % before)
 
     def quotes(self) -> NDArray[np.intp]:
-        """The offsets of the quotes that open and close, in turn."""
+        """Return the offsets of the quotes that open and close cells, alternately."""
         if self.how.no_quotes or b'"' not in self.data:
             return np.empty(0, np.intp)
         borders = b'"\r\n' + self.separator.encode()
         text = np.frombuffer(self.data, np.uint8)
         quotes = np.flatnonzero(text == ord('"'))
-        # As a rule, all of them do.  The text ends with a line end, so -1 is a border too.
+        # Usually every quote opens or closes a cell.
+        # The text ends with a line end, so -1 is a border too.
         beside = text.take(quotes[::2] - 1).tobytes() + text[1:].take(quotes[1::2]).tobytes()
         if not beside.translate(None, borders):
             return quotes
@@ -82,7 +86,10 @@ class _Block:
         return np.array(found, np.intp)
 
     def _closed_early(self, cell: re.Match[bytes]) -> None:
-        """Text follows a closing quote: it is that of a later row, or the file has no quoting."""
+        """Refuse, or add a note about, a cell in which text follows the closing quote.
+
+        Either that quote belongs to a later row, or the file does not use quoting.
+        """
         spans_rows = _LINE.match(cell[0]) and not _PADDING.match(self.data, cell.end())
         if self.separator != "," or spans_rows:
             raise self.unclosed(cell.start())
@@ -93,7 +100,10 @@ class _Block:
             )
 
     def rows(self, blanks: bool = False) -> Iterator[tuple[int, bytes]]:
-        """Each row and its line.  This is slow: it serves the header and messages."""
+        """Yield each row's line number and bytes.
+
+        This is slow, and serves the header and errors.
+        """
         quotes, start, first = self.quotes(), 0, self.line
         for following, line in enumerate(_LINE.finditer(self.data), self.line + 1):
             if quotes.searchsorted(line.end()) % 2 == 0:
@@ -102,11 +112,15 @@ class _Block:
                 start, first = line.end(), following
 
     def where(self, column: str, done: int, blanks: bool, index: int) -> str:
+        """Describe row `index` of this block for a message. `done` rows precede the block."""
         line, _ = next(islice(self.rows(blanks), index, None))
         return f"{self.file}: column {column!r}, row {done + index + 1} (line {line})"
 
     def parsed(self, width: int, wanted: list[int]) -> list[Any]:
-        """The wanted columns, as large_binary arrays.  With one column, a blank line is a null."""
+        """Parse the block, and return the `wanted` of its `width` columns as large_binary arrays.
+
+        In a file with one column, a blank line is a null.
+        """
         import pyarrow as pa
         from pyarrow import csv as pa_csv
 
@@ -115,7 +129,7 @@ class _Block:
         names = [str(index) for index in range(width)]
         # Arrow removes one mark from the start of what it is given.
         data = codecs.BOM_UTF8 + self.data if self.data.startswith(codecs.BOM_UTF8) else self.data
-        # A thread of Arrow's may free the text.  If Python owned it, that could abort the exit.
+        # A thread of Arrow's may free the text. If Python owned it, that could abort the exit.
         owned = pa.allocate_buffer(len(data))
         memoryview(owned).cast("B")[:] = data
         with arrow_errors(self.file):
@@ -149,6 +163,7 @@ class _Block:
         return [c.chunk(0) if c.num_chunks == 1 else c.combine_chunks() for c in table.columns]
 
     def _check_width(self, width: int) -> None:
+        """Raise a `FormatError` for the first row that does not have `width` cells."""
         quoted = self._quoted_cell()
         for line, row in self.rows():
             bare = row if self.how.no_quotes else quoted.sub(b"", row)
@@ -161,6 +176,7 @@ class _Block:
 
 
 def read_csv(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
+    """Yield the rows of a CSV or TSV file in pieces, after finding its separator and header."""
     import pyarrow as pa
 
     pa.enable_signal_handlers(False)  # a block takes milliseconds, and signals are ours to handle
@@ -203,7 +219,10 @@ def read_csv(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
 
 
 def _start(texts: Iterator[bytes], how: ReadOptions, file: str) -> tuple[bytes, int, str | None]:
-    """Text that begins with the first row, that row's line, and what Excel's `sep=` line says."""
+    """Skip title lines, blank lines and Excel's `sep=` line at the start of a CSV file.
+
+    Return the text from the first row on, that row's line number, and the declared separator.
+    """
     number, declared = 0, None
     for text in texts:
         for line in _LINE.finditer(text):
@@ -217,18 +236,20 @@ def _start(texts: Iterator[bytes], how: ReadOptions, file: str) -> tuple[bytes, 
 
 
 def _cells(lines: Iterable[str], separator: str, how: ReadOptions) -> list[str]:
+    """Split the first row in `lines` into its cells."""
     if how.no_quotes:
         return next(iter(lines)).rstrip("\r\n").split(separator)
     return next(csv.reader(lines, delimiter=separator))
 
 
 def _first_row(text: bytes, separator: str, how: ReadOptions) -> list[str]:
+    """Return the cells of the first row in `text`, with invalid UTF-8 replaced."""
     lines = text[: limits.FILE_HEAD_BYTES].splitlines(keepends=True)
     return _cells((line.decode(errors="replace") for line in lines), separator, how)
 
 
 def _separator(head: bytes, stream: InputStream, how: ReadOptions) -> str:
-    """The one that gives the header the wanted column, or else the most columns."""
+    """Choose the separator that gives the header the key column, or else the most columns."""
     usual = "\t" if stream.suffix == ".tsv" else ","
     rows = {each: _first_row(head, each, how) for each in usual + ",;\t|"}
     if not how.no_header:
@@ -243,7 +264,7 @@ def _separator(head: bytes, stream: InputStream, how: ReadOptions) -> str:
 
 
 def _hint(head: bytes, first: int, how: ReadOptions) -> str:
-    """What may help if the column is not in the header."""
+    """Return advice for the error that the key column is not in the header."""
     lines = head[: limits.FILE_HEAD_BYTES].splitlines(keepends=True)[1:50]
     for above, line in enumerate(lines, first):
         if any(how.column in _first_row(line, each, how) for each in ",;\t|"):

@@ -1,7 +1,7 @@
-"""Reads JSON Lines: one object per line.  A missing field is a null.
+"""Reads JSON Lines: one object per line. A missing field is a null.
 
-Python parses the lines.  Arrow's reader would turn large integers into floats, and text that looks
-like a date into a timestamp.  A number keeps its digits: 1.50 does not become 1.5.
+Python parses the lines. Arrow's reader would turn large integers into floats, and text that looks
+like a date into a timestamp. A number keeps its digits: 1.50 does not become 1.5.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ _ABSENT = object()
 
 
 def _number(text: str) -> float | Numeral:
+    """Parse a JSON number as a float, or as a `Numeral` if a float would be written differently."""
     number = float(text)
     return number if repr(number) == text else Numeral(text)
 
@@ -31,6 +32,7 @@ _decode = json.JSONDecoder(parse_float=_number).decode
 
 
 def read_json_lines(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
+    """Yield the rows of a JSON Lines file in pieces, taking the key from one field of each."""
     blocks = _objects(stream, how)
     first = next(blocks, [])
     names = list(dict.fromkeys(name for _, row in first for name in row))
@@ -72,6 +74,7 @@ def read_json_lines(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
 
 
 def _field(row: Any, name: str) -> Any:
+    """Return the value of a field such as "user.id" in a JSON object, or `_ABSENT`."""
     while isinstance(row, dict):
         if name in row:
             return row[name]
@@ -81,6 +84,7 @@ def _field(row: Any, name: str) -> Any:
 
 
 def _objects(stream: InputStream, how: ReadOptions) -> Iterator[list[tuple[int, dict[str, Any]]]]:
+    """Yield the file's JSON objects in batches, each object with its line number."""
     number = 0
     for block in line_blocks(stream.text(how), stream.name, cr=True):
         rows = []
@@ -96,6 +100,7 @@ def _objects(stream: InputStream, how: ReadOptions) -> Iterator[list[tuple[int, 
 
 
 def _object(line: bytes, file: str, number: int) -> dict[str, Any]:
+    """Parse a line as one JSON object, or raise a `FormatError` that names the line."""
     reason = ""
     try:
         if isinstance(row := _decode(line.decode()), dict):

@@ -1,8 +1,8 @@
-"""Cells as keys: what `--key-type` does, and what holds without it.
+"""Converts table cells to the keys that are hashed, with or without `--key-type`.
 
-The number 7 and the text "7" are different keys.  With a key type, every cell is first written as
+The number 7 and the text "7" are different keys. With a key type, every cell is first written as
 text and then read as that type, so all formats agree, unless a sheet's number format is part of
-that text.  Nulls stay nulls here.
+that text. Nulls stay nulls here.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ NOT_WHOLE = "is not a whole number, or so large that it may have lost digits"
 
 
 def keys_of(piece: Piece, how: ReadOptions, file: str) -> Cells:
-    """The keys of a piece, as they are hashed."""
+    """Convert the key column of some rows to the type in which it is hashed: text, bytes or int."""
     key_type = how.key_type or piece.written or ""
     if isinstance(piece.keys, list):
         is_integer = key_type in _INT_RANGE
@@ -60,6 +60,9 @@ def keys_of(piece: Piece, how: ReadOptions, file: str) -> Cells:
 
 
 def _typed(piece: Piece, how: ReadOptions, column: str) -> Cells:
+    """Check that an Arrow column with its own type can hold keys, and return it in
+    hashable form.
+    """
     import pyarrow as pa
 
     keys = plain(piece.keys)
@@ -90,7 +93,7 @@ def _typed(piece: Piece, how: ReadOptions, column: str) -> Cells:
 
 
 def _whole(cells: Cells, where: Where) -> Cells:
-    """Decimals or floats, in a type that is written without a point."""
+    """Convert decimals or floats to a type without a fraction. Raise if a value is not whole."""
     import pyarrow as pa
 
     if pa.types.is_decimal(cells.type):
@@ -111,6 +114,7 @@ def _whole(cells: Cells, where: Where) -> Cells:
 
 
 def _parsed(cells: Cells, key_type: str, where: Where) -> Cells:
+    """Parse an Arrow array of texts as signed or unsigned 64-bit integers."""
     import pyarrow as pa
 
     type_ = pa.int64() if key_type == "int" else pa.uint64()
@@ -122,6 +126,7 @@ def _parsed(cells: Cells, key_type: str, where: Where) -> Cells:
 
 
 def _integers(cells: list[bytes | None], key_type: str, where: Where) -> list[int | None]:
+    """Parse a list of texts as 64-bit integers. An error names the first invalid cell."""
     low, high = _INT_RANGE[key_type]
     for index, cell in enumerate(cells):
         if cell is None:

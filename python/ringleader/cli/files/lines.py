@@ -1,8 +1,8 @@
 """Reads one key per line.
 
-LF or CR LF ends a line and is not part of the key.  Nothing else is stripped.  An empty line is the
-empty key, or a null with `--nulls skip` and `--nulls keep`.  There is no key after the last line
-end.  Keys read as bytes keep a byte order mark.
+LF or CR LF ends a line and is not part of the key. Nothing else is stripped. An empty line is the
+empty key, or a null with `--nulls skip` and `--nulls keep`. There is no key after the last line
+end. Keys read as bytes keep a byte order mark.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from ringleader.errors import FormatError
 
 
 def read_lines(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
+    """Yield the lines of a text file in pieces, each line as one key."""
     binary = how.key_type == "bytes"
     chunks = stream.chunks() if binary and how.encoding is None else stream.text(how)
     has_arrow = find_spec("pyarrow") is not None
@@ -50,6 +51,7 @@ def read_lines(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
 
 
 def _note_blank(place: str, how: ReadOptions) -> None:
+    """Add a note that a blank line became the empty key. With integer keys, raise instead."""
     if how.key_type in ("int", "uint"):
         raise FormatError(f"{place} is blank: --nulls skip leaves such lines out")
     how.notes.setdefault(
@@ -60,6 +62,7 @@ def _note_blank(place: str, how: ReadOptions) -> None:
 
 
 def _note_table(block: bytes, name: str, how: ReadOptions) -> None:
+    """Add a note if the first lines look like the rows of a table instead of keys."""
     lines = block[:4096].split(b"\n")[:-1]
     if len(lines) > 1 and any(all(mark in line for line in lines) for mark in b",;\t|{"):
         how.notes.setdefault(
@@ -68,6 +71,7 @@ def _note_table(block: bytes, name: str, how: ReadOptions) -> None:
 
 
 def _note_encoding(block: bytes, done: int, name: str, how: ReadOptions) -> None:
+    """Add a note if a line in `block` is not UTF-8. `done` lines precede the block."""
     try:
         block.decode()
     except UnicodeDecodeError as error:
@@ -80,14 +84,14 @@ def _note_encoding(block: bytes, done: int, name: str, how: ReadOptions) -> None
 
 
 def _split(block: bytes, blanks_are_null: bool) -> tuple[Cells, NDArray[np.intp]]:
-    """The lines of a block, and the indices of those that are blank."""
+    """Return the lines of a block, and the indices of those that are blank."""
     lines = block.split(b"\n")[:-1]
     blanks = np.array([] if all(lines) else [at for at, line in enumerate(lines) if not line], int)
     return [line or None for line in lines] if blanks_are_null else lines, blanks
 
 
 def _split_arrow(block: bytes, blanks_are_null: bool) -> tuple[Cells, NDArray[np.intp]]:
-    """As `_split`, with the lines in an Arrow array: the same bytes without the newlines."""
+    """Return the lines of a block as an Arrow array, and the indices of those that are blank."""
     import pyarrow as pa
 
     data = np.frombuffer(block, np.uint8)

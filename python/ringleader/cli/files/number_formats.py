@@ -1,7 +1,7 @@
 """Shows a whole number or a text as a spreadsheet does under a number format (ECMA-376, 18.8.31).
 
-A format has up to four sections: for positive numbers, negative numbers, zero and text.  A
-condition such as [<=9999999] chooses the section instead of the sign.  The separators are those of
+A format has up to four sections: for positive numbers, negative numbers, zero and text. A
+condition such as [<=9999999] chooses the section instead of the sign. The separators are those of
 English, because a workbook does not say in which language it is shown.
 """
 
@@ -28,6 +28,8 @@ _PADDING = {"0": "0", "?": " ", "#": ""}
 
 @dataclass
 class _Section:
+    """One of the parts, separated by semicolons, of a spreadsheet's number format."""
+
     tokens: list[str] = field(default_factory=list)
     condition: tuple[str, float] | None = None
     groups_thousands: bool = False
@@ -37,6 +39,7 @@ class _Section:
 
 @lru_cache(maxsize=1024)
 def _sections(format: str) -> list[_Section]:
+    """Parse a spreadsheet's number format into its sections."""
     sections = [_Section()]
     tokens = _TOKEN.findall(format)
     for before, token, after in zip(["", *tokens], tokens, [*tokens[1:], ""], strict=False):
@@ -59,6 +62,7 @@ def _sections(format: str) -> list[_Section]:
 
 
 def _literal(token: str) -> str:
+    """Return the text that a spreadsheet shows for a token that is not a placeholder."""
     if token[0] == '"':
         return token.strip('"')
     if token[0] == "[":  # a currency such as [$€-407], or a color
@@ -69,7 +73,7 @@ def _literal(token: str) -> str:
 
 
 def shown_text(text: str, format: str) -> str:
-    """The text with what the format puts around it."""
+    """Return a text as a spreadsheet shows it, with what the cell's number format adds."""
     tokens = _sections(format)[-1].tokens
     if "@" not in tokens:
         return text
@@ -77,7 +81,10 @@ def shown_text(text: str, format: str) -> str:
 
 
 def shown_number(number: int, format: str) -> str | None:
-    """The number as it is shown, or None if the format would round, scale or hide it."""
+    """Return an integer as a spreadsheet shows it under a number format.
+
+    Return None if the format would round, scale or hide the number.
+    """
     sections = [each for each in _sections(format)[:3] if "@" not in each.tokens]
     if not sections:
         return str(number)
@@ -98,6 +105,7 @@ def shown_number(number: int, format: str) -> str | None:
 
 
 def _filled(section: _Section, number: int) -> str | None:
+    """Put the digits of `number` into a section's placeholders. Return None if none is shown."""
     tokens = section.tokens
     if "General" in tokens:
         return "".join(str(number) if token == "General" else _literal(token) for token in tokens)
@@ -118,13 +126,13 @@ def _filled(section: _Section, number: int) -> str | None:
 
 @lru_cache(maxsize=1024)
 def pads_with_zeros(format: str) -> bool:
-    """Whether this is a format for ids, such as 00000 or 000-00-0000, and not for amounts."""
+    """Return whether a number format is one for ids, such as 00000 or 000-00-0000."""
     first = _sections(format)[0]
     return first.tokens.count("0") > 1 and "." not in first.tokens and not first.groups_thousands
 
 
 @lru_cache(maxsize=1024)
 def shows_date(format: str) -> bool:
-    """Whether a format for dates and times shows a day, a month or a year, unlike h:mm."""
+    """Return whether a date or time format shows a day, a month or a year, unlike h:mm."""
     letters = "".join(token for token in _sections(format)[0].tokens if len(token) == 1).lower()
     return bool(re.search("[dy]|mmm", letters)) or not re.search("[hs]", letters)

@@ -1,4 +1,4 @@
-"""The files behind the arguments: names, globs, folders and partitioned data sets."""
+"""Expands file names, globs, folders and partitioned data sets into a list of input files."""
 
 from __future__ import annotations
 
@@ -13,13 +13,18 @@ from ringleader.errors import FormatError
 
 
 class Input(NamedTuple):
+    """An input file, with the column values that the names of its folders give to all its rows."""
+
     path: str
     #: Columns that stand in the names of its folders, as in `day=2026-01-31/`.
     partition: dict[str, str | None]
 
 
 def inputs_of(arguments: Sequence[str], notes: dict[str, str]) -> list[Input]:
-    """The files in the order of the arguments, then by name.  Each is listed once."""
+    """Expand names, globs and folders into input files, in the order given and then by name.
+
+    Each file is listed once. A remark about skipped files is added to `notes`.
+    """
     found: dict[str, Input] = {}
     for argument in arguments:
         if argument == "-":
@@ -41,6 +46,7 @@ def inputs_of(arguments: Sequence[str], notes: dict[str, str]) -> list[Input]:
 
 
 def _files(path: str, notes: dict[str, str], above: tuple[str, ...]) -> Iterator[str]:
+    """Yield `path` if it is a file, or else the files below it. `above` are its real ancestors."""
     if not os.path.isdir(path):
         os.stat(path)  # report a missing file before any is read
         yield path
@@ -56,7 +62,7 @@ def _files(path: str, notes: dict[str, str], above: tuple[str, ...]) -> Iterator
 
 
 def _is_marker(path: str, notes: dict[str, str]) -> bool:
-    """Whether this is a hidden file, Spark's `_SUCCESS` and the like, or Excel's lock."""
+    """Return whether to skip a file: it is hidden, a marker like `_SUCCESS`, or Excel's lock."""
     name = Path(path).name
     if name.startswith("_") and "=" not in name:
         if name not in ("_SUCCESS", "_metadata", "_common_metadata"):
@@ -66,6 +72,7 @@ def _is_marker(path: str, notes: dict[str, str]) -> bool:
 
 
 def _partition(path: str) -> dict[str, str | None]:
+    """Return the columns and values in a path's Hive-style folders, such as `day=2026-01-31`."""
     return {
         unquote(name): None if value == "__HIVE_DEFAULT_PARTITION__" else unquote(value)
         for name, equals, value in (part.partition("=") for part in Path(path).parent.parts)

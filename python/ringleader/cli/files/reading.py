@@ -1,4 +1,4 @@
-"""What all readers share: their options, their result, and the choice of the key column."""
+"""Defines the options and the result of all file readers, and finds the key column."""
 
 from __future__ import annotations
 
@@ -15,13 +15,16 @@ NULLS = ("refuse", "skip", "keep", "empty")
 
 #: A `pyarrow.Array`, or a list of bytes or ints where pyarrow is not installed.
 Cells: TypeAlias = Any
-#: Names the place of a cell for a message, given its index.  Rows and lines count from 1.
+#: Names the place of a cell for a message, given its index. Rows and lines count from 1.
 Where: TypeAlias = Callable[[int], str]
 
 
 @dataclass(frozen=True)
 class ReadOptions:
-    """How to read.  Fields without a comment are the options of `ringleader assign`."""
+    """The options for reading files of keys, and the notes that reading collects for the user.
+
+    Fields without a comment are the options of `ringleader assign`.
+    """
 
     column: str | None = None
     key_type: str | None = None
@@ -43,10 +46,11 @@ class ReadOptions:
     to_sheet: bool = False
     #: The key is in the name of a folder, so any column will do to count the rows.
     keyless: bool = False
-    #: What the user is told at the end: one sentence for each topic.
+    #: The notes that are printed at the end of the run: one sentence for each topic.
     notes: dict[str, str] = field(default_factory=dict)
 
     def note_blanks(self, file: str) -> None:
+        """Add a note for the user that blank rows of `file` were skipped."""
         self.notes.setdefault(
             "blanks", f"{file}: blank rows were skipped; --nulls keep keeps them."
         )
@@ -54,31 +58,39 @@ class ReadOptions:
 
 @dataclass
 class Piece:
-    """Consecutive rows of one file.  A reader yields at least one piece, if only an empty one."""
+    """Consecutive rows of one input file.
+
+    A reader yields at least one piece, which may be empty.
+    """
 
     name: str
     keys: Cells
     where: Where
     #: With `keep_columns`, all columns of a table and their names.
     columns: list[tuple[str, Cells]] = field(default_factory=list)
-    #: The keys are unchecked bytes, of this key type unless the user gives one.  None: typed keys.
+    #: The keys are unchecked bytes, of this key type unless the user gives one. None: typed keys.
     written: str | None = None
-    #: How much of the file is done, where the bytes that were read do not tell.
+    #: The fraction of the file that is done, if the number of bytes read does not show it.
     fraction: float | None = None
     #: The keys are written as in CSV, which does not tell numbers from text.
     untyped: bool = False
 
 
 def row_namer(prefix: str, numbers: Sequence[int]) -> Where:
+    """Return a function that names row i in messages, as `prefix` followed by `numbers[i]`."""
     return lambda index: f"{prefix} {numbers[index]}"
 
 
 def listed(names: Sequence[str]) -> str:
+    """Format up to 20 names, quoted and separated by commas, for an error message."""
     return ", ".join(repr(name[:80]) for name in names[:20]) + ", ..." * (len(names) > 20)
 
 
 def key_column(names: list[str], how: ReadOptions, file: str, hint: str = "") -> int:
-    """The index of the key column.  `hint` ends the message if there is none."""
+    """Return the index of the key column among `names`, or raise `ColumnNotFound`.
+
+    `hint` ends the error's message.
+    """
     if how.column is None or how.keyless:
         if len(names) == 1 or (names and how.keyless):
             return 0
@@ -99,7 +111,7 @@ def key_column(names: list[str], how: ReadOptions, file: str, hint: str = "") ->
 
 
 def header_of(cells: list[str], how: ReadOptions, file: str) -> list[str]:
-    """The names of the columns of a table that has `cells` in its first row."""
+    """Return the column names of a table whose first row is `cells`, or 1, 2, ... if headerless."""
     if how.no_header:
         return [str(number + 1) for number in range(len(cells))]
     if how.column is None and re.search(r"[0-9@]", cells[0]):
@@ -111,7 +123,7 @@ def header_of(cells: list[str], how: ReadOptions, file: str) -> list[str]:
 
 @contextmanager
 def arrow_errors(where: str) -> Iterator[None]:
-    """Turn pyarrow's errors into a `FormatError` that names the file."""
+    """Turn pyarrow's errors in the `with` block into a `FormatError` that begins with `where`."""
     import pyarrow as pa
 
     try:

@@ -1,6 +1,6 @@
-"""Rows of Python values as Arrow columns, for formats in which each cell has its own type.
+"""Converts rows of Python values to Arrow columns, for formats in which each cell has a type.
 
-Keys alone are passed on as they are read.  The other columns and their types are known only after
+Keys alone are passed on as they are read. The other columns and their types are known only after
 the last row, so with `keep_columns` the rows wait in a temporary file.
 """
 
@@ -21,7 +21,7 @@ from ringleader.errors import FormatError, KeyTypeError
 
 
 class Records(NamedTuple):
-    """Some rows: their numbers, the text of their keys, and with `keep_columns` their cells."""
+    """A batch of rows: their numbers, their keys as text, and with `keep_columns` their cells."""
 
     numbers: list[int]
     keys: list[str | None]
@@ -29,7 +29,10 @@ class Records(NamedTuple):
 
 
 def key_text(value: Any, exact_max: float, prefix: str, number: int) -> str | None:
-    """The text of a key.  Floats are exact below `exact_max`; the rest names the cell."""
+    """Return a key cell's value as text, or None if it is missing.
+
+    A float must be whole and below `exact_max`. `prefix` and `number` name the cell in errors.
+    """
     if value is None or isinstance(value, str):
         return value
     if type(value) is float:
@@ -53,7 +56,11 @@ def pieces_of(
     title: Callable[[Any], str] = str,
     known: Iterable[Any] = (),
 ) -> Iterator[Piece]:
-    """`known` are the columns that exist even without rows, and `title` gives a column's name."""
+    """Convert batches of rows of Python values to pieces with Arrow columns.
+
+    `name` is the key column, and `prefix` precedes row numbers in messages. `known` are the columns
+    that exist even without rows, and `title` gives a column's name.
+    """
     import pyarrow as pa
 
     kinds: dict[Any, set[type]] = defaultdict(set)
@@ -74,7 +81,7 @@ def pieces_of(
 
 
 class _Long(int):
-    """The kind of an integer that fits in 64 bits, but not in a float."""
+    """Marks the type of an integer that fits in 64 bits, but not exactly in a float."""
 
 
 #: The kind `Numeral` stands for every number that has too many digits for the other three.
@@ -84,7 +91,7 @@ _NUMBERS = {int, _Long, float, Numeral}
 def _after_collecting_types(
     batches: Iterable[Records], kinds: dict[Any, set[type]]
 ) -> Iterator[Records]:
-    """The same batches, after the types of all their cells were added to `kinds`."""
+    """Add the types of all cells to `kinds`, then yield the batches from a temporary file."""
     with tempfile.TemporaryFile() as spool:
         for batch in batches:
             for row in batch.cells:
@@ -103,7 +110,10 @@ def _after_collecting_types(
 
 
 def _array(values: list[Any], kinds: set[type], name: str, how: ReadOptions) -> Any:
-    """A column that changes no value: of cells, of the type that holds all `kinds`, or of text."""
+    """Build an Arrow column that changes no value, given the Python types `kinds` in the column.
+
+    The column holds spreadsheet cells, or has a type that fits all `kinds`, or else holds text.
+    """
     import pyarrow as pa
 
     kinds = kinds - {type(None)}

@@ -19,7 +19,10 @@ _TO_ESCAPE = re.compile(r"[\x00-\x08\x0b-\x1f\ufffe\uffff]|_(?=x[0-9A-Fa-f]{4}_)
 
 
 def cell_of(value: Any) -> Cell:
-    """A value of JSON as a cell.  A number that Excel would round is text."""
+    """Convert a Python value to a spreadsheet cell.
+
+    A number that Excel would round becomes text.
+    """
     if isinstance(value, bool):
         return Cell("b", str(int(value)), "General")
     if _is_exact(value):
@@ -28,7 +31,7 @@ def cell_of(value: Any) -> Cell:
 
 
 def _is_exact(value: Any) -> bool:
-    """Whether this is a number that Excel keeps."""
+    """Return whether the value is a number that Excel stores without rounding."""
     if isinstance(value, int | Decimal):
         return len(Decimal(value).as_tuple().digits) <= limits.SHEET_DIGITS
     if isinstance(value, Numeral):
@@ -37,7 +40,7 @@ def _is_exact(value: Any) -> bool:
 
 
 def _is_date(value: Any) -> bool:
-    """Whether this is a date or a time that Excel keeps."""
+    """Return whether the value is a date or time that Excel can store: naive, and from 1900 on."""
     return (
         isinstance(value, datetime.date | datetime.time)
         and getattr(value, "tzinfo", None) is None
@@ -46,7 +49,10 @@ def _is_date(value: Any) -> bool:
 
 
 class SheetWriter:
-    """Writes rows.  Text is never a formula, and what Excel would change is written as text."""
+    """Writes rows to an Excel workbook with one sheet.
+
+    Text never becomes a formula, and a value that Excel would change is written as text.
+    """
 
     def __init__(self, path: str, header: Sequence[str]) -> None:
         import openpyxl
@@ -58,6 +64,7 @@ class SheetWriter:
         self.append([name.cell if isinstance(name, Heading) else name for name in header])
 
     def append(self, row: Sequence[Any]) -> None:
+        """Add a row to the sheet, or raise `LimitError` if Excel cannot hold it."""
         self._row_count += 1
         if self._row_count > limits.SHEET_ROWS_MAX or len(row) > limits.SHEET_COLUMNS_MAX:
             raise LimitError(
@@ -67,6 +74,7 @@ class SheetWriter:
         self._sheet.append([self._cell(*each) for each in zip(self._header, row, strict=True)])
 
     def _cell(self, column: str, value: Any) -> Any:
+        """Convert a value to what openpyxl writes for it. `column` is for error messages."""
         if value is None or _is_date(value):
             return value
         with suppress(UnicodeDecodeError):
@@ -87,8 +95,10 @@ class SheetWriter:
         return cell
 
     def save(self, file: BinaryIO) -> None:
+        """Write the finished workbook to `file`."""
         self._book.save(file)
 
     def abandon(self) -> None:
+        """Close the sheet without saving the workbook, after an error."""
         with suppress(Exception):  # the error that led here is the one to report
             self._sheet.close()

@@ -1,6 +1,6 @@
-"""Writes rows and their nodes to a file, one batch at a time.
+"""Writes rows, and the nodes that their keys belong to, to a file, one batch at a time.
 
-.csv, .tsv, -       quoted only where RFC 4180 requires it.  A newline ends a line.
+.csv, .tsv, -       quoted only where RFC 4180 requires it. A newline ends a line.
 .parquet            each column in its own type, the nodes as a dictionary of their names.
 .arrow, .feather    the same, as an Arrow IPC file (Feather V2).
 .xlsx               one sheet.
@@ -44,7 +44,10 @@ _FORMULA = b"^[-=+@\t\r]"
 
 @dataclass(frozen=True)
 class WriteOptions:
-    """What to write, and where: "-" is standard output, None is nowhere."""
+    """The options for writing keys and their nodes to a file.
+
+    A `path` of "-" is standard output. With None, nothing is written.
+    """
 
     path: str | None
     node_columns: Sequence[str]
@@ -52,42 +55,49 @@ class WriteOptions:
     names: Sequence[str]
     force: bool = False
     guard_formulas: bool = False
-    #: Cells may be null.  CSV then writes empty text as "", to tell the two apart.
+    #: Cells may be null. CSV then writes empty text as "", to tell the two apart.
     nullable: bool = False
 
     @property
     def suffix(self) -> str:
+        """The suffix of the output file in lower case, which selects its format."""
         return Path(self.path or "").suffix.lower()
 
     @property
     def typed(self) -> bool:
+        """True if the output format stores the types of values, unlike CSV and TSV."""
         return self.suffix in (".parquet", ".arrow", ".feather", ".xlsx")
 
 
 class Sink(ABC):
-    """Receives rows and the positions of their nodes, and writes them."""
+    """The base class of the writers that put input rows and their keys' nodes into an
+    output file.
+    """
 
     @abstractmethod
     def write(self, batch: Batch, positions: NDArray[np.uint32]) -> None:
-        """`positions` has the shape (len(batch.keys), number of node columns)."""
+        """Write a batch of rows, each followed by the names of its key's nodes.
 
-    def close(self) -> None:  # noqa: B027  most have nothing left
-        """Write what is left, and the end of the file."""
+        `positions` holds indexes into the node names, shape (len(batch.keys), node columns).
+        """
 
-    def abandon(self) -> None:  # noqa: B027  most have nothing to let go of
+    def close(self) -> None:  # noqa: B027  most sinks buffer nothing
+        """Write the buffered rows, and the end of the file."""
+
+    def abandon(self) -> None:  # noqa: B027  most sinks hold no resources
         """Release the file without completing it."""
 
 
 class NullSink(Sink):
-    """Writes nothing."""
+    """A sink that discards all rows, for a run without an output file."""
 
     def write(self, batch: Batch, positions: NDArray[np.uint32]) -> None:
-        pass
+        """Discard the rows."""
 
 
 @contextmanager
 def open_sink(how: WriteOptions, first: Batch, stdout: BinaryIO) -> Iterator[Sink]:
-    """A sink for batches with the columns of `first`.
+    """Yield a writer for the output file, for batches that have the columns of `first`.
 
     The file is in place when the `with` block ends, and untouched when it ends in an error.
 
@@ -128,7 +138,7 @@ def open_sink(how: WriteOptions, first: Batch, stdout: BinaryIO) -> Iterator[Sin
 
 
 def check_output(how: WriteOptions) -> None:
-    """Refuse a path that `open_sink` would refuse."""
+    """Raise an error if the output file has an unknown type, lacks a package, or is in the way."""
     path, suffix = how.path, how.suffix
     if path is None or path == "-":
         return
@@ -152,7 +162,7 @@ def check_output(how: WriteOptions) -> None:
 
 
 def _indices(batch: Batch, positions: NDArray[np.uint32]) -> list[Cells]:
-    """For each node column, the position of each row's node; null for a row without a key."""
+    """Return an Arrow array of node positions for each node column, null where a row has no key."""
     import pyarrow as pa
 
     valid = None
@@ -166,7 +176,7 @@ def _indices(batch: Batch, positions: NDArray[np.uint32]) -> list[Cells]:
 
 
 def _binaries(cells: Sequence[bytes]) -> Cells:
-    """A large_binary array.  `pyarrow.array` imports pandas, which is most of a short run."""
+    """Build a large_binary array without `pyarrow.array`, which spends time importing pandas."""
     import pyarrow as pa
 
     offsets = np.cumsum([0, *map(len, cells)], dtype=np.int64)
@@ -175,7 +185,7 @@ def _binaries(cells: Sequence[bytes]) -> Cells:
 
 
 class _PlainCsvSink(Sink):
-    """CSV from lists of keys, where pyarrow is not installed."""
+    """Writes CSV or TSV from lists of keys, for use when pyarrow is not installed."""
 
     def __init__(self, file: BinaryIO, header: list[str], how: WriteOptions) -> None:
         self._file, self._how = file, how
@@ -187,12 +197,16 @@ class _PlainCsvSink(Sink):
         file.write(self._separator.join(self._cell(name.encode()) for name in header) + b"\n")
 
     def _cell(self, cell: bytes) -> bytes:
+        """Quote one cell if CSV requires it, and guard it against being read as a formula
+        if asked.
+        """
         if self._how.guard_formulas and re.match(_FORMULA, cell):
             cell = b"'" + cell
         # Not by the csv module: whether that quotes a lone CR depends on the version of Python.
         return b'"%b"' % cell.replace(b'"', b'""') if self._special.search(cell) else cell
 
     def write(self, batch: Batch, positions: NDArray[np.uint32]) -> None:
+        """Write one line for each row: its key and its nodes' names."""
         cells = [self._cell(key) if isinstance(key, bytes) else b"%d" % key for key in batch.keys]
         owners = np.array(self._names, dtype=object)[positions].T.tolist()
         rows: Iterator[bytes] = map(self._separator.join, zip(cells, *owners, strict=True))
@@ -203,7 +217,7 @@ class _PlainCsvSink(Sink):
 
 
 class _CsvSink(_PlainCsvSink):
-    """The same bytes, from Arrow arrays: one `take` puts all parts of the text in order."""
+    """Writes the same CSV or TSV as its base class, but from Arrow arrays."""
 
     def __init__(self, file: BinaryIO, header: list[str], how: WriteOptions) -> None:
         super().__init__(file, header, how)
@@ -212,6 +226,7 @@ class _CsvSink(_PlainCsvSink):
         self._nodes = _binaries(cells + [cell + b"\n" for cell in cells])
 
     def write(self, batch: Batch, positions: NDArray[np.uint32]) -> None:
+        """Write one line for each row. A single `take` puts all parts of the text in order."""
         import pyarrow as pa
 
         columns = [self._cells(cells) for _, cells in batch.columns]
@@ -228,6 +243,7 @@ class _CsvSink(_PlainCsvSink):
         self._file.write(cell_view(pa.concat_arrays([self._nodes, *columns]).take(indices)))
 
     def _cells(self, column: Cells) -> Cells:
+        """Convert a column to the text of its CSV cells, quoted and guarded where necessary."""
         import pyarrow.compute as pc
 
         cells = as_bytes(column)
@@ -247,11 +263,14 @@ class _CsvSink(_PlainCsvSink):
 
 
 class _SheetSink(Sink):
+    """Writes rows and their nodes to an Excel workbook."""
+
     def __init__(self, file: BinaryIO, header: list[str], how: WriteOptions) -> None:
         self._file, self._writer = file, SheetWriter(str(how.path), header)
         self._names = _binaries([name.encode() for name in how.names])
 
     def write(self, batch: Batch, positions: NDArray[np.uint32]) -> None:
+        """Append the rows and their nodes' names to the sheet."""
         columns = [cells for _, cells in batch.columns]
         columns += [self._names.take(column) for column in _indices(batch, positions)]
         for row in zip(*map(self._values, columns), strict=True):
@@ -259,6 +278,7 @@ class _SheetSink(Sink):
 
     @staticmethod
     def _values(cells: Cells) -> Any:
+        """Convert an Arrow column to Python values, or to text if Python cannot hold them."""
         if is_cell(cells.type):
             return cell_list(cells)
         try:
@@ -267,14 +287,16 @@ class _SheetSink(Sink):
             return as_bytes(cells).to_pylist()
 
     def close(self) -> None:
+        """Save the workbook to the output file."""
         self._writer.save(self._file)
 
     def abandon(self) -> None:
+        """Close the sheet without saving the workbook."""
         self._writer.abandon()
 
 
 class _TypedSink(Sink):
-    """Parquet and Arrow: collects rows into row groups."""
+    """Writes a Parquet or Arrow file, collecting rows into row groups."""
 
     def __init__(self, file: BinaryIO, first: Batch, how: WriteOptions) -> None:
         import pyarrow as pa
@@ -295,6 +317,7 @@ class _TypedSink(Sink):
             self._writer = pa.ipc.new_file(file, self._schema)
 
     def write(self, batch: Batch, positions: NDArray[np.uint32]) -> None:
+        """Buffer the rows and their nodes, and write a row group when enough are buffered."""
         import pyarrow as pa
 
         columns = [cells for _, cells in batch.columns]
@@ -306,6 +329,7 @@ class _TypedSink(Sink):
             self._flush()
 
     def _flush(self) -> None:
+        """Write the buffered rows as one row group."""
         import pyarrow as pa
 
         if self._row_count > 0:
@@ -315,10 +339,12 @@ class _TypedSink(Sink):
         self._row_count = self._bytes = 0
 
     def close(self) -> None:
+        """Write the last row group and the file's footer."""
         self._flush()
         self._writer.close()
 
     def abandon(self) -> None:
+        """Close the Arrow writer after an error, dropping the buffered rows."""
         with suppress(OSError, ValueError):
             self._writer.close()
         self._writer.is_open = False  # or Parquet's finalizer would write to a closed file

@@ -1,4 +1,4 @@
-"""The rows of all input files as one table, with checked keys.
+"""Reads the rows of all input files as one table, and checks their keys.
 
 No row is lost silently: it is passed on, refused with its place, or mentioned in a note.
 """
@@ -39,13 +39,13 @@ _READERS = {
 
 @dataclass
 class Batch:
-    """Rows for the output."""
+    """A batch of input rows that is ready for lookup: its keys, and the columns for the output."""
 
-    #: The keys to look up.  None of them is null.
+    #: The keys to look up. None of them is null.
     keys: Cells
-    #: What is written before the nodes, with names.
+    #: The names and cells of the columns that are written before the nodes.
     columns: list[tuple[str, Cells]]
-    #: Which rows have no key; None if all have one.
+    #: A mask of the rows that have no key; None if all have one.
     missing: NDArray[np.bool_] | None = None
     #: How much of the input is done, 0 ... 1; None where that is not known.
     fraction: float | None = None
@@ -54,7 +54,9 @@ class Batch:
 def read_batches(
     inputs: Sequence[Input], how: ReadOptions, stdin: BinaryIO
 ) -> Generator[Batch, None, None]:
-    """At least one batch.  All have the columns of the first, and with `how.typed` its types.
+    """Yield the rows of all input files in batches. There is always at least one batch.
+
+    All batches have the columns of the first, and with `how.typed` also its types.
 
     Raises:
         OSError: a file cannot be read.
@@ -93,6 +95,7 @@ def read_batches(
 
 
 def _pieces(path: str, how: ReadOptions, stdin: BinaryIO) -> Iterator[tuple[str, Piece]]:
+    """Open a file, and yield its display name with each piece that its format's reader gives."""
     with ExitStack() as opened:
         stream = InputStream(path, stdin, opened)
         format = stream.format(how)
@@ -111,7 +114,7 @@ def _pieces(path: str, how: ReadOptions, stdin: BinaryIO) -> Iterator[tuple[str,
 
 
 def _partitioned(each: Input, how: ReadOptions, stdin: BinaryIO) -> Iterator[tuple[str, Piece]]:
-    """The pieces of a file, with the columns that only the names of its folders hold."""
+    """Yield the pieces of a file, adding the columns that only the names of its folders hold."""
     if how.column in each.partition:
         try:
             next(_pieces(each.path, replace(how, nulls="refuse", keep_columns=False), stdin))
@@ -134,12 +137,14 @@ def _partitioned(each: Input, how: ReadOptions, stdin: BinaryIO) -> Iterator[tup
 
 
 def _repeated(value: str | None, count: int) -> Cells:
+    """Return an Arrow array that holds the text `value`, `count` times."""
     import pyarrow as pa
 
     return pa.repeat(pa.scalar(value, pa.large_string()), count)
 
 
 def _batch(piece: Piece, how: ReadOptions, file: str) -> Batch:
+    """Convert a piece to a batch: apply `--key-type` to its keys, and `--nulls` to missing ones."""
     if isinstance(piece.keys, list):
         keys = keys_of(piece, how, file)
         if None not in keys:
@@ -176,6 +181,7 @@ def _batch(piece: Piece, how: ReadOptions, file: str) -> Batch:
 
 
 def _present(cells: Cells, missing: NDArray[np.bool_]) -> Cells:
+    """Return an Arrow array without the rows that are marked in `missing`."""
     import pyarrow as pa
 
     try:
@@ -188,7 +194,9 @@ def _present(cells: Cells, missing: NDArray[np.bool_]) -> Cells:
 def _like(
     model: list[tuple[str, Cells]], columns: list[tuple[str, Cells]], how: ReadOptions, file: str
 ) -> list[tuple[str, Cells]]:
-    """The columns in the order of the first batch, and in its types if the output needs that."""
+    """Put columns in the order of the first batch, `model`, and in its types if the
+    output has any.
+    """
     import pyarrow as pa
 
     wanted, names = [name for name, _ in model], [name for name, _ in columns]

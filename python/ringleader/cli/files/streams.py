@@ -1,6 +1,6 @@
-"""An open file or pipe: its compression, format and encoding.
+"""Opens an input file or pipe, and detects its compression, format and encoding.
 
-The content decides where it is certain, then the suffix.  Nothing else is guessed.
+The content decides where it is certain, then the suffix. Nothing else is guessed.
 """
 
 from __future__ import annotations
@@ -51,11 +51,12 @@ ENCODING_HINT = "name the file's encoding, such as --encoding windows-1252 or la
 
 
 def _recognised(patterns: dict[str, bytes], head: bytes) -> str | None:
+    """Return the name of the first pattern that matches the start of a file, or None."""
     return next((name for name, magic in patterns.items() if re.match(magic, head, re.S)), None)
 
 
 def _is_utf8(head: bytes) -> bool:
-    """Whether this is UTF-8 beyond ASCII, which other encodings rarely are by chance."""
+    """Return whether bytes are UTF-8 but not ASCII, which other encodings rarely are by chance."""
     try:
         return not codecs.getincrementaldecoder("utf-8")().decode(head).isascii()
     except UnicodeDecodeError:
@@ -63,7 +64,7 @@ def _is_utf8(head: bytes) -> bool:
 
 
 class _Peeked(io.RawIOBase):
-    """A stream whose first bytes can be seen before it is read."""
+    """A binary stream whose first bytes, `head`, can be inspected without consuming them."""
 
     def __init__(self, stream: Any, name: str, compression: str | None = None) -> None:
         # read1 returns to Python after each system call, so a signal is seen on a slow pipe.
@@ -73,9 +74,11 @@ class _Peeked(io.RawIOBase):
         self._unread = self.head = self.read(limits.FILE_HEAD_BYTES)
 
     def readable(self) -> bool:
+        """Return True, because the stream is open for reading."""
         return True
 
     def read(self, size: int = -1, /) -> bytes:
+        """Read `size` bytes, or fewer at the end. Any failure is raised as a `FormatError`."""
         assert size >= 0
         parts = [self._unread[:size]] if self._unread else []
         self._unread = self._unread[size:]
@@ -93,7 +96,10 @@ class _Peeked(io.RawIOBase):
 
 
 class _Unpacked(io.RawIOBase):
-    """All parts of a bz2 or xz file.  Python's readers end silently at padding or a bad part."""
+    """Decompresses all concatenated streams of a bz2 or xz file.
+
+    Python's own readers end silently at padding or at a damaged stream.
+    """
 
     def __init__(self, raw: _Peeked, compression: str) -> None:
         module = importlib.import_module(compression)  # some Pythons are built without it
@@ -101,6 +107,7 @@ class _Unpacked(io.RawIOBase):
         self._part = self._new()
 
     def read(self, size: int = -1, /) -> bytes:
+        """Return up to `size` decompressed bytes, or b"" at the end of the file."""
         while True:
             data = b""
             if self._part.eof:
@@ -116,7 +123,10 @@ class _Unpacked(io.RawIOBase):
 
 
 class InputStream:
-    """The content of a file, or of `stdin` for "-".  It is read once, and closed by `opened`."""
+    """The decompressed content of an input file, or of `stdin` if the path is "-".
+
+    The content can be read once. The exit stack `opened` closes the file.
+    """
 
     def __init__(self, path: str, stdin: BinaryIO, opened: ExitStack) -> None:
         self.name = "standard input" if path == "-" else path
@@ -143,11 +153,11 @@ class InputStream:
         self.path = path if self._size and not compression else None
 
     def fraction(self) -> float | None:
-        """How much of the file was read, 0 ... 1; None where its size is not known."""
+        """Return the fraction of the file that was read, or None if its size is unknown."""
         return min(1.0, self._raw.bytes_read / self._size) if self._size else None
 
     def format(self, how: ReadOptions) -> str:
-        """One of `FORMATS`."""
+        """Return the file's format, one of `FORMATS`, judged by the options, content and suffix."""
         if known := how.format or _recognised(_MAGIC, self.head) or _SUFFIXES.get(self.suffix):
             return known
         if how.column is not None or how.separator is not None:
@@ -160,12 +170,12 @@ class InputStream:
         )
 
     def chunks(self) -> Iterator[bytes]:
-        """The bytes as they are."""
+        """Yield the decompressed content in chunks, without decoding it."""
         while chunk := self._content.read(limits.FILE_BLOCK_BYTES):
             yield chunk
 
     def seekable(self) -> IO[bytes]:
-        """The content for random access: a temporary copy, if it is piped or compressed."""
+        """Return the content as a seekable file: a temporary copy, if it is piped or compressed."""
         file: IO[bytes] = self._file
         if self.path is None:
             file = self._opened.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
@@ -174,7 +184,10 @@ class InputStream:
         return file
 
     def text(self, how: ReadOptions) -> Iterator[bytes]:
-        """The text in UTF-8, without a byte order mark.  UTF-8 itself is not checked here."""
+        """Yield the content in chunks, converted to UTF-8 and without a byte order mark.
+
+        Content that is already UTF-8 is not validated here.
+        """
         encoding = self._encoding(how)
         if codecs.lookup(encoding).name in ("utf-8", "utf-8-sig"):
             if self.head.startswith(codecs.BOM_UTF8):
@@ -203,6 +216,7 @@ class InputStream:
             ) from None
 
     def _encoding(self, how: ReadOptions) -> str:
+        """Return the encoding: that of the byte order mark, else `--encoding`, else UTF-8."""
         head = self.head
         marked = encoding_of(head)
         if head.startswith(codecs.BOM_UTF8):
@@ -223,9 +237,11 @@ class InputStream:
 
 
 def line_blocks(chunks: Iterable[bytes], name: str, *, cr: bool = False) -> Iterator[bytes]:
-    """Blocks of whole lines.  A last line without an end is a block of its own.
+    """Regroup chunks of bytes into blocks of whole lines.
 
-    With `cr`, a lone CR ends a line too.  CR LF is never cut in two.
+    A last line without a line end is a block of its own.
+
+    With `cr`, a lone CR ends a line too. CR LF is never cut in two.
     """
     rest = b""
     for chunk in chunks:

@@ -1,8 +1,8 @@
-"""Ids that were written as floats: pandas writes 1001 as 1001.0 if its column has a gap.
+"""Recovers ids that were written as floats: pandas writes 1001 as 1001.0 in a column with gaps.
 
-A text file cannot say whether 1.0 is a number or a version.  So `--key-type text` drops the ".0"
-only in a file whose keys are all whole numbers, and `--key-type int` always does.  Without a key
-type, and with `bytes`, the keys stay as they are written.  If one file loses the ".0" and another
+A text file cannot say whether 1.0 is a number or a version. So `--key-type text` drops the ".0"
+only in a file whose keys are all whole numbers, and `--key-type int` always does. Without a key
+type, and with `bytes`, the keys stay as they are written. If one file loses the ".0" and another
 keeps it, the run is refused.
 """
 
@@ -23,7 +23,7 @@ _ADVICE = 'leave out --key-type to hash all keys as they are written, or write t
 
 
 class WholeFloats:
-    """Reads the keys of all files of a run, piece by piece."""
+    """Strips the ".0" from keys such as 1001.0, consistently across all input files of a run."""
 
     def __init__(self, how: ReadOptions, file_count: int) -> None:
         self._how = how
@@ -33,14 +33,14 @@ class WholeFloats:
         self.start_file()
 
     def start_file(self) -> None:
-        """Call this before the first piece of each file."""
+        """Reset the state that is kept per file. Call this before the first piece of each file."""
         #: The keys of this file's remaining pieces stay as they are.
         self._is_settled = self._how.key_type == "bytes"
         #: The first key of this file that lost its ".0".
         self._changed: str | None = None
 
     def keys_of(self, piece: Piece) -> Cells:
-        """The keys of a piece, without ".0" where they are whole numbers."""
+        """Return the keys of some rows, without ".0" where they are read as whole numbers."""
         if not piece.untyped or len(piece.keys) == 0:
             return piece.keys
         keys = piece.keys if self._is_settled else self._read(piece)
@@ -54,6 +54,9 @@ class WholeFloats:
         return keys
 
     def _read(self, piece: Piece) -> Cells:
+        """Return a piece's keys without ".0", and record if the file's later keys stay as
+        written.
+        """
         keys, how = piece.keys, self._how
         self._is_settled = how.key_type is None  # the first piece is enough for a note
         is_list = isinstance(keys, list)
@@ -73,7 +76,7 @@ class WholeFloats:
         return pa.array(cells, pa.large_binary())
 
     def _without_points(self, cells: list[bytes | None], piece: Piece) -> Cells | None:
-        """None if the cells stay as they are."""
+        """Return the cells without ".0", or None if they must stay as they are written."""
         how, result = self._how, list(cells)
         floats, texts = [], []
         for index, cell in enumerate(cells):
@@ -117,27 +120,30 @@ class WholeFloats:
         return result
 
     def _note(self, piece: Piece, index: int, sentence: str) -> None:
+        """Add a note for the user about the key at `index`, unless there is already such a note."""
         if "floats" not in self._how.notes:
             self._how.notes["floats"] = f"{piece.where(index)}: {sentence}."
 
 
 def _shown(cell: bytes) -> str:
+    """Quote the first 40 bytes of a cell for a message."""
     return repr(cell[:40].decode(errors="backslashreplace"))
 
 
 def _joined(keys: Cells) -> bytes:
+    """Return the bytes of all keys, concatenated."""
     return b"".join(filter(None, keys)) if isinstance(keys, list) else cell_bytes(as_bytes(keys))
 
 
 def _matches(keys: Cells, pattern: re.Pattern[bytes]) -> Cells:
-    """For each key of an Arrow array, whether the pattern matches all of it."""
+    """Return, for each key of an Arrow array, whether the pattern matches the whole key."""
     import pyarrow.compute as pc
 
     return pc.match_substring_regex(keys, f"^(?:{pattern.pattern.decode()})$")
 
 
 def _are_whole(keys: Cells, *, has_minus: bool) -> bool:
-    """Whether keys of digits and minus signs are all numbers, unlike 2024-01-05 and 007."""
+    """Return whether keys of digits and minus signs are all numbers, unlike 2024-01-05 and 007."""
     if isinstance(keys, list):
         return all(map(_WHOLE.fullmatch, filter(None, keys)))
     import pyarrow.compute as pc
@@ -150,7 +156,7 @@ def _are_whole(keys: Cells, *, has_minus: bool) -> bool:
 
 
 def _first_float(piece: Piece) -> str:
-    """The first key such as 1.0 with its place, or "" if the piece has none."""
+    """Return the place and text of the first key such as 1.0, or "" if the piece has none."""
     keys = piece.keys
     if b".0" not in _joined(keys):
         return ""

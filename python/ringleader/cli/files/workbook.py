@@ -1,6 +1,6 @@
 """Reads one sheet of an Excel workbook as a table.
 
-Keys are text, as in the CSV that the sheet is saved as, so a number format is part of a key.  A
+Keys are text, as in the CSV that the sheet is saved as, so a number format is part of a key. A
 formula gives its saved value.
 """
 
@@ -25,6 +25,7 @@ _RECALCULATE = "save the file in a spreadsheet program"
 
 
 def read_workbook(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
+    """Yield the rows of one sheet of an Excel workbook in pieces."""
     file = stream.name
     if not stream.head:
         raise FormatError(f"{file}: the file is empty")
@@ -73,6 +74,7 @@ def read_workbook(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
 
 
 def _sheet(book: Workbook, how: ReadOptions, file: str) -> str:
+    """Return the name of the sheet to read: the one in `--sheet`, or the only one with content."""
     names = list(book.sheets)
     if how.sheet in names:
         return how.sheet
@@ -87,6 +89,7 @@ def _sheet(book: Workbook, how: ReadOptions, file: str) -> str:
 
 
 def _headings(row: Row, how: ReadOptions) -> list[str]:
+    """Return the column names in a sheet's header row. An empty cell gives the name ""."""
     names = [""] * (max(row) + 1)
     for column, cell in row.items():
         if cell.type != "f":
@@ -95,6 +98,7 @@ def _headings(row: Row, how: ReadOptions) -> list[str]:
 
 
 def _note_formula(cell: Cell | None, book: Workbook, how: ReadOptions, place: str) -> None:
+    """Add a note that a formula may never have been calculated, or was replaced by its value."""
     if cell is None:
         return
     # XlsxWriter, which pandas uses, saves 0 as the value of every formula.
@@ -109,6 +113,7 @@ def _note_formula(cell: Cell | None, book: Workbook, how: ReadOptions, place: st
 
 
 def _key(cell: Cell | None, how: ReadOptions, prefix: str, number: int) -> str | None:
+    """Return the text of a key cell as the sheet shows it, or None if the key is missing."""
     if cell is None:
         return None
     kind, stored, format = cell
@@ -149,7 +154,7 @@ def _key(cell: Cell | None, how: ReadOptions, prefix: str, number: int) -> str |
 
 
 def _kept(row: Row, key: int, text: str | None, how: ReadOptions) -> dict[int, Any]:
-    """The cells of a row for the output.  Only a sheet can hold a number format."""
+    """Return the cells of a row for the output. They keep their number formats only for a sheet."""
     cells = {column: cell for column, cell in row.items() if cell.type != "f"}
     if how.to_sheet:
         return cells
@@ -160,7 +165,10 @@ def _kept(row: Row, key: int, text: str | None, how: ReadOptions) -> dict[int, A
 
 
 def _value(cell: Cell, how: ReadOptions) -> Any:
-    """A cell as a Python value.  An id that is shown as 00042 is that text."""
+    """Convert a spreadsheet cell to a Python value.
+
+    An id that is shown as 00042 stays that text.
+    """
     kind, text, format = cell
     if kind == "s":
         return unescaped(text)
@@ -179,6 +187,7 @@ def _value(cell: Cell, how: ReadOptions) -> Any:
 
 
 def _time(days: float, format: str) -> Any:
+    """Convert Excel's number of days to a date, time or duration. Return `days` if out of range."""
     from openpyxl.utils.datetime import from_excel
 
     try:

@@ -1,6 +1,6 @@
-"""The cells of an .xlsx file as they are stored: type, value and number format (ECMA-376).
+"""Reads the cells of an .xlsx file as they are stored: type, value and number format (ECMA-376).
 
-The file is a zip archive of XML parts, in the transitional or the strict namespace.  A sheet is
+The file is a zip archive of XML parts, in the transitional or the strict namespace. A sheet is
 parsed as a stream, so only the workbook's shared strings are held in memory.
 
 No library gives the cells unchanged.  python-calamine has no number formats, and reads an error
@@ -27,7 +27,7 @@ from ringleader.cli.files.cells import Cell
 from ringleader.cli.files.number_formats import shows_date
 from ringleader.errors import FormatError
 
-#: The cells of a row that are not empty, by their column.  Columns count from 0.
+#: The cells of a row that are not empty, by their column. Columns count from 0.
 Row = dict[int, Cell]
 
 # A character that XML cannot hold is written like _x000D_, and the "_" of such text as _x005F_.
@@ -46,7 +46,7 @@ _DAYS_FROM_1900_TO_1904 = 1462
 
 @lru_cache(maxsize=1024)
 def time_kind(format: str) -> str | None:
-    """What a number with this format stands for: a "date", a "duration", or None for itself."""
+    """Return "date" or "duration" if a number format shows numbers as such, and otherwise None."""
     from openpyxl.styles.numbers import is_date_format, is_timedelta_format
 
     if not is_date_format(format):
@@ -55,17 +55,19 @@ def time_kind(format: str) -> str | None:
 
 
 def unescaped(text: str) -> str:
-    """The text of a cell, given as it is stored."""
+    """Return a cell's stored text with escapes of control characters, such as _x000D_, decoded."""
     return _UNDONE.sub(lambda code: chr(int(code[1], 16)), text) if "_x" in text else text
 
 
 def escape_left_in(text: str) -> str | None:
-    """The first escape in stored text that Excel undoes and `unescaped` does not."""
+    """Return the first escape in a cell's text that Excel decodes but `unescaped` keeps,
+    or None.
+    """
     return next((code for code in _ESCAPE.findall(text) if not _UNDONE.fullmatch(code)), None)
 
 
 class Workbook:
-    """An open workbook.  Whatever is wrong with it raises a `FormatError` that names `file`."""
+    """An .xlsx workbook that is open for reading. Any damage raises a `FormatError`."""
 
     def __init__(self, content: IO[bytes], file: str) -> None:
         self._file = file
@@ -97,9 +99,9 @@ class Workbook:
             self._strings = self._shared_strings(parts.get("sharedStrings", "xl/sharedstrings.xml"))
 
     def rows(self, sheet: str) -> Iterator[tuple[int, Row, list[int]]]:
-        """Each row's number, its cells, and the columns in which it has formulas.
+        """Yield each row of a sheet: its number, its cells, and the columns that hold formulas.
 
-        Rows count from 1, and none is left out.  A formula gives its saved value, or a cell of the
+        Rows count from 1, and none is left out. A formula gives its saved value, or a cell of the
         type "f" if it has none.
         """
         number = 0
@@ -114,6 +116,7 @@ class Workbook:
                 yield number, *self._cells(element, number)
 
     def _cells(self, element: Element, row_number: int) -> tuple[Row, list[int]]:
+        """Parse a row's XML element. Return its cells, and the columns that hold formulas."""
         space = element.tag.removesuffix("row")
         cell_tag, value_tag, formula_tag = space + "c", space + "v", space + "f"
         row: Row = {}
@@ -160,7 +163,9 @@ class Workbook:
         return row, formulas
 
     def _related(self, part: str) -> dict[str, tuple[str, str]]:
-        """The kind and the name of each part that `part` refers to, by the id of the reference."""
+        """Return the kind and name of each XML part that `part` refers to, by the
+        reference's id.
+        """
         folder, name = posixpath.split(part)
         links = posixpath.join(folder, "_rels", f"{name}.rels")
         related = {}
@@ -172,7 +177,7 @@ class Workbook:
         return related
 
     def _number_formats(self, part: str) -> dict[str, str]:
-        """The number format of each style, by the style's index as a cell writes it."""
+        """Return the number format of each style, keyed by the style's index as text."""
         from openpyxl.styles.numbers import BUILTIN_FORMATS
 
         if part not in self._parts:
@@ -189,6 +194,7 @@ class Workbook:
         }
 
     def _shared_strings(self, part: str) -> list[str]:
+        """Read the workbook's table of strings, to which text cells refer by index."""
         if part not in self._parts:
             return []
         if self._parts[part].file_size > limits.SHEET_STRINGS_BYTES_MAX:
@@ -196,23 +202,24 @@ class Workbook:
         return [_string(each, each.tag.removesuffix("si")) for each in self._children(part, ".")]
 
     def _tree(self, part: str) -> Element:
+        """Parse a whole XML part of the archive, which must be small, and return its root."""
         root = Element("root")
         root.extend(list(self._children(part, ".", bytes_max=limits.FILE_LINE_BYTES_MAX)))
         return root
 
     def _children(self, part: str, path: str, bytes_max: float = math.inf) -> Iterator[Element]:
-        """The children of the element at `path`, each as soon as it is complete."""
+        """Parse an XML part as a stream, and yield the children of the element at `path`."""
         if part not in self._parts:
             raise ValueError(f"{part} is missing")
         if self._parts[part].file_size > bytes_max:
             raise ValueError(f"{part} is too large")
-        # An element of our own around the document shows the tree while it grows.  `iterparse`
+        # An element of our own around the document shows the tree while it grows. `iterparse`
         # would run Python code for every element, which takes twice as long.
         builder = TreeBuilder()
         document, parser = builder.start("document", {}), XMLParser(target=builder)
         waiting_bytes = 0
         with self._archive.open(self._parts[part]) as stream:
-            # Entities could make a small part huge.  They are declared before the first element.
+            # Entities could make a small part huge. They are declared before the first element.
             prolog = expat.ParserCreate()
             prolog.StartDoctypeDeclHandler = _refuse_doctype
             while chunk := stream.read(limits.SHEET_BLOCK_BYTES):
@@ -235,6 +242,7 @@ class Workbook:
 
     @contextmanager
     def _damage(self, hint: str = "") -> Iterator[None]:
+        """Turn any error in the `with` block into a `FormatError` that names the file."""
         try:
             yield
         except Exception as error:  # zip, its decompressors and XML each have errors of their own
@@ -249,18 +257,20 @@ def _refuse_doctype(*_: object) -> None:
 
 
 def _is_set(book: Element, tag: str, attribute: str) -> bool:
+    """Return whether a boolean attribute of the workbook's element `tag` is true."""
     return any(each.get(attribute) in ("1", "true") for each in book.iterfind("{*}" + tag))
 
 
 @lru_cache(maxsize=limits.SHEET_COLUMNS_MAX)
 def _column(letters: str) -> int:
+    """Convert a column's letters to its index: A is 0."""
     from openpyxl.utils import column_index_from_string
 
     return int(column_index_from_string(letters)) - 1
 
 
 def _string(element: Element, space: str) -> str:
-    """The text of a string, or of its runs in different fonts, without its phonetic reading."""
+    """Return the text of a string element, with all its runs and without its phonetic reading."""
     text = element.findtext(space + "t", "")
     for run in element.findall(space + "r"):
         text += run.findtext(space + "t", "")
@@ -268,7 +278,10 @@ def _string(element: Element, space: str) -> str:
 
 
 def _check_length(text: str, row_characters: int, row: int) -> None:
-    """Many cells can refer to one shared string, so the size of the file does not bound them."""
+    """Raise `ValueError` if a cell or its row has too many characters.
+
+    Many cells can refer to one shared string, so the size of the file does not bound them.
+    """
     cell_max, row_max = limits.SHEET_CELL_CHARACTERS_MAX, limits.FILE_LINE_BYTES_MAX
     if row_characters > row_max:
         raise ValueError(f"row {row} has more than {row_max:,} characters")
@@ -277,7 +290,7 @@ def _check_length(text: str, row_characters: int, row: int) -> None:
 
 
 def _iso_date(text: str, format: str) -> Cell:
-    """A strict workbook writes a date as in ISO 8601, where others write the number of its day."""
+    """Convert an ISO 8601 date, as strict workbooks store it, to a cell with its day's number."""
     from openpyxl.utils.datetime import from_ISO8601, to_excel
 
     days = to_excel(from_ISO8601(text))

@@ -1,4 +1,4 @@
-"""Reads and prints sizes, rates and durations."""
+"""Parses and formats sizes, rates and durations."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ _BITS = {f"{prefix}bit".lower(): 1000**power for power, prefix in enumerate(_PRE
 
 
 def _parsed(option: str, text: str, units: dict[str, int], examples: str) -> tuple[Decimal, str]:
+    """Split an option's value into its number and its lower-case unit. Refuse ambiguous units."""
     found = _WRITTEN.fullmatch(text.strip())
     if found is None:
         raise SettingError(f"{option} {text!r}: invalid amount; use {examples}")
@@ -37,7 +38,7 @@ def _parsed(option: str, text: str, units: dict[str, int], examples: str) -> tup
 
 
 def parse_bytes(option: str, text: str) -> int:
-    """A number of bytes: 1500000, 10TB (powers of 1000), 1.5GiB (of 1024).
+    """Parse an option's value as bytes: 1500000, 10TB (powers of 1000) or 1.5GiB (of 1024).
 
     Raises:
         SettingError: the text is invalid, or more than `limits.PLAN_BYTES_MAX`.
@@ -50,7 +51,7 @@ def parse_bytes(option: str, text: str) -> int:
 
 
 def parse_rate(option: str, text: str) -> float:
-    """Bytes a second: 100MB/s, 1GiB/s, 10Gbit/s.
+    """Parse an option's value, such as 100MB/s, 1GiB/s or 10Gbit/s, as bytes per second.
 
     Raises:
         SettingError: the text is invalid, or zero.
@@ -70,7 +71,7 @@ def parse_rate(option: str, text: str) -> float:
 
 
 def format_bytes(amount: float) -> str:
-    """1.23 TB: three digits, powers of 1000."""
+    """Format a number of bytes with three digits and a decimal unit, such as 1.23 TB."""
     power = 0
     while amount >= 999.5 and power < len(_PREFIXES) - 1:
         amount, power = amount / 1000, power + 1
@@ -81,7 +82,7 @@ def format_bytes(amount: float) -> str:
 
 
 def format_seconds(seconds: float) -> str:
-    """The two largest units: 3 d 4 h, 5 h 12 min, 7 min 30 s, 4.2 s, 310 ms."""
+    """Format a duration in its two largest units: 3 d 4 h, 7 min 30 s, 4.2 s or 310 ms."""
     if seconds < 0.9995:
         return f"{seconds * 1000:.0f} ms"
     if seconds < 59.95:

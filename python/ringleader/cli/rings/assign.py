@@ -36,7 +36,7 @@ TABLE_ROWS_MAX = 40
 
 
 def _integer(ctx: click.Context, param: click.Parameter, value: str | None) -> int | None:
-    """An integer in any of Python's spellings (a 128-bit key is best written in hex)."""
+    """Parse an option as an integer in any of Python's spellings, such as hex for a 128-bit key."""
     try:
         return None if value is None else int(value, 0)
     except ValueError:
@@ -44,6 +44,7 @@ def _integer(ctx: click.Context, param: click.Parameter, value: str | None) -> i
 
 
 def _separator(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
+    """Validate `--separator`, and return the character that it names."""
     if value in ("tab", r"\t"):
         return "\t"
     if value is not None and (len(value) != 1 or not value.isascii() or value in '"\r\n'):
@@ -52,6 +53,7 @@ def _separator(ctx: click.Context, param: click.Parameter, value: str | None) ->
 
 
 def _encoding(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
+    """Check that `--encoding` names a text encoding that Python knows."""
     try:
         b"text".decode("utf-8" if value is None else value, "ignore")
     except (LookupError, ValueError):
@@ -60,7 +62,7 @@ def _encoding(ctx: click.Context, param: click.Parameter, value: str | None) -> 
 
 
 def _identity(path: str, standard: IO[Any]) -> tuple[int, int] | None:
-    """Which regular file this is, under whatever name; "-" is `standard`."""
+    """Return the device and inode of a regular file, or None. The path "-" means `standard`."""
     with suppress(OSError, ValueError):
         found = os.fstat(standard.fileno()) if path == "-" else os.stat(path)
         if stat.S_ISREG(found.st_mode):
@@ -69,13 +71,14 @@ def _identity(path: str, standard: IO[Any]) -> tuple[int, int] | None:
 
 
 def _check_apart(inputs: list[Input], output: str) -> None:
+    """Raise a `SettingError` if the output file is also an input file, under any name."""
     written = _identity(output, sys.stdout)
     if written and any(_identity(each.path, sys.stdin) == written for each in inputs):
         raise SettingError(f"{output}: the output file is also the input file")
 
 
 def parse_nodes(text: str) -> list[Node]:
-    """The nodes in a command line argument such as `a,b=2,c=0.5`.
+    """Parse a list of nodes with optional weights, such as `a,b=2,c=0.5`.
 
     Raises:
         WeightError, NodeError, LimitError: a name or a weight is invalid.
@@ -101,7 +104,7 @@ def ring_of(
     hash: str | None,
     seed: int | None,
 ) -> Locator:
-    """The ring that the options describe: `nodes` with settings, or a file.
+    """Build a hash ring from `--nodes` and its settings, or load the one in the file `ring`.
 
     Raises:
         click.UsageError: there are both or neither, or there are settings and a file.
@@ -133,7 +136,7 @@ def place(
     threads: int,
     bar: Bar,
 ) -> NDArray[np.int64]:
-    """Write every row with its node(s) to `sink`.
+    """Look up the nodes of every key in `batches`, and write each row with its nodes to `sink`.
 
     Returns:
         The number of keys of each node, by position: in column 0 as first node, in column 1 as
@@ -160,7 +163,10 @@ def place(
 
 @contextmanager
 def _warnings_as(notes: dict[str, str]) -> Iterator[None]:
-    """Turn warnings into notes.  That about int keys names an argument, where we have an option."""
+    """Add the warnings of the `with` block to `notes`, instead of printing them.
+
+    The warning about int keys names a Python argument, so it is reworded to name the option.
+    """
     with warnings.catch_warnings(record=True, action="always", category=IntKeyWarning) as caught:
         yield
     for warning in caught:
@@ -176,6 +182,7 @@ def _warnings_as(notes: dict[str, str]) -> Iterator[None]:
 def _report(
     ring: Locator, counts: NDArray[np.int64], seconds: float, *, stderr: bool, as_json: bool
 ) -> None:
+    """Print how many keys each node received and how long that took, as a table or as JSON."""
     from ringleader.cli.tables import ascii_only, console, ideal_loads, load_table
 
     total = int(counts[:, 0].sum())
@@ -267,7 +274,7 @@ def _report(
     help="Number of nodes for each key, written to the columns node_1 ... node_N.",
 )
 @click.option(
-    "-o", "--output", metavar="OUT", help="Output file.  Without it, only print the table."
+    "-o", "--output", metavar="OUT", help="Output file. Without it, only print the table."
 )
 @click.option("--force", is_flag=True, help="Replace OUT if it exists; keep its mode and owner.")
 @click.option(
@@ -316,14 +323,14 @@ def assign(
     """Write the node of every key in KEYS to OUT, and show the number of keys of each node.
 
     KEYS are files of any size, globs or folders: .txt (one key per line), .csv, .tsv, .jsonl,
-    .xlsx, .parquet, .arrow or .feather, also compressed by gzip, zstd, bzip2 or xz.  '-' is
-    standard input: lines, or a table with --column.  A folder named day=1 gives a column.
+    .xlsx, .parquet, .arrow or .feather, also compressed by gzip, zstd, bzip2 or xz. '-' is
+    standard input: lines, or a table with --column. A folder named day=1 gives a column.
 
     OUT is .csv, .tsv, .xlsx, .parquet, .arrow or .feather, and appears only when it is complete.
     '-' writes CSV to standard output.
 
-    In a text file, a newline (or CR LF) ends a key, and nothing else is stripped.  An empty line is
-    the empty key, unless --nulls is skip or keep.  In CSV, the empty key is written "".
+    In a text file, a newline (or CR LF) ends a key, and nothing else is stripped. An empty line is
+    the empty key, unless --nulls is skip or keep. In CSV, the empty key is written "".
 
     \b
       ringleader assign users.parquet --column id --nodes a,b,c=2 -o placed.parquet

@@ -25,13 +25,14 @@ _QUORUM = Offered(kind for kind in KINDS if kind.isidentifier() and kind.islower
 
 
 class _Each(click.ParamType[tuple[str, str]]):
-    """`0.999` for all datacenters, `eu=0.999` for one."""
+    """An option's value for all datacenters, such as `0.999`, or for one, such as `eu=0.999`."""
 
     name = "probability"
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> tuple[str, str]:
+        """Split the value into its datacenter, which is "" for all, and its text."""
         if isinstance(value, tuple):
             return value
         dc, _, text = str(value).rpartition("=")
@@ -39,7 +40,7 @@ class _Each(click.ParamType[tuple[str, str]]):
 
 
 def _per_datacenter(option: str, given: tuple[tuple[str, str], ...], names: list[str]) -> Any:
-    """One value for all datacenters, or a value for each by name."""
+    """Merge a repeated option into one value for all datacenters, or a dict with one for each."""
     every = [text for dc, text in given if not dc]
     single = {dc: text for dc, text in given if dc}
     if len(every) > 1:
@@ -55,6 +56,8 @@ def _per_datacenter(option: str, given: tuple[tuple[str, str], ...], names: list
 
 
 def _zones(given: Any) -> Any:
+    """Parse the value of `--zones`, or each datacenter's value, as an integer."""
+
     def number(text: str) -> int:
         if not (text.isascii() and text.isdigit() and len(text) < 10):
             raise click.UsageError(f"--zones {text}: give a number of zones.")
@@ -193,7 +196,7 @@ def availability(
 ) -> None:
     """Compute the exact availability of reads and writes, and compare other placements.
 
-    The model assumes that nodes, zones and datacenters fail independently.  If a zone or datacenter
+    The model assumes that nodes, zones and datacenters fail independently. If a zone or datacenter
     is down, all nodes in it are down.
     """
     replicas = Replicas.parse(policy, spread=spread)
@@ -238,7 +241,7 @@ def availability(
 
 
 def _sampled(choice: Choice, sample: int, seed: int) -> dict[str, tuple[Estimate, Availability]]:
-    """The estimate and the exact value, of writes and of reads."""
+    """Estimate the availability of writes and reads by sampling. Pair each with the exact value."""
     with working("sampling writes") as bar:
         bar.update(0, 2)
         write = choice.model.estimate(choice.write_quorum, sample, seed)
@@ -248,6 +251,7 @@ def _sampled(choice: Choice, sample: int, seed: int) -> dict[str, tuple[Estimate
 
 
 def _availability_json(value: Availability) -> dict[str, Any]:
+    """Return an availability as a dict for JSON."""
     return {
         "available": float(value),
         "unavailable": float(value.unavailable),
@@ -258,6 +262,7 @@ def _availability_json(value: Availability) -> dict[str, Any]:
 
 
 def _choice_json(choice: Choice) -> dict[str, Any]:
+    """Return a placement of replicas, its quorums and its availability as a dict for JSON."""
     return {
         "policy": dict(choice.counts),
         "replicas": choice.model.total,
@@ -275,7 +280,10 @@ def _choice_json(choice: Choice) -> dict[str, Any]:
 def describe(
     choice: Choice, others: list[Choice], compared: int, sample: int | None, seed: int
 ) -> dict[str, Any]:
-    """The content of the tables for JSON.  If the unavailability is 0, `nines` is None."""
+    """Return the result of `ringleader availability` as a dict for JSON.
+
+    If the unavailability is 0, `nines` is None.
+    """
     total = choice.model.total
     result = _choice_json(choice)
     result["random_quorum"] = [
@@ -302,7 +310,7 @@ def describe(
     return result
 
 
-# --- for people ---------------------------------------------------------------------------------
+# --- tables -------------------------------------------------------------------------------------
 
 
 #: In narrower terminals, tables have fewer columns.
@@ -310,6 +318,7 @@ NARROW = 110
 
 
 def _nines(value: Availability) -> str:
+    """Format an availability as its number of nines, or as "-" if it is 100%."""
     return f"{value.nines:.2f}" if value.unavailable else "-"
 
 
@@ -322,6 +331,9 @@ def _show(
     seed: int,
     by: By,
 ) -> None:
+    """Print the availability of the user's placement, and a ranking of the `top` best
+    placements.
+    """
     from rich.box import SIMPLE_HEAD
     from rich.table import Table
 
@@ -402,6 +414,7 @@ def _show(
 
 
 def _verdict(others: list[Choice], by: By) -> str:
+    """Return a sentence that compares the best placement with the user's."""
     best = others[0]
     own = next(choice for choice in others if choice.given)
     count = f"{len(others):,} placement{'s' * (len(others) > 1)} compared"

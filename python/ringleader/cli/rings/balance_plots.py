@@ -30,7 +30,9 @@ _BINS = 36
 
 @working("drawing")
 def save_balance(loads: Sequence[Load], path: str) -> None:
-    """Draw loads, at least one of them finite, into a file that `plots.check_output` allowed.
+    """Draw the loads of nodes into a PNG or SVG file that `plots.check_output` allowed.
+
+    At least one load must be finite.
 
     Raises:
         OSError: the file cannot be written.
@@ -43,7 +45,7 @@ def save_balance(loads: Sequence[Load], path: str) -> None:
 
 
 def balance_figure(loads: Sequence[Load]) -> Figure:
-    """Draw the loads. At least one must be finite."""
+    """Draw the loads of nodes as a histogram and in sorted order. At least one must be finite."""
     from matplotlib.figure import Figure
 
     live = [load for load in loads if not math.isnan(load.load)]
@@ -63,6 +65,7 @@ def balance_figure(loads: Sequence[Load]) -> Figure:
 
 
 def _style_axes(axes: Axes) -> None:
+    """Apply the common colours to the axes, and hide all their borders but the bottom one."""
     axes.tick_params(colors=_INK, labelsize=8.5, length=0)
     for side in ("top", "right", "left"):
         axes.spines[side].set_visible(False)
@@ -70,6 +73,7 @@ def _style_axes(axes: Axes) -> None:
 
 
 def _draw_histogram(axes: Axes, live: Sequence[Load], hues: dict[str, str]) -> None:
+    """Draw a histogram of the nodes' loads, stacked by datacenter."""
     from matplotlib.ticker import MaxNLocator
 
     values = [[load.load for load in live if load.dc == dc] for dc in hues]
@@ -96,7 +100,7 @@ def _draw_histogram(axes: Axes, live: Sequence[Load], hues: dict[str, str]) -> N
 
 
 def _draw_order(axes: Axes, live: Sequence[Load], hues: dict[str, str]) -> None:
-    """A point for each node, from the emptiest to the fullest."""
+    """Draw a point for each node's load, from the emptiest node to the fullest."""
     ranked = sorted(live, key=lambda load: load.load)
     values = np.array([load.load for load in ranked])
     places = np.arange(len(ranked))

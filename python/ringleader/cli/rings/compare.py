@@ -21,6 +21,7 @@ NODES_MAX = 100_000
 
 
 def _counts(text: str) -> list[int]:
+    """Parse `--nodes` into a sorted list of distinct numbers of nodes."""
     counts = []
     for part in text.split(","):
         written = part.strip()
@@ -33,6 +34,7 @@ def _counts(text: str) -> list[int]:
 
 
 def _chosen(text: str | None) -> list[str]:
+    """Parse `--only` into names of algorithms. Without the option, return all names."""
     if text is None:
         return list(ALGORITHMS)
     names = [part.strip() for part in text.split(",")]
@@ -91,7 +93,7 @@ def compare(
         _check_json(str(json_path), force)
     rows: list[Measured] = []
     with working("measuring") as bar:
-        # An algorithm at all sizes, then the next: so the pace so far is that of the rest.
+        # Measure each algorithm at all sizes in turn, so that the rate so far predicts the rest.
         for name in names:
             for count in counts:
 
@@ -117,6 +119,7 @@ def compare(
 
 
 def _check_json(path: str, force: bool) -> None:
+    """Raise `OutputExists` if the JSON file exists and `force` is False."""
     from pathlib import Path
 
     from ringleader.errors import OutputExists
@@ -139,16 +142,17 @@ COLUMNS: tuple[tuple[str, Any], ...] = (
 
 
 def ratio(share: float, ideal: float) -> str:
-    """The moved share, as a multiple of the necessary minimum."""
+    """Format a share of moved keys as a multiple of the necessary minimum, `ideal`."""
     return f"{share / ideal:.2f}x"
 
 
 def number(value: float) -> str:
-    """A number with three significant digits."""
+    """Format a number with one decimal if it is below 100, and otherwise with none."""
     return f"{value:.1f}" if value < 100 else f"{value:,.0f}"
 
 
 def seconds(value: float) -> str:
+    """Format a duration in seconds with three significant digits, in s, ms or µs."""
     for unit, scale in (("s", 1.0), ("ms", 1e-3)):
         if value >= scale:
             return f"{value / scale:.3g} {unit}"
@@ -156,6 +160,7 @@ def seconds(value: float) -> str:
 
 
 def memory(value: int) -> str:
+    """Format a number of bytes in MB, kB or B, or as "none" if it is 0."""
     for unit, scale in (("MB", 1e6), ("kB", 1e3)):
         if value >= scale:
             return f"{value / scale:.3g} {unit}"
@@ -163,6 +168,7 @@ def memory(value: int) -> str:
 
 
 def _print(rows: Sequence[Measured]) -> None:
+    """Print a table of the algorithms' results for each number of nodes, and a legend."""
     from rich.box import SIMPLE_HEAD
     from rich.table import Table
 
@@ -187,8 +193,8 @@ def _print(rows: Sequence[Measured]) -> None:
         out.print(table)
         out.print()
     out.print(
-        "peak/mean: the fullest node's share (~: counted with 10 million keys; others: exact).  "
-        "moved: keys that move when a node is added or removed, as a multiple of the minimum.  "
+        "peak/mean: the fullest node's share (~: counted with 10 million keys; others: exact). "
+        "moved: keys that move when a node is added or removed, as a multiple of the minimum. "
         "strays: keys that move between two nodes that stay.  ns: nanoseconds per key.",
         style="dim",
     )

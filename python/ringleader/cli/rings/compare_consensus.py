@@ -86,7 +86,7 @@ def consensus(
 
 
 def _check_json(path: Path, force: bool) -> None:
-    """Check the path before the long measurement."""
+    """Check that the JSON file may be written, before the long measurement begins."""
     if not force and path.exists():
         raise OutputExists(f"{path} exists; use --force to replace it")
     if not path.parent.is_dir():
@@ -94,6 +94,7 @@ def _check_json(path: Path, force: bool) -> None:
 
 
 def _check_plots(directory: str, force: bool) -> None:
+    """Check that all pictures may be written to `directory`, before the measurement begins."""
     from ringleader.cli.plots import check_output
     from ringleader.cli.rings.compare_consensus_plots import PICTURES
 
@@ -104,7 +105,7 @@ def _check_plots(directory: str, force: bool) -> None:
 
 
 def load(path: str) -> Comparison:
-    """Load a file that `--json` wrote.
+    """Load the comparison of Raft and Multi-Paxos from a file that `--json` wrote.
 
     Raises:
         FormatError: the file has another format.
@@ -120,6 +121,7 @@ def load(path: str) -> Comparison:
 
 
 def _measured(quick: bool, seed: int) -> Comparison:
+    """Run the comparison with a progress bar, and return its results."""
     with working("measuring") as bar:
         return compare(QUICK if quick else Effort(), quick=quick, seed=seed, progress=bar.update)
 
@@ -129,7 +131,7 @@ def _measured(quick: bool, seed: int) -> Comparison:
 
 @dataclass(frozen=True)
 class ResultTable:
-    """A table: the first `words` columns are words, the others numbers.
+    """A table of results as text. The first `words` columns hold words, and the others numbers.
 
     A row with an empty first cell continues the row above.
     """
@@ -143,11 +145,12 @@ class ResultTable:
 
 
 def tables(found: Comparison) -> list[ResultTable]:
+    """Return all tables of a comparison of Raft and Multi-Paxos, in the order of printing."""
     return [make(found) for make in TABLES.values()]
 
 
 def _cases(found: Comparison) -> Iterator[tuple[Geometry, str, dict[str, CommitLatency]]]:
-    """Each geometry with each of its quorums, and the algorithms' rows for it."""
+    """Yield each layout of datacenters with each of its quorums, and the latencies by algorithm."""
     for place in GEOMETRIES:
         for arrangement in place.arrangements:
             rows = {
@@ -159,6 +162,7 @@ def _cases(found: Comparison) -> Iterator[tuple[Geometry, str, dict[str, CommitL
 
 
 def cost_table(found: Comparison) -> ResultTable:
+    """Build the table of the messages, bytes and disk syncs that one commit costs."""
     rows = []
     for raft in found.costs:
         if raft.algorithm != "raft":
@@ -193,6 +197,7 @@ def cost_table(found: Comparison) -> ResultTable:
 
 
 def latency_table(found: Comparison) -> ResultTable:
+    """Build the table of commit latencies for each layout of datacenters and kind of quorum."""
     rows = []
     for place, quorums, each in _cases(found):
         paxos = each["paxos"]
@@ -231,10 +236,12 @@ def latency_table(found: Comparison) -> ResultTable:
 
 
 def _latency_cells(row: CommitLatency) -> list[str]:
+    """Return the cells for p50 and p99, or "refused" if the algorithm cannot use the quorums."""
     return ["refused", ""] if row.refused else [ms(row.p50_us), ms(row.p99_us)]
 
 
 def recovery_table(found: Comparison) -> ResultTable:
+    """Build the table of the times from the loss of the leader to the next commit."""
     rows = []
     for place, quorums, each in _cases(found):
         cells = [place.name if quorums == MAJORITY.name else "", quorums]
@@ -261,6 +268,8 @@ def recovery_table(found: Comparison) -> ResultTable:
 
 
 def _recovery_cells(row: Recovery) -> list[str]:
+    """Return one algorithm's cells in the table of recovery times."""
+
     def at(values: list[int], percent: int) -> str:
         return ms(percentile(sorted(values), percent))
 
@@ -275,6 +284,7 @@ def _recovery_cells(row: Recovery) -> list[str]:
 
 
 def gap_table(found: Comparison) -> ResultTable:
+    """Build the table of how each algorithm handles entries that reach a follower out of order."""
     return ResultTable(
         "gaps",
         "Gaps in the log: 1 % of messages are lost, 5 % overtaken",
@@ -301,6 +311,7 @@ def gap_table(found: Comparison) -> ResultTable:
 
 
 def throughput_table(found: Comparison) -> ResultTable:
+    """Build the table of the time per command of each algorithm, without disk or network."""
     by_case: dict[tuple[int, int], dict[str, Throughput]] = {}
     for row in found.throughputs:
         by_case.setdefault((row.nodes, row.batch), {})[row.algorithm] = row
@@ -326,6 +337,7 @@ def throughput_table(found: Comparison) -> ResultTable:
 
 
 def lines_table(found: Comparison) -> ResultTable:
+    """Build the table of the lines of code in the Raft and Multi-Paxos implementations."""
     rows = [[row.part, f"{row.raft:,}", f"{row.paxos:,}"] for row in found.lines]
     total = [sum(row.raft for row in found.lines), sum(row.paxos for row in found.lines)]
     return ResultTable(
@@ -350,6 +362,7 @@ TABLES: dict[str, Callable[[Comparison], ResultTable]] = {
 
 
 def _print(found: Comparison) -> None:
+    """Print all tables of the comparison, and the conclusions drawn from them."""
     from rich.table import Table
     from rich.text import Text
 

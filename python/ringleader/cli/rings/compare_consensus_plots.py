@@ -1,4 +1,4 @@
-"""Raft and Multi-Paxos as pictures: costs, latencies, recoveries and throughput.
+"""Draws the comparison of Raft and Multi-Paxos: costs, latencies, recoveries and throughput.
 
 Colours mark algorithms. In the distributions, colours mark quorums and dashes Multi-Paxos.
 """
@@ -29,7 +29,7 @@ LINEAR_UP_TO = 5
 
 @working("drawing")
 def save_all(found: Comparison, directory: str) -> list[str]:
-    """Save all pictures as SVG files in `directory`, and create it if needed."""
+    """Save all pictures as SVG files in `directory`, which is created, and return their paths."""
     import matplotlib as mpl
 
     Path(directory).mkdir(parents=True, exist_ok=True)
@@ -47,6 +47,7 @@ def save_all(found: Comparison, directory: str) -> list[str]:
 
 
 def _figure(width: float, height: float, title: str) -> Figure:
+    """Create an empty figure with a title. Its size is given in inches."""
     from matplotlib.figure import Figure
 
     figure = Figure(figsize=(width, height), facecolor="white")
@@ -55,6 +56,7 @@ def _figure(width: float, height: float, title: str) -> Figure:
 
 
 def _style_axes(axes: Axes, title: str = "") -> None:
+    """Apply the common colours to the axes, hide their top and right borders, and set a title."""
     if title:
         axes.set_title(title, fontsize=10, color=_INK, loc="left")
     axes.tick_params(colors=_INK, labelsize=8.5, length=0)
@@ -66,7 +68,7 @@ def _style_axes(axes: Axes, title: str = "") -> None:
 
 
 def _times_axis(axes: Axes, label: str) -> None:
-    """An axis of milliseconds with round ticks, logarithmic if its range is wide."""
+    """Set up an x axis of milliseconds with round ticks, logarithmic if its range is wide."""
     low, high = axes.get_xlim()
     axes.grid(True, axis="x", color=_GRID, linewidth=0.8)
     axes.set_xlabel(label, fontsize=9, color=_INK)
@@ -82,6 +84,7 @@ def _times_axis(axes: Axes, label: str) -> None:
 
 
 def _key(figure: Figure, height: float) -> None:
+    """Add the legend of the algorithms' colours to the figure's top right corner."""
     from matplotlib.patches import Patch
 
     figure.legend(
@@ -96,7 +99,9 @@ def _key(figure: Figure, height: float) -> None:
 
 
 def _places() -> list[tuple[float, str, str]]:
-    """The vertical position of each geometry's quorums, with gaps between geometries."""
+    """Return the vertical position, geometry and quorums of each row, with gaps between
+    geometries.
+    """
     found, at = [], 0.0
     for place in GEOMETRIES:
         for arrangement in place.arrangements:
@@ -107,6 +112,7 @@ def _places() -> list[tuple[float, str, str]]:
 
 
 def _name_places(axes: Axes) -> None:
+    """Label each row with its quorums, and each group of rows with its geometry."""
     places = _places()
     axes.set_yticks([at for at, _, _ in places], [quorums for _, _, quorums in places])
     axes.set_ylim(places[-1][0] + 0.6, -1.0)
@@ -125,7 +131,7 @@ def _name_places(axes: Axes) -> None:
 
 
 def latency_figure(found: Comparison) -> Figure:
-    """p50 as bars, p99 as a whisker, the least that the round trips allow as a mark."""
+    """Draw commit latencies: p50 as a bar, p99 as a whisker, the round trips alone as a mark."""
     height = 8.6
     figure = _figure(10, height, "How long a commit takes")
     axes = figure.add_axes((0.34, 0.07, 0.63, 0.85))
@@ -154,7 +160,7 @@ def latency_figure(found: Comparison) -> Figure:
 
 
 def cdf_figure(found: Comparison) -> Figure:
-    """The distribution of latencies in each geometry."""
+    """Draw the cumulative distribution of commit latencies for each layout of datacenters."""
     height = 7.2
     figure = _figure(11, height, "Distribution of commit latencies")
     grid = figure.add_gridspec(
@@ -196,7 +202,9 @@ def cdf_figure(found: Comparison) -> Figure:
 
 
 def _reach(found: Comparison, where: str) -> tuple[float, float]:
-    """The range of the axis in ms: from the minimum to the highest p99, with margins."""
+    """Return the range of an axis in ms: from the lowest latency to the highest p99, with
+    margins.
+    """
     rows = [row for row in found.latencies if row.geometry == where and not row.refused]
     low = min(row.percentiles_us[0] for row in rows)
     high = max(row.p99_us for row in rows)
@@ -204,6 +212,7 @@ def _reach(found: Comparison, where: str) -> tuple[float, float]:
 
 
 def _draw_cdf(axes: Axes, row: CommitLatency, colour: str, *, dashed: bool) -> None:
+    """Draw the cumulative distribution of one measurement's latencies as a line."""
     axes.plot(
         [value / 1000 for value in row.percentiles_us],
         [percent / 100 for percent in range(len(row.percentiles_us))],
@@ -216,11 +225,12 @@ def _draw_cdf(axes: Axes, row: CommitLatency, colour: str, *, dashed: bool) -> N
 
 
 def _once(axes: Axes, label: str) -> str | None:
+    """Return `label`, or None if the legend of the axes already has it."""
     return label if label not in axes.get_legend_handles_labels()[1] else None
 
 
 def recovery_figure(found: Comparison) -> Figure:
-    """A box from quartile to quartile, whiskers to 5 % and 95 %."""
+    """Draw the times to recover from a leader's loss as box plots, with whiskers at 5% and 95%."""
     height = 8.6
     figure = _figure(10, height, "From the loss of the leader to the next commit")
     axes = figure.add_axes((0.34, 0.07, 0.63, 0.85))
@@ -249,7 +259,7 @@ def recovery_figure(found: Comparison) -> Figure:
 
 
 def throughput_figure(found: Comparison) -> Figure:
-    """Nanoseconds per proposal, by batch size."""
+    """Draw the nanoseconds that each algorithm needs per command, by batch size."""
     height = 4.2
     figure = _figure(9, height, "In process: a proposal until every node has applied it")
     for at, nodes in enumerate(sorted({row.nodes for row in found.throughputs})):
@@ -280,7 +290,7 @@ def throughput_figure(found: Comparison) -> Figure:
 
 
 def cost_figure(found: Comparison) -> Figure:
-    """Messages, bytes and syncs of a commit."""
+    """Draw the messages, bytes and disk syncs that one commit costs."""
     height = 4.6
     figure = _figure(11, height, "What a commit costs, all nodes together")
     questions: tuple[tuple[str, str], ...] = (
@@ -316,6 +326,7 @@ def cost_figure(found: Comparison) -> Figure:
 def _draw_costs(
     axes: Axes, found: Comparison, field: str, sizes: Sequence[int], names: Sequence[str]
 ) -> None:
+    """Draw one kind of cost, `field`, with a bar for each workload, group size and algorithm."""
     for row in found.costs:
         base = 2.6 * len(sizes) * names.index(row.workload)
         y = base + 2.3 * sizes.index(row.nodes) + (0.65 if row.algorithm == "raft" else 1.65)
@@ -327,6 +338,7 @@ def _draw_costs(
 
 
 def _folded(name: str) -> str:
+    """Break a label into lines after its commas."""
     return name.replace(", ", ",\n")
 
 

@@ -1,4 +1,4 @@
-"""The measurements of `ringleader compare`, the same for every placement algorithm.
+"""Measures every placement algorithm in the same way, for `ringleader compare`.
 
 Each algorithm places the same random 64-bit keys on the same nodes, then with one node more and one
 less. Movement is counted key by key, so it is comparable with and without ranges.
@@ -35,7 +35,7 @@ PARTITION_POWER = 16
 
 @dataclass(frozen=True)
 class Algorithm:
-    """How to make a locator, and how to change it.
+    """A placement algorithm to measure: the functions that build it and add or remove a node.
 
     Attributes:
         name: its name on the command line.
@@ -55,7 +55,7 @@ class Algorithm:
 
 @dataclass(frozen=True)
 class Measured:
-    """The results of one algorithm with one number of nodes.
+    """The measurements of one placement algorithm with one number of nodes.
 
     Attributes:
         algorithm: its name.
@@ -96,20 +96,22 @@ def _remove(locator: Any, name: str) -> None:
 
 
 def node_names(count: int) -> list[str]:
-    """The first `count` node names."""
+    """Return `count` distinct node names that look like the addresses of memcached servers."""
     return [f"10.{at // 65536}.{at // 256 % 256}.{at % 256}:11211" for at in range(count)]
 
 
 def _plain(name: str, summary: str, make: Callable[[Sequence[str]], Any]) -> Algorithm:
+    """Describe an algorithm whose nodes are changed with `add_node` and `remove_node`."""
     return Algorithm(name, summary, make, _add, _remove)
 
 
 def _of(kind: str, **settings: Any) -> Callable[[Sequence[str]], Any]:
-    """A factory for this class of locator, which imports it on first use."""
+    """Return a factory for the locator class named `kind`, which is imported on first use."""
     return lambda names: getattr(placement, kind)(names, **settings)
 
 
 def _partitions(names: Sequence[str]) -> Any:
+    """Build a table of partitions with one replica, whose partitions may move at any time."""
     return placement.Partitions(PARTITION_POWER, 1, names, min_move_seconds=0)
 
 
@@ -184,7 +186,7 @@ ALGORITHMS: dict[str, Algorithm] = {
 def measure(
     algorithm: Algorithm, node_count: int, *, tick: Callable[[str], None] = lambda what: None
 ) -> Measured:
-    """Measure one algorithm.
+    """Measure a placement algorithm's evenness, movement, speed and memory on `node_count` nodes.
 
     Args:
         tick: called with the name of each step.
@@ -244,7 +246,7 @@ def measure(
 
 
 def _by_name(locator: Any, keys: NDArray[np.uint64], names: Sequence[str]) -> NDArray[np.uint32]:
-    """The owner of each key, as its place in `names`: the same before and after a change."""
+    """Return each key's owner as an index into `names`, which a change of nodes does not shift."""
     places = {name: place for place, name in enumerate(names)}
     places_by_position = np.array([places.get(name, -1) for name in locator.names], np.int64)
     owners: NDArray[np.uint32] = places_by_position[locator.lookup(keys)].astype(np.uint32)
@@ -252,6 +254,7 @@ def _by_name(locator: Any, keys: NDArray[np.uint64], names: Sequence[str]) -> ND
 
 
 def _peak_to_mean(locator: Any, node_count: int) -> tuple[float, bool]:
+    """Return the fullest node's share divided by the mean, and whether that figure is exact."""
     stats = locator.stats()
     if stats.is_exact:
         return float(stats.peak_to_mean), True
@@ -264,6 +267,7 @@ def _peak_to_mean(locator: Any, node_count: int) -> tuple[float, bool]:
 
 
 def _median_seconds(run: Callable[[], object]) -> float:
+    """Call `run` repeatedly with the garbage collector off, and return its median duration."""
     laps: list[float] = []
     enabled = gc.isenabled()
     gc.disable()

@@ -1,4 +1,4 @@
-"""Draws the comparison: six log-log panels, with a line per algorithm."""
+"""Draws the comparison of placement algorithms: six log-log panels, with a line per algorithm."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ PANELS: tuple[tuple[str, Callable[[Measured], float], str], ...] = (
 
 @working("drawing")
 def save_comparison(rows: Sequence[Measured], path: str) -> None:
-    """Draw into a PNG or SVG file, whose name was checked."""
+    """Draw the measurements into a PNG or SVG file that `plots.check_output` allowed."""
     figure = comparison_figure(rows)
     suffix = Path(path).suffix.lower()
     metadata: dict[str, Any] = {"Date": None} if suffix == ".svg" else {}
@@ -51,7 +51,7 @@ def save_comparison(rows: Sequence[Measured], path: str) -> None:
 
 
 def comparison_figure(rows: Sequence[Measured]) -> Figure:
-    """Six panels with one legend."""
+    """Draw the measurements of the placement algorithms in six panels with one legend."""
     from matplotlib.figure import Figure
 
     names = list(dict.fromkeys(row.algorithm for row in rows))
@@ -78,6 +78,7 @@ def comparison_figure(rows: Sequence[Measured]) -> Figure:
 def _draw(
     axes: Axes, rows: Sequence[Measured], names: Sequence[str], value: Callable[[Measured], float]
 ) -> None:
+    """Draw one panel: `value` against the number of nodes, with a line for each algorithm."""
     for number, name in enumerate(names):
         mine = sorted((row for row in rows if row.algorithm == name), key=lambda row: row.nodes)
         turn = number // len(_HUES) % len(_STYLES)

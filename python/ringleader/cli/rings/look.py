@@ -30,7 +30,9 @@ _BLOCKS = " ▁▂▃▄▅▆▇█"
 
 
 def replica_loads(ring: HashRing, policy: Replicas | None) -> list[Load]:
-    """Each node's actual and ideal share, of owned ranges or of all replicas; by position.
+    """Return each node's actual and ideal share of a ring, in the order of `ring.nodes`.
+
+    With a policy, all replicas count. Without one, only the owners do.
 
     Raises:
         EmptyRingError: no node has a positive weight.
@@ -54,13 +56,13 @@ def replica_loads(ring: HashRing, policy: Replicas | None) -> list[Load]:
 
 
 def counts_in(values: Sequence[float], bounds: Sequence[float]) -> list[int]:
-    """The number of values in each bin [bounds[i], bounds[i+1])."""
+    """Return the number of values in each histogram bin [bounds[i], bounds[i+1])."""
     at = np.clip(np.searchsorted(bounds, values, side="right") - 1, 0, len(bounds) - 2)
     return [int(count) for count in np.bincount(at, minlength=len(bounds) - 1)]
 
 
 def sparkline(counts: Sequence[int], ascii_only: bool) -> str:
-    """One column per count.  Only a count of 0 is blank."""
+    """Return a one-line bar chart with a character for each count. Only a count of 0 is blank."""
     most = max([*counts, 1])
     if ascii_only:
         return "".join(" .:-=+*#%@"[math.ceil(9 * count / most)] for count in counts)
@@ -88,7 +90,7 @@ def balance(
 ) -> None:
     """Show how evenly the ring in FILE loads its nodes.
 
-    At a load of 1, a node's share matches its weight exactly.  With --policy, all replicas count,
+    At a load of 1, a node's share matches its weight exactly. With --policy, all replicas count,
     not only the owners.
     """
     replicas = parsed_policy(policy, spread)
@@ -110,6 +112,7 @@ def balance(
 
 
 def _by_dc(loads: Sequence[Load]) -> dict[str, list[Load]]:
+    """Group the loads by datacenter, leaving out nodes whose ideal share is 0."""
     groups: dict[str, list[Load]] = {}
     for load in sorted(loads, key=lambda load: load.dc):
         if not math.isnan(load.load):
@@ -118,6 +121,7 @@ def _by_dc(loads: Sequence[Load]) -> dict[str, list[Load]]:
 
 
 def _described(loads: Sequence[Load]) -> dict[str, Any]:
+    """Return the result of `ringleader balance` as a dict for JSON."""
     values = [load.load for load in loads if not math.isnan(load.load)]
     bounds = bins_of(values)
     return {
@@ -145,6 +149,7 @@ def _described(loads: Sequence[Load]) -> dict[str, Any]:
 
 
 def _print(loads: Sequence[Load]) -> None:
+    """Print a histogram of the loads, the fullest and emptiest nodes, and a row per datacenter."""
     from rich.table import Table
     from rich.text import Text
 
@@ -220,7 +225,7 @@ def plot(
     """Draw the ring in FILE, or the movement from the ring in FILE to the ring in NEW.
 
     The picture of one ring shows the owner of each arc, and each node's load relative to its
-    weight.  The picture of a movement shows how much each node gives to each other node.
+    weight. The picture of a movement shows how much each node gives to each other node.
     """
     from ringleader.cli.plots import check_output, save_ring
 

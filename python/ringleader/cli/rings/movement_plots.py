@@ -1,4 +1,4 @@
-"""Draws a movement in three panels.
+"""Draws the movement of data from one hash ring to another, in three panels.
 
 On the left is the circle. The inner band is the old ring and the outer the new one, coloured by
 owner. The band between them shows moved ranges, coloured by target. In the middle, ribbons lead
@@ -49,7 +49,9 @@ _OTHERS: Colour = (0.72, 0.74, 0.77)
 
 @working("drawing")
 def save_movement(movement: Movement, path: str) -> None:
-    """Draw a movement into a PNG or SVG file that `plots.check_output` allowed.
+    """Draw the data that moves between two rings into a PNG or SVG file.
+
+    The caller has checked the path with `plots.check_output`.
 
     Raises:
         OSError: the file cannot be written.
@@ -62,7 +64,7 @@ def save_movement(movement: Movement, path: str) -> None:
 
 
 def movement_figure(movement: Movement) -> Figure:
-    """Draw a movement, which may be empty."""
+    """Draw which data moves between two rings, and between which nodes. It may be none."""
     from matplotlib.figure import Figure
 
     loads = [
@@ -84,13 +86,14 @@ def movement_figure(movement: Movement) -> Figure:
 
 
 def _turns(ranges: Ranges, ids: NDArray[np.uint32]) -> tuple[Any, NDArray[np.uint32]]:
-    """The arcs of the owners as bounds from 0 to 1, and the owner of each."""
+    """Return the bounds of a ring's arcs as fractions of the circle, and the owner of each arc."""
     turns = np.concatenate([[0.0], ranges.ends.astype(np.float64) / 2.0**64, [1.0]])
     owners = ids[ranges.owners[:, 0]]
     return turns, np.append(owners, owners[0])
 
 
 def _draw_circles(axes: Axes, movement: Movement, colours: Sequence[Colour]) -> None:
+    """Draw the old ring, the moved ranges and the new ring as concentric bands."""
     axes.set_aspect("equal")
     axes.set_axis_off()
     palette = np.array(colours)
@@ -164,7 +167,10 @@ def _paint_moved(image: Any, movement: Movement, palette: Any) -> None:
 def _flow_groups(
     movement: Movement, colours: Sequence[Colour]
 ) -> tuple[dict[tuple[str, str], int], dict[str, Colour], str]:
-    """The flows between groups, each group's colour, and the kind of the groups."""
+    """Return the flows to draw, the colour of each end, and "nodes" or "datacenters".
+
+    If there are too many nodes, they are grouped by datacenter, or the smallest as "others".
+    """
     sources = [name for name, out in zip(movement.names, movement.outgoing, strict=True) if out]
     targets = [
         name for name, coming in zip(movement.names, movement.incoming, strict=True) if coming
@@ -195,6 +201,7 @@ def _flow_groups(
 
 
 def _draw_flows(axes: Axes, movement: Movement, colours: Sequence[Colour]) -> None:
+    """Draw a ribbon from each source to each target, as wide as the data that is copied."""
     from matplotlib.patches import PathPatch, Rectangle
     from matplotlib.path import Path as Outline
 
@@ -260,7 +267,7 @@ def _draw_flows(axes: Axes, movement: Movement, colours: Sequence[Colour]) -> No
 
 
 def _apart(places: Sequence[float], least: float) -> list[float]:
-    """Descending places moved so that neighbours are `least` apart, and all stay within 0 ... 1."""
+    """Shift descending label positions so that they are `least` apart and stay within 0 ... 1."""
     moved: list[float] = []
     for place in places:
         moved.append(min(place, moved[-1] - least) if moved else min(place, 1.0))
@@ -275,6 +282,7 @@ def _apart(places: Sequence[float], least: float) -> list[float]:
 
 
 def _draw_bars(axes: Axes, movement: Movement, colours: Sequence[Colour]) -> None:
+    """Draw a bar for each node: outgoing data to the left, and incoming data to the right."""
     going = [length / CIRCLE for length in movement.outgoing]
     coming = [length / CIRCLE for length in movement.incoming]
     order = [at for at in range(len(going)) if going[at] or coming[at]]

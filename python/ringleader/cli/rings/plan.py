@@ -21,11 +21,12 @@ from ringleader.placement.ranges import CIRCLE
 if TYPE_CHECKING:
     from rich.console import Console
 
-#: Most rows in a table.  If there are more, the largest are shown.
+#: Most rows in a table. If there are more, the largest are shown.
 ROWS_MAX = 24
 
 
 def _link(text: str) -> tuple[tuple[str, str], float]:
+    """Parse a `--link` such as eu:us=50MB/s into its pair of datacenters and bytes per second."""
     pair, equals, rate = text.rpartition("=")
     source, colon, target = pair.partition(":")
     if not (equals and colon):
@@ -34,6 +35,7 @@ def _link(text: str) -> tuple[tuple[str, str], float]:
 
 
 def _names(text: str | None) -> list[str]:
+    """Split a comma-separated list of names. None gives an empty list."""
     return [] if text is None else [part.strip() for part in text.split(",")]
 
 
@@ -89,8 +91,8 @@ def plan(
 ) -> None:
     """Plan the data movement from the ring in OLD to the ring in NEW.
 
-    Shows how much data moves, the necessary minimum, and the steps.  No step reduces the number of
-    copies of any data.  With --bytes and --rate, also shows how long the steps take.
+    Shows how much data moves, the necessary minimum, and the steps. No step reduces the number of
+    copies of any data. With --bytes and --rate, also shows how long the steps take.
     """
     replicas = parsed_policy(policy, spread)
     given_links = dict(map(_link, links))
@@ -136,7 +138,9 @@ def plan(
 
 
 class _Amounts:
-    """Prints lengths as bytes if the size of the data is known, otherwise as shares."""
+    """Formats a number of hashes as bytes if the size of the data is known, otherwise as
+    a share.
+    """
 
     def __init__(self, plan: Plan) -> None:
         self.density = plan.settings["bytes_per_share"]
@@ -150,6 +154,7 @@ class _Amounts:
 
 
 def _print(plan: Plan, old: str, new: str) -> None:
+    """Print a plan: its summary, the data per node and per datacenter, and its steps."""
     from ringleader.cli.tables import ascii_only, console
 
     out = console()
@@ -168,6 +173,7 @@ def _print(plan: Plan, old: str, new: str) -> None:
 
 
 def _summary(plan: Plan) -> str:
+    """Return the lines that compare the share of data that moves with the necessary minimum."""
     movement = plan.movement
     if not movement:
         return "Nothing moves."
@@ -191,6 +197,7 @@ def _summary(plan: Plan) -> str:
 
 
 def _node_table(movement: Movement, amount: _Amounts, ascii_only: bool) -> Any:
+    """Build the table of each node's share before and after, and of the data it sends and gets."""
     from rich.table import Table
     from rich.text import Text
 
@@ -236,7 +243,7 @@ def _node_table(movement: Movement, amount: _Amounts, ascii_only: bool) -> Any:
 
 
 def _flow_bar(going: float, coming: float, ascii_only: bool) -> Any:
-    """Outgoing to the left of the middle, incoming to the right."""
+    """Return a bar with outgoing data to the left of its middle, and incoming data to the right."""
     from rich.text import Text
 
     from ringleader.cli.tables import BAR_WIDTH
@@ -252,7 +259,7 @@ def _flow_bar(going: float, coming: float, ascii_only: bool) -> Any:
 
 
 def _dc_table(movement: Movement, amount: _Amounts) -> Any:
-    """From the datacenters at the left to those at the top."""
+    """Build the table of the data that is copied from each datacenter (row) to each (column)."""
     from rich.table import Table
     from rich.text import Text
 
@@ -274,6 +281,7 @@ def _dc_table(movement: Movement, amount: _Amounts) -> Any:
 
 
 def _print_steps(out: Console, plan: Plan) -> None:
+    """Print the table of a plan's steps, and a line with their total duration."""
     from rich.table import Table
     from rich.text import Text
 

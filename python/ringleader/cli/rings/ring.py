@@ -19,7 +19,10 @@ def ring() -> None:
 
 
 def describe(ring: HashRing) -> dict[str, Any]:
-    """The content of `show` for JSON.  Undefined values, such as the load at weight 0, are NaN."""
+    """Return a ring's settings and its nodes' shares as a dict, for `ring show --json`.
+
+    Undefined values, such as the load at weight 0, are NaN.
+    """
     from ringleader.cli.tables import by_datacenter, loads_of
 
     stats = ring.stats()
@@ -84,7 +87,7 @@ def show(file: str, as_json: bool) -> None:
 
 
 def summary(ring: HashRing) -> str:
-    """One line about the whole ring."""
+    """Return one line with a ring's settings and how evenly it spreads keys."""
     stats = ring.stats()
     settings = f"{ring.point_count:,} points, vnodes={ring.vnodes}, hash={ring.hash}"
     if ring.placement != "hashed":

@@ -1,4 +1,4 @@
-"""Options and figures that several commands and their plots share."""
+"""Options and statistics that several placement commands and their plots share."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ BINS_MAX = 15
 
 
 def policy_options(command: Any) -> Any:
-    """--policy and --spread."""
+    """Add the options `--policy` and `--spread` to a click command."""
     spread = click.option(
         "--spread",
         type=click.Choice(SPREADS),
-        help="Put replicas on different nodes, zones or datacenters.  With more replicas than "
+        help="Put replicas on different nodes, zones or datacenters. With more replicas than "
         "zones, even-zone gives 2, 2, 1 where zone can give 3, 1, 1; even-dc likewise.  "
         "[default: node]",
     )
@@ -36,14 +36,14 @@ def policy_options(command: Any) -> Any:
 
 
 def parsed_policy(policy: str | None, spread: str | None) -> Replicas | None:
-    """The policy from both options."""
+    """Parse `--policy` and `--spread` into a replica policy. Return None if there is no policy."""
     if spread is not None and policy is None:
         raise SettingError("--spread needs --policy")
     return None if policy is None else Replicas.parse(policy, spread or "node")
 
 
 def percent(share: float) -> str:
-    """A share in percent, with at least two significant digits."""
+    """Format a fraction as a percentage with at least two significant digits."""
     if share == 0:
         return "0%"
     digits = min(8, max(2, 1 - math.floor(math.log10(share * 100))))
@@ -51,7 +51,7 @@ def percent(share: float) -> str:
 
 
 def bins_of(values: Sequence[float], bins_max: int = BINS_MAX) -> list[float]:
-    """The bounds of equal bins that cover all values: round numbers, one of which is 1."""
+    """Return the bounds of equal histogram bins that cover all values. One of the bounds is 1."""
     bins_max = min(bins_max, 4 + round(2 * math.sqrt(len(values))))
     least, most = min([*values, 1.0]), max([*values, 1.0])
     width = 0.001
@@ -64,7 +64,10 @@ def bins_of(values: Sequence[float], bins_max: int = BINS_MAX) -> list[float]:
 
 
 def load_statistics(loads: Sequence[Load]) -> dict[str, float]:
-    """Statistics of a group of loads.  At least one load must be finite."""
+    """Return the maximum, minimum and deviation of nodes' loads, and their summed shares.
+
+    At least one load must be finite.
+    """
     values = np.array([load.load for load in loads if not math.isnan(load.load)])
     return {
         "peak_to_mean": float(values.max()),

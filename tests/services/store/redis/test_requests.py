@@ -395,7 +395,7 @@ class TestInline:
     def test_quoting(self, line: bytes, args: list[bytes]) -> None:
         assert split_inline(line) == args
 
-    @pytest.mark.skipif(kernels.PURE, reason="the twin is slow")
+    @pytest.mark.skipif(kernels.PURE, reason="the reference implementation is slow")
     def test_long_lines_cost_little(self) -> None:
         """No call of a function for each word."""
         parser = RequestParser(trusted=False)
