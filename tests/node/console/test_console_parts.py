@@ -57,10 +57,10 @@ def test_the_files_are_small_and_all_load_at_once() -> None:
     ],
 )
 def test_who_sees_secrets(settings: str, peer: str, headers: dict[str, str], state: str) -> None:
-    service = SimpleNamespace(
+    server_state = SimpleNamespace(
         has_password="password" in settings, is_password=b"a b".__eq__, failed_authentications=0
     )
-    server = SimpleNamespace(service=service)
+    server = SimpleNamespace(state=server_state)
     config = SimpleNamespace(node=CONFIG.node, tls=Tls(clients="tls" in settings))
     host: Any = SimpleNamespace(name="a", server=server, config=config)
     request = HttpRequest("/", {"host": OWN} | headers, (peer, 1), (OWN, 2))

@@ -1,11 +1,12 @@
-"""The console: a page for people, at `/` of each node's HTTP port.  It only reads.
+"""The web console: a read-only page at `/` of each node's HTTP port.
 
-    site       the paths; `static/` is what the browser runs
-    access     who may see keys and locks
-    gather     the status of each node
-    overview   what the page shows of it
+    site        routes the HTTP paths; `static/` is what the browser runs
+    interfaces  what the console uses of its node
+    access      decides who may see keys and locks
+    gather      collects the status of each node
+    overview    sums those up for the page
     keys, locks, moves    the other three views
-    pace       keeps all this cheap
+    tasks       runs long work in short steps, and shares its results between viewers
 
-A browser talks only to the node that served the page.  Nothing runs while nobody asks.
+A browser talks only to the node that served the page. While no browser asks, nothing runs.
 """

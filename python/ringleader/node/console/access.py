@@ -1,4 +1,5 @@
-"""Who may see keys, values and locks: who has the password, or else is on this machine."""
+"""Decides who may see keys, values and locks in the console. If the cluster has a password, a
+request must give it. Otherwise the request must come from the node's own machine."""
 
 from __future__ import annotations
 
@@ -12,52 +13,66 @@ from ringleader.node.console.interfaces import ConsoleHost
 from ringleader.runtime.monitor.http_server import HttpRequest
 from ringleader.runtime.net.listener import host_of, is_local_connection
 
-#: An address may guess so often at once, and then once in `GUESS_S`.
+#: An address may try this number of wrong passwords at once, and then one in `GUESS_S` seconds.
 GUESSES: Final = 5
 GUESS_S: Final = 5.0
-#: Further addresses count as one.
+#: The most addresses that are throttled separately. All further addresses share one allowance.
 ADDRESSES_MAX: Final = 256
 
 
 class AccessDecision(NamedTuple):
-    """`state` is "password" if the right one would open, and "closed" if none would."""
+    """The decision whether an HTTP request may see keys and locks.
+
+    `state` is "open" if it may, "password" if it needs the right password, and "closed" if no
+    password would help. `why` is the explanation for the user.
+    """
 
     state: Literal["open", "password", "closed"]
     why: str = ""
 
 
 class PasswordThrottle:
-    """Throttles wrong passwords, by address."""
+    """Limits the rate at which each client address may try wrong passwords."""
 
     def __init__(self, now_s: Callable[[], float] = time.monotonic) -> None:
         self._now_s = now_s
-        #: When all its wrong guesses are forgotten.
+        #: For each address, the time at which all its wrong passwords are forgotten.
         self._clear_s: dict[str, float] = {}
 
     def _account(self, address: str) -> str:
+        """Drop expired records, and return the key under which `address` is throttled. That is the
+        address itself, or "" if `ADDRESSES_MAX` other addresses have records."""
         now_s = self._now_s()
         self._clear_s = {it: at_s for it, at_s in self._clear_s.items() if at_s > now_s}
         return address if address in self._clear_s or len(self._clear_s) < ADDRESSES_MAX else ""
 
     def wait_s(self, address: str) -> float:
-        """Until this address may try a password."""
+        """Return the seconds until `address` may try a password, or 0 if it may now."""
         account = self._account(address)
         return max(0.0, self._clear_s.get(account, 0) - self._now_s() - (GUESSES - 1) * GUESS_S)
 
     def note_wrong(self, address: str) -> None:
+        """Count one wrong password against `address`."""
         account = self._account(address)
         self._clear_s[account] = self._clear_s.get(account, self._now_s()) + GUESS_S
 
 
 def password_of(request: HttpRequest) -> bytes | None:
-    """It comes percent-encoded, as `Authorization: Bearer`, which no browser adds by itself."""
+    """Return the password that an HTTP request gives, or None.
+
+    The password comes percent-encoded in `Authorization: Bearer`, a header that no browser adds by
+    itself.
+    """
     scheme, _, given = request.headers.get("authorization", "").partition(" ")
     return unquote_to_bytes(given) if scheme.lower() == "bearer" else None
 
 
 def is_own_name(header: str, own: str) -> bool:
-    """Whether a `Host` is one that no stranger's DNS can point here.  Otherwise a foreign page
-    could pass for the console (DNS rebinding), in a browser that is allowed in."""
+    """Return whether a `Host` header is an IP address, "localhost" or the node's host name `own`.
+
+    An attacker's DNS could point any other name at this node (DNS rebinding). A foreign page could
+    then read keys through a browser that has access.
+    """
     name = header[1:].partition("]")[0] if header.startswith("[") else header.partition(":")[0]
     try:
         ipaddress.ip_address(name)
@@ -67,13 +82,15 @@ def is_own_name(header: str, own: str) -> bool:
 
 
 class Access:
-    """See the module docstring."""
+    """Decides whether an HTTP request may see keys, values and locks in the console."""
 
     def __init__(self, host: ConsoleHost) -> None:
         self._host = host
         self._guesses = PasswordThrottle()
 
     def check(self, request: HttpRequest) -> AccessDecision:
+        """Decide whether `request` may see keys and locks, from its origin and its password. A
+        wrong password is counted and throttled."""
         server, config = self._host.server, self._host.config
         own = config.node(self._host.name)
         tunnel = f"ssh -L {own.http_port}:{own.host}:{own.http_port} {own.host}"
@@ -95,7 +112,7 @@ class Access:
         if (given := password_of(request)) is None:
             return AccessDecision("password")
         address = host_of(request.peer)
-        if wait_s := self._guesses.wait_s(address):  # not even looked at, or guessing would go on
+        if wait_s := self._guesses.wait_s(address):  # do not check it, or guessing would go on
             return AccessDecision(
                 "password", f"Too many wrong passwords. Wait {int(wait_s) + 1} s."
             )

@@ -1,6 +1,7 @@
-"""The status of each node, without long turns and without waiting for one that hangs.
+"""Collects the status of each node for the console, without blocking the event loop and without
+waiting for a node that hangs.
 
-`PATH` is `/status` as lines of JSON: the node, then its shards, a few on each line.  An older
+`PATH` is `/status` as lines of JSON: the node, then its shards, a few on each line. An older
 release ignores the query, and its answer is such a first line that has all shards.
 """
 
@@ -28,18 +29,21 @@ T = TypeVar("T")
 
 PATH: Final = "/status?lines"
 SHARDS_PER_LINE: Final = 64
+#: This node's status page is reused for at least this number of seconds.
 KEEP_S: Final = 0.2
-#: How long the page waits for answers.  Later ones are shown the next time.
+#: The seconds that the page waits for answers. Later ones are shown the next time.
 WAIT_S: Final = 0.5
-#: An answer counts for so long after it was last needed, while the next is on its way.
+#: While a new answer is pending, the old one is shown if it was used within these seconds.
 FRESH_S: Final = 3.0
-#: Latencies are of about this time, and rates are of no longer one.
+#: Latencies cover about this number of seconds, and rates cover at most that.
 WINDOW_S: Final = 10.0
+#: Stands for an answer that has not arrived yet.
 LATE: Final = "no answer yet"
 
 
 class StatusSample(LocalNodeStatus, total=False):
-    """A status, the node's monotonic time of it, and `Metrics.write_counts`."""
+    """A node's status, with the node's monotonic time when it was taken (`at_s`) and the histogram
+    of its write latencies (`write_counts`)."""
 
     at_s: float
     write_counts: list[int]
@@ -52,7 +56,8 @@ _SHARDS = msgspec.json.Decoder(list[ShardStatus])
 
 
 def status_lines(host: ConsoleHost) -> Steps[bytes]:
-    """This node's page at `PATH`."""
+    """Build this node's status as lines of JSON, in short steps: first the node, then its
+    shards."""
     more = {"at_s": time.monotonic(), "write_counts": host.metrics.write_counts}
     found = [msgspec.json.encode({**host.own_status(), **more})]
     shards = host.shard_statuses()
@@ -64,7 +69,8 @@ def status_lines(host: ConsoleHost) -> Steps[bytes]:
 
 
 def parse_status(page: bytes, name: str) -> Steps[StatusSample | str]:
-    """The status in a page at `PATH`, or what is wrong with it."""
+    """Parse the lines of JSON that the node `name` serves at `PATH`, in short steps. Return its
+    status, or a text that says what is wrong with the answer."""
     rest = io.BytesIO(page)
     try:
         sample = _SAMPLE.decode(rest.readline())
@@ -80,8 +86,8 @@ def parse_status(page: bytes, name: str) -> Steps[StatusSample | str]:
 
 
 class Poller(Generic[T]):
-    """Something that is asked again and again, one question at a time, and may be slow.  Its
-    answer is a `T`, or words that say why there is none."""
+    """Repeats a request that may be slow, with at most one in flight, and keeps the latest answer.
+    An answer is a `T`, or a text that says why there is none."""
 
     def __init__(self, runner: TaskRunner) -> None:
         self._runner = runner
@@ -90,10 +96,14 @@ class Poller(Generic[T]):
         self._needed_s = self._took_s = 0.0
 
     async def answer(self, question: Callable[[], Coroutine[Any, Any, T | str]]) -> T | str:
-        """The new answer if it comes soon; else the last one, unless nobody has looked since."""
+        """Start `question` unless a request is in flight, and wait briefly for the answer.
+
+        If the answer does not come in time, return the previous one. If that was not used within
+        `FRESH_S`, return `LATE` instead.
+        """
         wait_s = WAIT_S
         if time.monotonic() - self._needed_s > FRESH_S:
-            # One that is always slow must not always be late, however seldom it is asked.
+            # Wait longer for a slow node, or a page that asks seldom would never see its answer.
             self._last, wait_s = LATE, max(WAIT_S, 2 * self._took_s)
         elif isinstance(self._last, str):
             wait_s = WAIT_S / 10
@@ -106,32 +116,36 @@ class Poller(Generic[T]):
         return self._last
 
     async def _ask(self, question: Callable[[], Coroutine[Any, Any, T | str]]) -> None:
+        """Run one request, and store its answer and its duration."""
         begun_s = time.monotonic()
         self._last = await question()
         self._took_s = 0.0 if isinstance(self._last, str) else time.monotonic() - begun_s
 
 
 class Traffic(NamedTuple):
-    """Commands per second, if known; and the recent writes by latency, as in `Latencies`."""
+    """A node's recent load: its commands per second if known, and a histogram of its recent write
+    latencies with the buckets of the node's metrics."""
 
     rate: float | None = None
     write_counts: Sequence[int] = ()
 
 
 class TrafficMeter:
-    """Makes `Traffic` of one node's counters."""
+    """Computes a node's command rate and recent write latencies from samples of its counters."""
 
     def __init__(self) -> None:
         self._started: float | None = None
         self._seen: deque[tuple[float, int, list[int]]] = deque(maxlen=64)
 
     def add(self, sample: StatusSample) -> None:
+        """Record the counters of a status sample, and drop samples older than `WINDOW_S`. If the
+        node has restarted, drop all earlier samples."""
         seen, at_s = self._seen, sample.get("at_s", time.monotonic())
         commands = sample.get("clients", {}).get("commands")
         if not isinstance(commands, int):
             return
         if sample.get("started") != self._started or (seen and commands < seen[-1][1]):
-            seen.clear()  # its counters began again
+            seen.clear()  # the node has restarted, and its counters with it
         self._started = sample.get("started")
         if not seen or at_s > seen[-1][0]:
             seen.append((at_s, commands, sample.get("write_counts", [])))
@@ -139,6 +153,8 @@ class TrafficMeter:
             seen.popleft()
 
     def traffic(self) -> Traffic:
+        """Return the command rate between the last two samples, and the write latencies since the
+        oldest. With fewer than two samples, both are unknown."""
         if len(self._seen) < 2:
             return Traffic()
         (before_s, before, _), (at_s, commands, counts) = self._seen[-2], self._seen[-1]
@@ -147,7 +163,8 @@ class TrafficMeter:
 
 
 class StatusCollector:
-    """See the module docstring.  `own` is this node's page at `PATH`."""
+    """Fetches the status of every node over HTTP, and measures each node's traffic. `own` is this
+    node's status page at `PATH`, cached."""
 
     def __init__(self, host: ConsoleHost, runner: TaskRunner) -> None:
         self.own = CachedResult(runner, lambda: runner.run(status_lines(host)), KEEP_S)
@@ -157,7 +174,8 @@ class StatusCollector:
         self._sources: dict[str, Poller[StatusSample]] = {}
 
     async def answers(self, nodes: Sequence[NodeConfig]) -> dict[str, LocalNodeStatus | str]:
-        """The status of each node, or the reason why there is none."""
+        """Ask all `nodes` concurrently, and return each one's status or the reason why there is
+        none."""
         self._sources = {
             it.name: self._sources.get(it.name) or Poller(self._runner) for it in nodes
         }
@@ -170,6 +188,7 @@ class StatusCollector:
         return {name: await task for name, task in asked.items()}
 
     async def _ask(self, node: NodeConfig, meter: TrafficMeter) -> StatusSample | str:
+        """Fetch and parse one node's status, and add it to that node's traffic meter."""
         page = await (self.own.get() if node.name == self._name else fetch_page(node, PATH))
         if isinstance(page, str):
             return page or "its answer is damaged"

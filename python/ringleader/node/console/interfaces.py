@@ -1,4 +1,4 @@
-"""What the console needs of its node."""
+"""The interface through which the web console reads the state of its node."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ringleader.services.store.redis.server import RedisServer
 
 
 class ConsoleHost(Protocol):
-    """Implemented by `node.Node`."""
+    """The members of a node that the web console uses. `node.Node` implements them."""
 
     name: str
     config: ClusterConfig
@@ -26,9 +26,20 @@ class ConsoleHost(Protocol):
 
     @property
     def server(self) -> RedisServer:
-        """The server of the node's Redis clients."""
+        """Return the server that handles the node's Redis clients."""
 
-    def own_status(self) -> LocalNodeStatus: ...
-    def shard_statuses(self) -> Iterator[ShardStatus]: ...
-    def ask_coordinator(self, request: bytes, respond: Callable[[bytes], None]) -> None: ...
-    def wake(self) -> None: ...
+    def own_status(self) -> LocalNodeStatus:
+        """Return the node's status without its list of shards."""
+        ...
+
+    def shard_statuses(self) -> Iterator[ShardStatus]:
+        """Yield the status of each shard that has a replica on this node."""
+        ...
+
+    def ask_coordinator(self, request: bytes, respond: Callable[[bytes], None]) -> None:
+        """Send an encoded admin request to the coordinator, and pass its reply to `respond`."""
+        ...
+
+    def wake(self) -> None:
+        """Schedule a turn of the node, so that it sends the messages that have been queued."""
+        ...

@@ -1,4 +1,4 @@
-"""Where a key is, and what it holds: read as a client of this node would."""
+"""Looks up a key for the console: its shard, replicas and value. It reads as a client would."""
 
 from __future__ import annotations
 
@@ -19,15 +19,20 @@ READ_S: Final = 3.0
 
 
 class _Waiter:
+    """Receives the reply to a command from the router, and passes it to an asyncio future."""
+
     def __init__(self) -> None:
         self.reply: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
 
     def resolve(self, reply: Any) -> None:
+        """Complete the future with `reply`, unless the future is cancelled or done."""
         if not self.reply.done():
             self.reply.set_result(reply)
 
 
 async def _read(host: ConsoleHost, origin: Origin, *args: bytes) -> Any:
+    """Run a Redis read command through the router, and return its reply. Raise `Unavailable` if the
+    reply is an error."""
     command, router, waiter = COMMANDS[args[0]], host.router, _Waiter()
     assert not command.is_write
     number = router.shard_of_slot[slot_of(args[1])]
@@ -41,7 +46,12 @@ async def _read(host: ConsoleHost, origin: Origin, *args: bytes) -> Any:
 
 
 async def find(host: ConsoleHost, key: bytes) -> dict[str, Any]:
-    """Its place is told even if it cannot be read.  `took_ms` is of one linearizable read."""
+    """Return a key's slot, shard, replicas and leader, with its type, size and the start of its
+    value.
+
+    If the key cannot be read, `trouble` says why, and its location is still returned. `took_ms` is
+    the duration of one linearizable read.
+    """
     found: dict[str, Any] = {}
     origin, begun_s = Origin(0.0), time.perf_counter()
     try:

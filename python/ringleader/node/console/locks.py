@@ -1,7 +1,7 @@
-"""Gets a `LockListing` of the locks from a node of the cell.
+"""Fetches the list of locks for the console from a member of the lock service.
 
-That goes over the nodes' own connections, which TLS may protect, and never to an HTTP port.  The
-node that a browser asks has checked the password.  Older releases drop these messages.
+The request travels over the peer connections, which TLS may protect, and never to an HTTP port. The
+node that the browser asks has already checked the password. Older releases drop these messages.
 """
 
 from __future__ import annotations
@@ -17,27 +17,29 @@ from ringleader.node.console.interfaces import ConsoleHost
 from ringleader.node.console.tasks import CachedResult, TaskRunner, Unavailable
 from ringleader.services.locks.listing import LockListing, list_locks
 
-#: Begins the node data of consoles.
+#: The first byte of the messages that consoles send over peer connections.
 PREFIX: Final = b"c"
 PART_BYTES_MAX: Final = 1024
 ANSWER_S: Final = 3.5
 KEEP_S: Final = 0.25
-#: Questions of other nodes that wait here.  Further ones are dropped.
+#: The most requests of other nodes that may wait here. Further ones are dropped.
 WAITING_MAX: Final = 16
 
 
 class LockListRequest(msgspec.Struct, frozen=True, tag=0, array_like=True):
-    """For the locks whose paths contain `part`."""
+    """A message that asks a peer for the locks whose paths contain `part`. The reply repeats
+    `id`."""
 
     id: int
     part: Annotated[bytes, msgspec.Meta(max_length=PART_BYTES_MAX)]
 
 
 class LockListReply(msgspec.Struct, frozen=True, tag=1, array_like=True):
-    """The answer, or why there is none."""
+    """A peer's reply to the `LockListRequest` with this `id`: the list of locks, or a text that
+    says why there is none."""
 
     id: int
-    survey: LockListing | str
+    listing: LockListing | str
 
 
 _MESSAGE: msgspec.msgpack.Decoder[LockListRequest | LockListReply] = msgspec.msgpack.Decoder(
@@ -46,17 +48,22 @@ _MESSAGE: msgspec.msgpack.Decoder[LockListRequest | LockListReply] = msgspec.msg
 
 
 class LockLister:
-    """Both ends of an `LockListRequest`."""
+    """Asks other nodes for their list of locks, and answers the same request from them."""
 
     def __init__(self, host: ConsoleHost, runner: TaskRunner) -> None:
         self._host = host
         self._runner = runner
-        self._own = CachedResult(runner, self._survey, KEEP_S)
+        self._own = CachedResult(runner, self._list_local, KEEP_S)
         self._asked: dict[tuple[str, int], asyncio.Future[LockListing | str]] = {}
         self._answering: set[asyncio.Task[None]] = set()
 
     async def ask(self, node: str, part: bytes) -> LockListing:
-        """What this node of the cell sees.  Raises `Unavailable`."""
+        """Return the locks whose paths contain `part`, as the lock service's member `node` sees
+        them.
+
+        Raises:
+            Unavailable: the node has no replica of the lock service, or does not answer in time.
+        """
         id, part = secrets.randbits(63), part[:PART_BYTES_MAX]
         answer = self._asked[node, id] = asyncio.get_running_loop().create_future()
         try:
@@ -75,7 +82,8 @@ class LockLister:
         return found
 
     def receive(self, peer: str, data: bytes) -> None:
-        """Node data that begins with `PREFIX`."""
+        """Handle a peer's message that begins with `PREFIX`: a request for the list of locks, or a
+        reply. A malformed message is counted and dropped."""
         try:
             message = _MESSAGE.decode(data[len(PREFIX) :])
         except (msgspec.DecodeError, UnicodeError, RecursionError):
@@ -83,22 +91,26 @@ class LockLister:
             return
         if isinstance(message, LockListReply):
             if (answer := self._asked.get((peer, message.id))) and not answer.done():
-                answer.set_result(message.survey)
+                answer.set_result(message.listing)
         elif len(self._answering) < WAITING_MAX:
             self._answering.add(task := self._runner.spawn(self._answer(peer, message)))
             task.add_done_callback(self._answering.discard)
 
     async def _answer(self, peer: str, ask: LockListRequest) -> None:
+        """Send this node's list of locks to a peer, unless it takes longer than `ANSWER_S`."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(ANSWER_S):
                 self._send(peer, LockListReply(ask.id, await self._own.get(ask.part)))
 
     def _send(self, peer: str, message: LockListRequest | LockListReply) -> None:
+        """Send a message to `peer`, or drop it if that peer is not connected."""
         if self._host.peers.connected(peer):
             self._host.peers.send_data(peer, PREFIX + msgspec.msgpack.encode(message))
             self._host.wake()
 
-    async def _survey(self, part: bytes) -> LockListing | str:
+    async def _list_local(self, part: bytes) -> LockListing | str:
+        """List the locks whose paths contain `part` from this node's replica of the lock service.
+        If the node has none, return a text that says so."""
         if (cell := self._host.locks.cell) is None:
             return f"{self._host.name} has no replica of the lock service now."
         return await self._runner.run(list_locks(cell.machine, cell.tracker, part))

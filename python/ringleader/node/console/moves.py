@@ -1,4 +1,5 @@
-"""Asks the coordinator what moves, and what would.  These are the console's only two requests."""
+"""Asks the coordinator which replicas are moving, and which would move to a new node. These are the
+only two admin requests that the console sends, and neither changes anything."""
 
 from __future__ import annotations
 
@@ -23,6 +24,7 @@ NO_MAP: Final = "This cluster has no map yet. It gets one by `ringleader cluster
 
 
 async def _ask(host: ConsoleHost, request: AdminEnvelope) -> bytes:
+    """Send an admin request to the coordinator, and return its encoded reply."""
     answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
 
     def respond(reply: bytes) -> None:
@@ -34,26 +36,34 @@ async def _ask(host: ConsoleHost, request: AdminEnvelope) -> bytes:
 
 
 async def status(host: ConsoleHost) -> ClusterStatus:
+    """Ask the coordinator for the cluster's status, with its jobs and replica moves."""
     return msgspec.msgpack.decode(await _ask(host, AdminEnvelope()), type=ClusterStatus)
 
 
-def shown(status: ClusterStatus) -> dict[str, Any]:
-    """Running jobs first, then the newest; and moves under way before those that wait."""
+def summarize(status: ClusterStatus) -> dict[str, Any]:
+    """Return the jobs and replica moves that the page shows. Running jobs come first, and then the
+    newest. Moves keep the coordinator's order, which has running ones before waiting ones."""
     jobs = sorted(status.jobs, key=lambda job: (job.state != "running", -job.id))
     return {
         "coordinator": status.coordinator,
         "is_paused": status.policy.paused,
         "jobs": jobs[:JOBS_SHOWN],
-        "moves": [_titled(move) for move in status.moves[:MOVES_SHOWN]],
+        "moves": [_with_title(move) for move in status.moves[:MOVES_SHOWN]],
     }
 
 
-def _titled(move: Any) -> dict[str, Any]:
+def _with_title(move: Any) -> dict[str, Any]:
+    """Return a replica move as a dictionary, with its group's display name in `title`."""
     return msgspec.structs.asdict(move) | {"title": title(move.group)}
 
 
 async def plan(host: ConsoleHost, dc: str, zone: str) -> dict[str, Any]:
-    """What a new node would get.  A dry run: the map stays as it is, and nobody is invited."""
+    """Return the replica moves that adding a node in `dc` and `zone` would cause. This is a dry
+    run: the cluster map stays as it is, and no node is invited.
+
+    Raises:
+        Unavailable: a name is invalid, the cluster has no map, or the coordinator refuses.
+    """
     if not host.config.epoch:
         raise Unavailable(NO_MAP)
     if dc and not names.DC.fullmatch(dc):
@@ -71,6 +81,6 @@ async def plan(host: ConsoleHost, dc: str, zone: str) -> dict[str, Any]:
     return msgspec.structs.asdict(reply.plan) | {
         "name": name,
         "count": len(moves),
-        "moves": [_titled(move) for move in moves[:MOVES_SHOWN]],
+        "moves": [_with_title(move) for move in moves[:MOVES_SHOWN]],
         "sources": Counter(move.source for move in moves if move.source),
     }

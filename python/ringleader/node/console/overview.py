@@ -1,4 +1,4 @@
-"""The cluster now, as the page shows it.  It has no secrets, and its size is bounded."""
+"""Builds the console's overview of the cluster. The overview has no secrets and a bounded size."""
 
 from __future__ import annotations
 
@@ -19,13 +19,17 @@ from ringleader.runtime.monitor import collect
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.verdict import describe_groups, format_shards
 
-#: Those in trouble come first.
+#: The most shards that the page lists. Those with a problem come first.
 SHARDS_SHOWN: Final = 64
 PROBLEMS_SHOWN: Final = 20
 
 
 def quantile_ms(counts: Sequence[int], share: float) -> float | None:
-    """Of a histogram as in `metrics.Latencies`; linear within a bucket, as in Prometheus."""
+    """Return a quantile of a latency histogram in milliseconds, or None if the histogram is empty.
+
+    Bucket n counts the latencies up to 2**n microseconds. The value is interpolated linearly within
+    its bucket, as in Prometheus.
+    """
     rank = share * sum(counts)
     for at, count in enumerate(counts):
         if count and rank <= count:
@@ -36,6 +40,7 @@ def quantile_ms(counts: Sequence[int], share: float) -> float | None:
 
 
 def _figures(traffics: Sequence[Traffic]) -> dict[str, float | None]:
+    """Return the total command rate of some nodes, and the p50 and p99 of their write latency."""
     rates = [it.rate for it in traffics if it.rate is not None]
     counts = [*map(sum, zip_longest(*(it.write_counts for it in traffics), fillvalue=0))]
     return {
@@ -46,7 +51,8 @@ def _figures(traffics: Sequence[Traffic]) -> dict[str, float | None]:
 
 
 def _absence(name: str, why: str, is_heard: bool) -> tuple[str, str]:
-    """The state of a node without a status, and a sentence."""
+    """Return the state of a node that gave no status, and a sentence that explains it. `why` is the
+    error, and `is_heard` says whether the node's peer connection still works."""
     if why == LATE:
         return "silent", f"{name} has not answered yet"
     if is_heard:
@@ -57,7 +63,8 @@ def _absence(name: str, why: str, is_heard: bool) -> tuple[str, str]:
 
 
 def _shards(seen: Mapping[str, Any]) -> Steps[tuple[dict[str, Any], Counter[str], list[str]]]:
-    """The shards' part of the overview, each node's worst lag, and the problems."""
+    """Return the shards' part of the overview, each node's worst lag, and the shards' problems.
+    This runs in short steps."""
     alive = {node["name"] for node in seen["nodes"] if node["alive"]}
     by_state: dict[str, list[dict[str, Any]]] = {"leaderless": [], "short": [], "whole": []}
     lag: Counter[str] = Counter()
@@ -102,15 +109,16 @@ def summary(
     heard: set[str],
     changes: ClusterStatus | None,
 ) -> Steps[dict[str, Any]]:
-    """The overview.
+    """Build the overview of the cluster from the statuses of its nodes, in short steps.
 
     Args:
-        traffics: of the nodes that have answered.
-        heard: the nodes that this one hears at their `peer_port`.
+        answers: each node's status, or the reason why there is none.
+        traffics: the traffic of each node that has answered.
+        heard: the nodes from which this node receives messages over peer connections.
         changes: the coordinator's status, if there is one.
     """
     seen = yield from collect.merge_statuses_in_steps(config, answers)
-    shards, lag, of_shards = yield from _shards(seen)
+    shards, lag, shard_problems = yield from _shards(seen)
     roles = {node.name: node.state for node in changes.nodes} if changes else {}
     locks, nodes, absent, others, warnings = seen["locks"], [], [], [], []
     for node in seen["nodes"]:
@@ -118,13 +126,13 @@ def summary(
         status: LocalNodeStatus = {} if isinstance(answer, str) else answer
         own = node["problems"]
         if isinstance(answer, str):
-            state, words = _absence(name, answer, name in heard)
-            absent.append(words)
+            state, text = _absence(name, answer, name in heard)
+            absent.append(text)
         else:
             role = roles.get(name)
             state = "trouble" if own else role if role and role != "down" else "up"
-            others += [f"{name}: {words}" for words in own]
-        warnings += [f"{name}: {words}" for words in node["warnings"]]
+            others += [f"{name}: {text}" for text in own]
+        warnings += [f"{name}: {text}" for text in node["warnings"]]
         kept = ("name", "dc", "zone", "host", "http_port", "alive", "version", "shards", "leads")
         nodes.append(
             {key: node[key] for key in kept}
@@ -134,16 +142,16 @@ def summary(
             | {"lag": lag[name] if node["alive"] else None}
         )
         yield
-    unled = [
+    leaderless_groups = [
         f"No leader for {describe_groups([it])}" for it in seen["leaderless"] if it >= SHARDS_MAX
     ]
-    problems = [*absent, *of_shards, *unled, *others]
+    problems = [*absent, *shard_problems, *leaderless_groups, *others]
     # Of the coordinator's problems, only those of moves are not listed above.
     repeated = ("no leader", *(f"{node['name']}: " for node in nodes))
-    for words in changes.problems if changes else ():
-        if not (words.startswith(repeated) or words.endswith("is down")):
-            problems.append(words)
-    while seen["shards"]:  # or all would be freed in one step
+    for text in changes.problems if changes else ():
+        if not (text.startswith(repeated) or text.endswith("is down")):
+            problems.append(text)
+    while seen["shards"]:  # free the shards in short steps, and not all at the return
         del seen["shards"][-256:]
         yield
     return {
@@ -156,14 +164,14 @@ def summary(
         "nodes": nodes,
         "shards": shards,
         "locks": locks,
-        "changes": moves.shown(changes) if changes else None,
+        "changes": moves.summarize(changes) if changes else None,
         "lag": max(lag.values(), default=0),
         **_figures(list(traffics.values())),
     }
 
 
 class Overview:
-    """Asks all nodes and the coordinator, and sums up."""
+    """Asks all nodes and the coordinator for their status, and builds the console's overview."""
 
     def __init__(self, host: ConsoleHost, runner: TaskRunner) -> None:
         self.collector = StatusCollector(host, runner)
@@ -172,6 +180,7 @@ class Overview:
         self._changes: Poller[ClusterStatus] = Poller(runner)
 
     async def make(self) -> dict[str, Any]:
+        """Collect the current statuses, and return the overview as a dictionary for JSON."""
         host, config, peers = self._host, self._host.config, self._host.peers
         question = partial(moves.status, host)
         asked = self._runner.spawn(self._changes.answer(question)) if config.epoch else None

@@ -1,4 +1,5 @@
-"""The console's paths.  All but its files give JSON; `{"error": words}` if there is no answer.
+"""Routes the console's HTTP paths. All but its files return JSON, which is `{"error": text}` if
+there is no answer.
 
     /, /console/FILE    the page
     /console/now        the overview
@@ -8,7 +9,7 @@
     /console/locks      the locks whose paths contain `part`
 
 Arguments come in the header `QUERY`, encoded as in a URL.  So no proxy logs a key, and no foreign
-page can make a browser ask.  These paths are for the page of the same release alone.
+page can make a browser ask. These paths are for the page of the same release alone.
 """
 
 from __future__ import annotations
@@ -43,7 +44,10 @@ _TYPES: Final = {
 
 
 def files() -> dict[str, HttpResponse]:
-    """By path.  Read at the start: later, the disk may hang, or hold another release."""
+    """Read the console's static files, and return the HTTP response for each path.
+
+    The node calls this when it starts, because later the disk may hang or hold another release.
+    """
     found = {
         f"/console/{file.name}": (HTTPStatus.OK, _TYPES[kind], file.read_bytes())
         for file in (resources.files(__package__) / "static").iterdir()
@@ -54,6 +58,8 @@ def files() -> dict[str, HttpResponse]:
 
 
 def _argument(request: HttpRequest, name: str) -> bytes:
+    """Return the argument `name` from the request's header `QUERY`, or no bytes if it is
+    missing."""
     pairs = (each.partition("=") for each in request.headers[QUERY].split("&"))
     return next((unquote_to_bytes(value) for key, _, value in pairs if key == name), b"")
 
@@ -63,14 +69,14 @@ def _json(value: object, status: HTTPStatus = HTTPStatus.OK) -> HttpResponse:
 
 
 class Console:
-    """See the module docstring."""
+    """Serves the web console on a node's HTTP port: its static files and its JSON views."""
 
     def __init__(self, host: ConsoleHost) -> None:
         self._host = host
         self._files = files()
         self._access = Access(host)
         self._runner = runner = TaskRunner(host.peers.scheduler)
-        # A long survey must not make the overview rest.
+        # With its own runner, a long list of locks does not count as the cost of the overview.
         self._locks_runner = TaskRunner(host.peers.scheduler)
         self.locks = LockLister(host, self._locks_runner)
         overview = Overview(host, runner)
@@ -80,22 +86,26 @@ class Console:
         self._views: dict[str, Callable[[HttpRequest], Awaitable[object]]] = {
             "/console/now": lambda request: self._now.get(),
             "/console/plan": self._plan,
-            "/console/access": self._verdict,
+            "/console/access": self._access_view,
             "/console/key": lambda request: keys.find(host, _argument(request, "key")),
             "/console/locks": self._locks,
         }
 
     def close(self) -> None:
+        """Cancel all of the console's running tasks."""
         self._runner.close()
         self._locks_runner.close()
 
     def route(self, request: HttpRequest) -> Callable[[], Awaitable[HttpResponse]] | None:
-        """As `HealthServer.console`."""
+        """Return the coroutine function that answers an HTTP request, or None if its path is not
+        one of the console's."""
         path = request.target.partition("?")[0]
         is_own = path in self._files or path in self._views or request.target == gather.PATH
         return partial(self._answer, path, request) if is_own else None
 
     async def _answer(self, path: str, request: HttpRequest) -> HttpResponse:
+        """Answer a request for a file or a view. Keys and locks need access, and a view that takes
+        too long returns an error."""
         if path in self._files:
             return self._files[path]
         if request.target == gather.PATH:
@@ -103,8 +113,8 @@ class Console:
         if QUERY not in request.headers:
             return _json({"error": f"The header {QUERY} is missing."}, HTTPStatus.BAD_REQUEST)
         is_open = path in ("/console/now", "/console/plan", "/console/access")
-        if not is_open and (verdict := self._access.check(request)).state != "open":
-            return _json({"access": verdict._asdict()}, HTTPStatus.FORBIDDEN)
+        if not is_open and (decision := self._access.check(request)).state != "open":
+            return _json({"access": decision._asdict()}, HTTPStatus.FORBIDDEN)
         try:
             async with asyncio.timeout(HTTP_SECONDS_MAX - 0.5):
                 return _json(await self._views[path](request))
@@ -113,14 +123,19 @@ class Console:
         except TimeoutError:
             return _json({"error": "The cluster has not answered in time. Try again."})
 
-    async def _verdict(self, request: HttpRequest) -> object:
+    async def _access_view(self, request: HttpRequest) -> object:
+        """Return whether this request may see keys and locks, so that the page can ask for a
+        password."""
         return {"access": self._access.check(request)._asdict()}
 
     async def _plan(self, request: HttpRequest) -> object:
+        """Return the replica moves that a new node in the requested datacenter and zone would
+        cause."""
         place = (_argument(request, name).decode(errors="replace") for name in ("dc", "zone"))
         return await self._plans.get(*place)
 
     async def _locks(self, request: HttpRequest) -> object:
+        """Return the locks that match the request, as the lock service's leader sees them."""
         if (cell := (await self._now.get())["locks"]) is None:
             raise Unavailable("This cluster has no lock service.")
         if cell["leader"] is None:

@@ -1,4 +1,4 @@
-"""Keeps the console cheap: long work runs in short steps, and its results are shared."""
+"""Keeps the console cheap: long work runs in short steps, and viewers share its results."""
 
 from __future__ import annotations
 
@@ -10,45 +10,56 @@ from typing import Any, Final, Generic, TypeAlias, TypeVar
 from ringleader.runtime.base.scheduler import Scheduler
 
 T = TypeVar("T")
-#: Yields often.  `TaskRunner` makes steps of that.
+#: A computation that yields every few microseconds and never sleeps. `TaskRunner` runs it.
 Steps: TypeAlias = Generator[None, None, T]
 
+#: The duration of one of the console's steps on the node's scheduler.
 STEP_S: Final = 0.0005
-#: A result is kept this many times as long as it took the CPU: a large cluster is shown less often.
-REST_FACTOR: Final = 20
+#: A result is kept for this multiple of its CPU time, so a large cluster is shown less often.
+KEEP_FACTOR: Final = 20
 
 
 class Unavailable(Exception):
-    """There is no answer now.  The message tells a person why."""
+    """Raised if the console cannot answer a request now. The page shows its message to the user."""
 
 
 class TaskRunner:
-    """Runs the console's work.  `spent_s` is the CPU time of all its steps."""
+    """Runs the console's asyncio tasks, and runs its long computations on the node's scheduler.
+    `spent_s` is the CPU time of all those computations."""
 
-    def __init__(self, work: Scheduler) -> None:
+    def __init__(self, scheduler: Scheduler) -> None:
         self.spent_s = 0.0
-        self._work = work
+        self._scheduler = scheduler
         self._tasks: set[asyncio.Task[Any]] = set()
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        """A task that may outlive those who wait for it, but not `close`."""
+        """Start an asyncio task that runs until it ends or `close` cancels it, even if nobody waits
+        for it any more."""
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-        task.add_done_callback(lambda it: it.cancelled() or it.exception())  # nobody may ask
+        task.add_done_callback(lambda it: it.cancelled() or it.exception())  # mark it as retrieved
         return task
 
     def close(self) -> None:
+        """Cancel all tasks that are still running."""
         for task in self._tasks:
             task.cancel()
 
     async def run(self, steps: Steps[T]) -> T:
-        """The result of `steps`, which share the node's budget for long work."""
+        """Run the generator `steps` to its end within the node's time budget for long work, and
+        return its result."""
         result: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-        self._work.add(self._job(steps, result))
+        self._scheduler.add(self._job(steps, result))
         return await result
 
     def _job(self, steps: Steps[T], result: asyncio.Future[T]) -> Iterator[None]:
+        """Advance `steps` for `STEP_S` at a time, count the CPU time, and put the outcome in
+        `result`. Stop early if `result` is cancelled.
+
+        The scheduler gives each job one step in turn. The console's generators yield after each
+        shard, so with steps of their own length, other jobs would starve them.
+        """
         while not result.done():
             cpu_s, until_s = time.thread_time(), time.monotonic() + STEP_S
             try:
@@ -64,9 +75,11 @@ class TaskRunner:
 
 
 class CachedResult(Generic[T]):
-    """Makes one result at a time, and gives it to all who ask the same for `keep_s` or longer.
+    """Computes one result at a time, and shares it with all callers that give the same arguments.
 
-    `is_remote`: another node does the work, so all the time that it takes counts as its cost.
+    A result is reused for `keep_s`, or longer if it took much CPU time. If `is_remote` is set,
+    another node does the work, so the pause before the next computation depends on the elapsed time
+    instead.
     """
 
     def __init__(
@@ -86,7 +99,9 @@ class CachedResult(Generic[T]):
         self._free_s = self._until_s = 0.0
 
     async def get(self, *args: object) -> T:
-        """`make(*args)`.  Other arguments than the last wait for a shorter rest."""
+        """Return the result of `make(*args)`, from the cache or a running computation if the
+        arguments are the same. Other arguments wait for the last computation and a pause after
+        it."""
         while (task := self._task) is not None:
             if args == self._args and (not task.done() or time.monotonic() < self._until_s):
                 return await asyncio.shield(task)
@@ -96,15 +111,16 @@ class CachedResult(Generic[T]):
                 await asyncio.sleep(left_s)
             else:
                 break
-        self._args, self._task = args, self._runner.spawn(self._made(args))
+        self._args, self._task = args, self._runner.spawn(self._compute(args))
         return await asyncio.shield(self._task)
 
-    async def _made(self, args: tuple[object, ...]) -> T:
+    async def _compute(self, args: tuple[object, ...]) -> T:
+        """Compute a result. Then set how long it is reused, and when the next may be computed."""
         spent_s, began_s = self._runner.spent_s, time.monotonic()
         try:
             return await self._make(*args)
         finally:
             now_s, cost_s = time.monotonic(), self._runner.spent_s - spent_s
             busy_s = now_s - began_s if self._is_remote else cost_s
-            self._free_s = now_s + max(self._keep_s, REST_FACTOR / 4 * busy_s)
-            self._until_s = now_s + max(self._keep_s, REST_FACTOR * cost_s)
+            self._free_s = now_s + max(self._keep_s, KEEP_FACTOR / 4 * busy_s)
+            self._until_s = now_s + max(self._keep_s, KEEP_FACTOR * cost_s)
