@@ -68,7 +68,7 @@ def test_files_that_name_different_cells_make_none(tmp_path: Path) -> None:
         wait_until(lambda: cluster.status(alone), "it has read its file")
         cluster.write_config(locks={"replicas": 3})  # each side is a quorum of its own cell
         cluster.start(*others)
-        wait_for_words(cluster, f"the cluster file of {alone} puts the cell on other nodes")
+        wait_for_words(cluster, f"the cluster file of {alone} puts the lock service on other nodes")
         for name in cluster.nodes:
             assert_no_session(cluster, name)
 

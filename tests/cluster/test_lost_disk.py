@@ -71,7 +71,7 @@ def test_a_disk_that_is_lost_in_a_healthy_cluster(tmp_path: Path, consensus: str
         assert code == 503
         assert "--refetch" in page
         assert health(cluster, a)[0] == 200
-        for name, event in ((b, "this node takes part in no shard"), (a, "a peer lost its disk")):
+        for name, event in ((b, "this node votes in no shard"), (a, "a peer lost its disk")):
             lines = cluster.nodes[name].log.read_text("utf-8").splitlines()
             (line,) = [each for each in lines if event in each]
             assert "--refetch" in line

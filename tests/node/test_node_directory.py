@@ -73,7 +73,7 @@ class Boot:
         self.directory = directory
         self.refetch = refetch
         self.nodes = nodes
-        #: Of each shard that it takes part in at once: its voters, and its term.
+        #: Of each shard that it votes in at once: its voters, and its term.
         self.shards: dict[int, tuple[set[str], int]] = {}
         self.asks: list[tuple[int, bytes]] = []
 

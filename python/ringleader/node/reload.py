@@ -1,4 +1,4 @@
-"""SIGHUP: a running node takes new certificates, passwords and log level, all or none."""
+"""Applies new certificates, passwords and the log level to a running node: all or none of them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ringleader.runtime.membership import standalone
 from ringleader.runtime.monitor import certificates, logs
 from ringleader.runtime.net.tls import TlsContexts
 
-#: The fields of `ClusterConfig` that need no restart.  `auto` is no setting.
+#: The fields of `ClusterConfig` that change without a restart. `auto` is not a setting.
 _RELOADED: Final = frozenset(
     {
         *("tls", "log_level", "password_file", "password_env", "auto"),
@@ -25,20 +25,24 @@ _RELOADED: Final = frozenset(
 #: The fields that come from the cluster map, if there is no cluster file.
 _MAPPED: Final = ("shards", "replicas", "leaders", "epoch", "moved", "mapped")
 _UNDO: Final = (
-    "restore it: nodes, replicas and shards change by `ringleader cluster add`, `remove`, `set` "
-    "and `split`"
+    "restore the cluster file: change nodes, replicas and shards with `ringleader cluster add`, "
+    "`remove`, `set` and `split`"
 )
 
 
 class Reloader:
-    """Reloads a node that was started from the cluster file `first`, or from its `node.toml`."""
+    """Reloads a node's settings from its cluster file or its `node.toml`, on SIGHUP.
+
+    Args:
+        first: the settings with which the node was started.
+    """
 
     def __init__(self, node: Node, first: ClusterConfig) -> None:
         self._node = node
         self._first = node.loaded = first
 
-    def _copy(self, config: ClusterConfig) -> None:
-        """Keep the settings for `ringleader cluster`, and for a start without the cluster file."""
+    def _save_settings(self, config: ClusterConfig) -> None:
+        """Save the settings for `ringleader cluster`, and for a start without the cluster file."""
         try:
             self._node.agent_host.use_tls(config.tls)
             if not config.is_local:
@@ -46,15 +50,16 @@ class Reloader:
         except OSError as error:
             self._node.logger.warning("cannot save the settings", why=str(error))
 
-    async def follow(self, asked: asyncio.Event) -> None:
-        """Reload whenever asked.  A request during a reload causes one more."""
-        await asyncio.to_thread(self._copy, self._first)
+    async def follow(self, requested: asyncio.Event) -> None:
+        """Reload each time that the event is set. A request during a reload causes one more."""
+        await asyncio.to_thread(self._save_settings, self._first)
         while True:
-            await asked.wait()
-            asked.clear()
+            await requested.wait()
+            requested.clear()
             await self._reload()
 
     async def _reload(self) -> None:
+        """Read the settings again, apply what needs no restart, and log what does need one."""
         node, logger = self._node, self._node.logger
         try:
             config, contexts, certificate = await asyncio.to_thread(self._read)
@@ -68,8 +73,8 @@ class Reloader:
         node.locks.set_passwords(config)
         node.peers.auth.credentials.set_passwords(config.password, config.second_password)
         logs.set_level(config.log_level)
-        for words in certificate.advice:
-            logger.warning("advice on the cluster file", advice=words)
+        for advice in certificate.advice:
+            logger.warning("advice on the cluster file", advice=advice)
         node.agent_host.warn_of_ignored_settings(config)
         others = _other_changes(self._first, config)
         if node.config.epoch:
@@ -78,19 +83,22 @@ class Reloader:
                 logger.warning("this node would not start with the cluster file", advice=_UNDO)
         if others:
             logger.warning("these changes need a restart", settings=", ".join(others))
-        await asyncio.to_thread(self._copy, config)
+        await asyncio.to_thread(self._save_settings, config)
         count = bool(config.password) + bool(config.second_password)
         logger.info("reloaded", passwords=count, cert=config.tls.cert, log_level=config.log_level)
 
     def _read(self) -> tuple[ClusterConfig, TlsContexts, certificates.CertificateProblems]:
-        """All that can fail or take long.  It changes nothing."""
+        """Read and check the settings and certificates, without changing anything.
+
+        This is everything in a reload that can fail or take long, so it runs in a thread.
+        """
         first = self._first
         config = (
             standalone.load(self._node.directory)[0] if first.is_local else load_config(first.path)
         )
         config.node(self._node.name)
         config.identity()  # takes long for many shards, and is kept
-        # Ports and open connections were set up for one or the other.
+        # The ports and open connections were set up with or without each of these.
         for what, before, now in (
             ("the password", bool(first.password), bool(config.password)),
             ("tls.clients", first.tls.clients, config.tls.clients),
@@ -107,6 +115,7 @@ class Reloader:
 
 
 def _other_changes(old: ClusterConfig, new: ClusterConfig) -> list[str]:
+    """Return the names of the settings that differ, but take effect only after a restart."""
     if old.locks and new.locks:
         new = replace(new, locks=replace(new.locks, super_file=old.locks.super_file))
     if old.is_local:

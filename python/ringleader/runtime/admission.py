@@ -176,10 +176,10 @@ class Admission:
         if self.disks.state == disks.MEMBER:
             return None
         if self.disks.state == disks.NEW and not self._shares_a_group:
-            return "its directory is new, and it listens for nodes of an earlier cluster"
+            return "its directory is new, so it waits briefly for nodes of an earlier cluster"
         why = self.disks.explain(self._vote_blockers(), self.remedy())
         if self._is_paused:
-            return f"{why}; that waits for `ringleader cluster resume`"
+            return f"{why}; run `ringleader cluster resume`, because moves are paused"
         fetched = [self._registry.spec(number) for number in self.refetch.shards]
         lacking = rejoin.groups_without_quorum(self.name, fetched, self._peers.has_data)
         return f"{why}; {rejoin.describe(lacking)}" if lacking else why
@@ -255,7 +255,7 @@ class Admission:
             self._peers.announce()
         is_certain = self.disks.state == disks.LOST or time.time() > self.started_s + QUIET_WAIT_S
         if self.disks.state in (disks.NEW, disks.LOST) and is_certain:
-            self.log_once("this node takes part in no shard", self.name, str(self.waiting))
+            self.log_once("this node votes in no shard", self.name, str(self.waiting))
             self._registry.router.error_suffix = (
                 f"; {self.name} itself takes part in no shard: see its status"
             )
@@ -267,7 +267,7 @@ class Admission:
             self.log_once(
                 "a peer lost its disk",
                 peer,
-                "its votes do not count: mount its old disk, or start it with --refetch",
+                "mount its old disk, or start it with --refetch: until then its votes do not count",
             )
 
     def _may_be_admitted(self) -> bool:
@@ -328,9 +328,9 @@ class Admission:
         """
         if (group := self.unreplicated_group()) is not None:
             raise SettingError(
-                f"{self.name} cannot fetch {group}: it has no other replicas; restore the "
-                "cluster from a backup. If it has got some since the cluster file was written, "
-                "use `ringleader cluster replace`"
+                f"{self.name} cannot fetch {group}, which has no other replicas: restore the "
+                "cluster from a backup. If replicas were added after the cluster file was written, "
+                "use `ringleader cluster replace` instead"
             )
         numbers = [number for number in self.specs if self.services.is_bootstrapped(number)]
         self.refetch.begin(numbers + [MAP_GROUP] * (self.level.active >= level.MAPPED))

@@ -182,7 +182,7 @@ class AgentHost:
         """Log a warning for each setting of a cluster file that the cluster map overrides."""
         for advice in ignored_settings(written, self.agent.map) if self.agent.map else ():
             self._admission.logger.warning(
-                "the cluster map overrules the cluster file", advice=advice
+                "the cluster map overrides the cluster file", advice=advice
             )
 
     @property
@@ -326,7 +326,7 @@ class AgentHost:
         """Log it once if the coordinator refuses to record this node's settings."""
         if reply.outcome == "refused":
             self._admission.log_once(
-                "the cluster map refuses this node's settings", self.name, reply.reason
+                "the coordinator refuses this node's settings", self.name, reply.reason
             )
 
     def _follow_refetch(self, map: ClusterMap) -> None:

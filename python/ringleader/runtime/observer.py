@@ -91,7 +91,7 @@ class NodeObserver:
         if was != self._disk_state == disks.MEMBER:
             why = "the refetch is complete" if was == disks.REFETCHING else "it lost no data"
             why = "no other replica has its data" if was == disks.LOST else why
-            self.logger.info("this node takes part in all its shards", why=why)
+            self.logger.info("this node votes in all its shards", why=why)
         if self._is_full != self.router.is_full:
             self._is_full = self.router.is_full
             if self._is_full:

@@ -155,7 +155,7 @@ class RefetchWaiter:
         if full:
             why += f"; disk full or failed: {', '.join(sorted(full))}"
         if self._has_begun:
-            return f"{why}. An earlier --refetch is unfinished: a start without it continues that"
+            return f"{why}. To continue the unfinished earlier refetch, start without --refetch"
         return (
             f"--refetch has changed nothing yet: {why}. To go back, start it on its old "
             "directory without --refetch"
@@ -163,7 +163,7 @@ class RefetchWaiter:
 
     def status(self) -> LocalNodeStatus:
         """Return the status of the waiting node, which is not ready and has no shards."""
-        own, waiting = self.own, self.waiting or "it begins to fetch its shards"
+        own, waiting = self.own, self.waiting or "it is about to fetch its shards"
         reserved = self._services.reserved_group
         status = reserved.waiting_status(own) if reserved else LocalNodeStatus()
         return status | LocalNodeStatus(
@@ -213,7 +213,7 @@ async def wait(
         logged, quiet_until_s = "", time.monotonic() + QUIET_WAIT_S
         while not stop.is_set() and (why := waiter.waiting):
             if why != logged and time.monotonic() > quiet_until_s:
-                logger.warning("this node takes part in no shard", who=name, why=why)
+                logger.warning("this node votes in no shard", who=name, why=why)
                 logged = why
             await asyncio.sleep(rejoin.PERIOD_S)
     if not stop.is_set() and (restore_id := waiter.peers.restored):

@@ -107,7 +107,7 @@ class Runner:
         while (is_clean := await self._run_once(certificate.end_s, stop)) is None:
             if stop.is_set():
                 return True
-            logger.info("this node's address was set while it was down: it starts again there")
+            logger.info("this node restarts at the address that was set while it was down")
             self.refetch = False  # a refetch that has begun continues without the option
         return is_clean
 
@@ -192,7 +192,7 @@ async def _start(runtime: Runtime) -> bool:
 async def _stop_when_removed(runtime: Runtime, stop: asyncio.Event) -> None:
     """Set `stop` once the node has saved a cluster map that no longer contains it."""
     await runtime.agent_host.removed.wait()
-    runtime.logger.warning("this node was removed from the cluster: its machine may go")
+    runtime.logger.warning("this node was removed from the cluster: its machine can be shut down")
     stop.set()
 
 

@@ -547,7 +547,7 @@ class Runtime:
         to = level.bootstrap_level(self.level, self.peers.abouts())
         if to > self.level.active:
             for why in self.raise_level(to):
-                self.logger.warning("the level cannot rise", to=to, why=why)
+                self.logger.warning("the feature level cannot be raised", to=to, why=why)
 
     def raise_level(self, to: int) -> list[str]:
         """Raise the feature level of the whole cluster. Return the obstacles, or [] on success.
@@ -561,7 +561,7 @@ class Runtime:
         try:
             self.peers.raise_level(to)
         except (OSError, RingleaderError) as error:
-            return [f"{self.name} cannot record it: {error}"]
+            return [f"{self.name} cannot record the new level: {error}"]
         return []
 
     def _adapt_to_round_trips(self) -> None:

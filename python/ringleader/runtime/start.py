@@ -1,4 +1,4 @@
-"""What a node says when its start is slow, or a port is not available."""
+"""Reports the progress of a node's slow start, and explains a port that is not available."""
 
 from __future__ import annotations
 
@@ -11,23 +11,23 @@ from contextlib import contextmanager
 from ringleader.runtime.config.cluster import NodeConfig
 from ringleader.runtime.monitor.logs import Logger
 
-#: A start says what it does after this time, and then as often.
+#: The seconds before a slow start first logs its step, and between two such lines.
 PROGRESS_PERIOD_S = 2.0
 
 
 @contextmanager
 def progress(logger: Logger, first: str) -> Iterator[Callable[[str], None]]:
-    """Log the current step from time to time.  Yields the function that names the next one.
+    """Log the current step of a start periodically. Yield the function that names the next step.
 
-    A thread does it, because a start blocks the event loop.
+    A thread does the logging, because loading the data blocks the event loop.
     """
     steps, done, began_s = [first], threading.Event(), time.monotonic()
 
-    def tell() -> None:
+    def report() -> None:
         while not done.wait(PROGRESS_PERIOD_S):
             logger.info("starting", step=steps[-1], seconds=round(time.monotonic() - began_s))
 
-    thread = threading.Thread(target=tell, name="progress", daemon=True)
+    thread = threading.Thread(target=report, name="progress", daemon=True)
     thread.start()
     try:
         yield steps.append
@@ -37,10 +37,11 @@ def progress(logger: Logger, first: str) -> Iterator[Callable[[str], None]]:
 
 
 async def listen(own: NodeConfig, key: str, opening: Awaitable[None]) -> None:
-    """Wait until the port of this key is open.
+    """Await `opening`, which opens the port that the setting `key` of this node names.
 
     Raises:
-        OSError: of the same kind, which decides the exit code, but with the keys to look at.
+        OSError: the port is not available. The error keeps its kind, which decides the exit code,
+            and its text names the settings to check.
     """
     try:
         await opening
@@ -48,5 +49,5 @@ async def listen(own: NodeConfig, key: str, opening: Awaitable[None]) -> None:
         number = error.errno or 0
         why = os.strerror(number).lower() if number > 0 else error.strerror or str(error)
         keys = f"{'bind' if own.bind else 'host'} = {own.listen!r}, {key} = {getattr(own, key)}"
-        words = f"{own.name} cannot listen where the cluster file or map says ({keys}): {why}"
-        raise type(error)(error.errno, words) from error
+        text = f"{own.name} cannot listen where the cluster file or map says ({keys}): {why}"
+        raise type(error)(error.errno, text) from error

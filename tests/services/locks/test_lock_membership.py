@@ -1,4 +1,4 @@
-"""The `[locks]` table, and when a node takes part in the cell that it names."""
+"""The `[locks]` table, and when a node votes in the cell that it names."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ def test_ports_collide_only_with_the_table() -> None:
         parse_config(table(nodes=nodes, locks={}))
 
 
-# --- the charter of node a ----------------------------------------------------------------------
+# --- the record of node a -----------------------------------------------------------------------
 
 
 @pytest.fixture
@@ -117,7 +117,7 @@ def test_all_nodes_have_to_agree(directory: Path) -> None:
     assert lock_membership.obstacles(2, {"b": same, "c": None, "d": About(), "e": other}) == [
         "c is not connected",
         "the cluster file of d has no [locks]",
-        "the cluster file of e puts the cell on other nodes",
+        "the cluster file of e puts the lock service on other nodes",
     ]
     assert "upgrade --finish" in lock_membership.obstacles(1, {"b": same, "c": same})[0]
     assert lock_membership.obstacles(2, {"b": same, "c": same}) == []

@@ -81,6 +81,7 @@ class StoreService(Service):
         return self._split_logs[group]
 
     def _new_store(self) -> Store:
+        """Return an empty store that follows the node's feature level and its time for a turn."""
         level, reply_bytes_max = self.level, self.runtime.config.limits.client_output_bytes_max
         return Store(lambda: level.active, reply_bytes_max, self.runtime.pacer.has_time)
 
@@ -131,11 +132,11 @@ class StoreService(Service):
         await listen(own, "second_port", self.server.listen_on_second_port(own.second_port))
 
     async def drain(self) -> None:
-        """Stop accepting Redis clients and commands, and let pending commands finish."""
+        """Stop accepting Redis clients, answer their commands, and close their connections."""
         await self.server.drain()
 
     async def stop(self) -> None:
-        """Close the connections of all Redis clients."""
+        """Close the connections of the Redis clients that are left after `drain`."""
         await self.server.stop()
 
     def after_turn(self) -> None:
@@ -143,7 +144,7 @@ class StoreService(Service):
         self.server.flush()
 
     def poll(self) -> None:
-        """Update the redirects of cluster clients, and free the memory of deleted keys."""
+        """Expire old redirects of cluster clients, and free the memory of deleted keys."""
         self.server.state.redirects.poll()
         self.runtime.router.scheduler.add(sweeping())
 

@@ -1,7 +1,8 @@
-"""The first log of a shard that is split off: one snapshot, of the same state on all its replicas.
+"""Writes the first log of a shard that is split off: one snapshot, the same on all its replicas.
 
-Most of its file is written before the split, while the parent serves.  Until the last layer is in,
-it is a partial file like any other, and counts for nothing.
+Most of the snapshot is written before the split, while the parent shard serves. It is written in
+*layers*, each of which holds the changes since the layer before. Until the last layer is in, the
+file is a partial snapshot like any other, and recovery ignores it.
 """
 
 from __future__ import annotations
@@ -24,15 +25,18 @@ from ringleader.services.store.machine.store import Store
 from ringleader.storage.group_log import GroupLog
 
 _Job = Generator[None, None, StoreCut]
-#: Under heavy writes, layers never get small.
+#: A split goes ahead after this many layers, because under heavy writes they never get small.
 _LAYERS_AWAITED: Final = 8
 
 
 class SplitLog:
-    """After `finish`, make the replica of `store` and `recovered`; `skip_lease_wait` it.
+    """Builds a new shard's first snapshot from the upper half of its parent's keys.
+
+    Once `finish` has called back, start the replica from `store` and `recovered`, and pass its
+    driver to `skip_lease_wait`. If it never calls back, the shard's log must be dropped.
 
     Args:
-        store, storage: empty ones.  Unless `finish` gets done, that log must be dropped.
+        store, storage: the new shard's state machine and log, both empty.
     """
 
     def __init__(self, store: Store, storage: GroupLog, pacer: Pacer, consensus: str) -> None:
@@ -46,7 +50,7 @@ class SplitLog:
         #: The layers that are due, and the one that is being written.
         self._jobs: deque[_Job] = deque()
         self._cut: StoreCut | None = None
-        #: Set while all layers so far are durable.
+        #: The storage's request for the next piece, while all layers so far are durable.
         self._idle: Take | None = None
         self._done: Callable[[], None] | None = None
         self._is_abandoned = False
@@ -54,56 +58,62 @@ class SplitLog:
 
     @property
     def is_ready(self) -> bool:
-        """Whether little is left for the last layer, or more waiting would not help."""
+        """True if the split can go ahead: little is left to write, or waiting would not help."""
         sizes = self._layers.sizes
         is_small = len(sizes) >= 2 and sizes[-1] <= STORE_STEP_BYTES
-        return is_small or len(sizes) >= _LAYERS_AWAITED or self._is_full
+        return is_small or len(sizes) >= _LAYERS_AWAITED or self._is_too_large
 
     @property
-    def _is_full(self) -> bool:
-        """A split that is late must not fill the disk."""
+    def _is_too_large(self) -> bool:
+        """True if later layers outweigh the first, so that a late split could fill the disk."""
         sizes = self._layers.sizes
         return sum(sizes[1:]) > sum(sizes[:1]) + SNAPSHOT_PIECE_BYTES
 
     def follow(self, parent: Store, middle: int) -> None:
-        """Bring the parent's halves and the file up to date, unless that is under way."""
-        if self._idle is None or self._is_full:
+        """Write a layer with the parent's changes from slot `middle` on, unless one is under way."""
+        if self._idle is None or self._is_too_large:
             return
         if parent.prepared_split is None or parent.prepared_split.middle != middle:
             parent.prepared_split = PreparedSplit(middle)
         for _ in range(1 if self._layers.sizes else 2):
-            self._jobs.append(self._following(parent, parent.prepared_split))
-        self._go_on()
+            self._jobs.append(self._catch_up(parent, parent.prepared_split))
+        self._resume()
 
     def finish(
         self, child_state: StoreState, members: Sequence[str], done: Callable[[], None]
     ) -> None:
-        """End the snapshot as one of this state.  `members` are the ids of all replicas."""
+        """Write the last layer, so that the snapshot holds `child_state`, and then call `done`.
+
+        `members` are the member ids of all replicas of the new shard.
+        """
         self.store.adopt(child_state)
         self._snapshot.membership, self._done = Membership(members), done
-        # A local snapshot needs an entry to replace.  A received one would need its checksum first.
+        # A local snapshot needs an entry to replace. A received one would need its checksum first.
         log, ready = Log(), Ready(1)
         log.append(self._snapshot.term, [self.store.encode(0, [])])
         ready.hard_state, ready.block = self.recovered.hard_state, log.block(1, 2)
         self._storage.write(ready, lambda ready: None)
         self._jobs.append(self._layers.next_layer(child_state.data, child_state))
-        self._go_on()
+        self._resume()
 
     def abandon(self) -> None:
-        """Delete the file.  Not after `finish`."""
+        """Give up the snapshot and delete its file. This must not be called after `finish`."""
         self._is_abandoned = True
-        self._go_on()
+        self._resume()
 
-    def _following(self, parent: Store, prepared_split: PreparedSplit) -> _Job:
+    def _catch_up(self, parent: Store, prepared_split: PreparedSplit) -> _Job:
+        """Bring the parent's divided keys up to date in steps, and return the next layer."""
         yield from prepared_split.catch_up(parent)
         return (yield from self._layers.next_layer(prepared_split.upper))
 
-    def _go_on(self) -> None:
+    def _resume(self) -> None:
+        """Answer the storage's waiting request for a piece, now that there is more to do."""
         take, self._idle = self._idle, None
         if take is not None:
             self._pull(take)
 
     def _pull(self, take: Take) -> None:
+        """Give the storage the next pieces: [] ends the file, and None abandons it."""
         if self._is_abandoned:
             take(None)
         elif self._cut is not None:
@@ -116,6 +126,7 @@ class SplitLog:
             self._idle = take
 
     def _step(self, take: Take) -> None:
+        """Run one step of the job that prepares the next layer."""
         try:
             next(self._jobs[0])
         except StopIteration as stop:
@@ -127,6 +138,7 @@ class SplitLog:
         self._pull(take)
 
     def _on_read(self, take: Take, pieces: list[bytes] | Exception) -> None:
+        """Pass the encoded pieces of a layer to the storage, or go on to the next layer."""
         if isinstance(pieces, Exception):
             take(None)
             raise pieces
@@ -137,13 +149,18 @@ class SplitLog:
             self._pull(take)
 
     def _saved(self) -> None:
+        """Open the finished snapshot for the new replica, and call the callback of `finish`."""
         assert self._done is not None
         self._snapshot.source = self.store.saved_as = self._storage.open_snapshot()
         self._done()
 
 
 def skip_lease_wait(driver: Driver) -> None:
-    """After a start, a replica waits for the leases that it has granted.  This one has none."""
+    """Let the replica of a new shard vote at once.
+
+    After a start, a replica waits until the leases that it may have granted have expired. The
+    replica of a new shard has granted none.
+    """
     core: Any = driver.core
     core.deadline += core.config.election_ticks
     driver.tick(core.config.election_ticks)

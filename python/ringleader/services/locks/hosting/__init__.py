@@ -1,2 +1,1 @@
-"""The lock service on a node: `ringleader.services.locks` with a consensus group, peers and
-sockets."""
+"""Hosts the lock service on a node: it gives `services.locks` a replica, peers and sockets."""

@@ -17,7 +17,7 @@ from ringleader.runtime.service import ServiceContext
 from ringleader.services.locks.hosting.membership import LockMembership
 
 #: The status of a node that holds the lock service, while it runs no replica of it.
-NOT_STARTED = "its replica has not begun"
+NOT_STARTED = "its replica has not started"
 
 
 class CellBootstrap:

@@ -1,4 +1,4 @@
-"""A cell on a `Replica`.  No I/O: the node and the simulator both use it."""
+"""Runs the lock service's server on a `Replica`, without I/O, for the node and the simulator."""
 
 from __future__ import annotations
 
@@ -16,33 +16,41 @@ from ringleader.services.locks.throttler import RequestThrottler
 
 
 class CellMachine(CellStateMachine, ReplicaMachine):
-    """The cell's machine as a `ReplicaMachine`.  The shard only carries its writes: the
-    cell reads by itself, and nothing in it expires without a command."""
+    """The lock service's state machine, adapted to a `Replica`.
+
+    The replica only carries its writes. The server reads the machine directly, and nothing in it
+    expires without a command.
+    """
 
     @property
     def now(self) -> int:
+        """The latest time of any applied batch, in ms since 1970."""
         return self.tree.now
 
     @property
     def count(self) -> int:
+        """The number of znodes."""
         return len(self.tree.nodes)
 
     @property
     def size(self) -> int:
+        """The approximate bytes of all znodes."""
         return self.tree.size
 
 
 def ignore(*_: object) -> None:
-    """For all outcomes of the shard.  Results come through the log; what is lost is sent again."""
+    """Discard the outcome of a command: results come through the log, and lost ones are resent."""
 
 
 class CellGroup:
-    """A `services.locks.group.ConsensusGroup`, and the `Cell` on it.
+    """Connects a `Cell`, the ZooKeeper server, to its consensus replica and to the other nodes.
+
+    This is the `ConsensusGroup` that the server proposes to and sends through.
 
     Args:
-        shard: its machine is a `CellMachine`.
+        replica: the consensus replica, whose machine is a `CellMachine`.
         send: sends bytes to another node, which passes them to `receive`.
-        wake: asks for a turn.
+        wake: schedules a turn.
     """
 
     resolve = staticmethod(ignore)
@@ -66,15 +74,18 @@ class CellGroup:
         self.cell = Cell(settings, replica.machine, self)
 
     def leadership(self) -> tuple[str | None, int]:
+        """Return the name of the leader's node, or None if it is unknown, and the current term."""
         leader = self.replica.leader
         return None if leader is None else str(leader), self.replica.term
 
     def propose(self, commands: Sequence[Any]) -> None:
+        """Queue commands for the log behind the request throttler, or drop them on a follower."""
         if self.replica.leads:
             self._throttler.release(self.replica.settled)
             self._throttler.add(commands)
 
     def admit(self) -> None:
+        """Propose the throttled commands for which there is room now. A follower drops them all."""
         if self._throttler.waiting:
             if self.replica.leads:
                 self._throttler.release(self.replica.settled)
@@ -82,9 +93,14 @@ class CellGroup:
                 self._throttler.clear()
 
     def _enqueue(self, command: Any) -> int:
+        """Queue a command in the replica. Return its sequence number, or 0 if the queue is full."""
         return self.replica.enqueue(command, self)
 
     def send(self, node: str, message: c.Message) -> None:
+        """Send a message to the server on a node, which may be this one.
+
+        Forwarded commands that exceed the size of one batch are sent one by one.
+        """
         if node == self.name:
             self.cell.receive(node, message)
             return
@@ -96,10 +112,10 @@ class CellGroup:
             self._send(node, data)
 
     def receive(self, node: str, data: bytes | memoryview) -> None:
-        """Bytes from another replica.
+        """Decode a message from the server on another node, and handle it.
 
         Raises:
-            FormatError: they are no message.
+            FormatError: the data is not a valid message.
         """
         self.cell.receive(node, c.decode(c.MESSAGE, data))
         self.wake()

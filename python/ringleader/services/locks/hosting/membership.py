@@ -1,12 +1,12 @@
-"""Which nodes hold the lock service's cell.  Two sets of nodes would be two cells.
+"""Records which nodes hold the lock service, because two sets of nodes would be two services.
 
-Each node shows in its HELLO the set that its cluster file names.  The cell is *founded* on a node
-when all nodes of the cluster show the same set, or a peer has founded it with this set.  The node
-records that before it takes part, and from then on refuses to start with any other set.  A second
-cell would need that node to agree, so there is none.
+Each node shows in its HELLO the set that its cluster file names. The lock service's group, the
+*cell*, is bootstrapped on a node when all nodes of the cluster show the same set, or when a peer
+has bootstrapped it with this set. The node records that before it votes, and from then on refuses
+to start with any other set. A second cell would need that node to agree, so there is none.
 
 After --refetch, a node without this record may still have voted in the cell, with the directory
-that it lost.  So it has to fetch the cell, unless it has since seen every peer without one.
+that it lost. So it must fetch the cell, unless it has since seen every peer without one.
 """
 
 from __future__ import annotations
@@ -21,22 +21,25 @@ from ringleader.runtime.config.tables import listed
 from ringleader.runtime.datadir import identity, level
 from ringleader.runtime.datadir.about import About
 
-#: The incarnation (`Refetch`) before which this node certainly never voted in a cell; -1: none.
+#: The key of the refetch incarnation before which this node never voted in a cell; -1 if unknown.
 _FRESH = "cell_fresh"
 
 
 class LockMembership:
-    """One node's record of the cell.
+    """One node's durable record of the lock service's nodes, and of whether it is bootstrapped.
 
     Args:
-        replicas: the cell's nodes by the cluster file; none without a `[locks]` table.
+        replicas: the nodes by the cluster file; empty without a `[locks]` table.
+
+    Attributes:
+        id: a digest of `replicas` as given, which the node shows in its HELLO.
 
     Raises:
-        IdentityError: the cell was founded with other nodes.
+        IdentityError: the lock service was bootstrapped on other nodes.
     """
 
     def __init__(self, directory: Path, replicas: Iterable[str]) -> None:
-        #: `Refetch.incarnation`.  The node sets it.
+        #: The number of refetches of this node (`Refetch.incarnation`). The caller sets it.
         self.incarnation = 0
         self.directory = directory
         self.replicas = sorted(replicas)
@@ -49,7 +52,7 @@ class LockMembership:
         self.is_bootstrapped = recorded is not None
         if recorded not in (None, self.replicas):
             now = f"puts it on {listed(self.replicas)}" if self.replicas else "has no [locks]"
-            how = ".  `ringleader cluster set lock-replicas` changes its size"
+            how = ". `ringleader cluster set lock-replicas` changes its size"
             raise IdentityError(
                 f"{directory}: the lock service is on {listed(recorded)}, but the cluster file "
                 f"{now}: restore the cluster file{how if identity.MAPPED in fields else ''}"
@@ -57,18 +60,28 @@ class LockMembership:
 
     @classmethod
     def of(cls, config: ClusterConfig, directory: Path) -> LockMembership:
-        """For the settings as they were given.  Only a cluster file can contradict the record."""
+        """Read a node's record, and check it against the cluster file if the node has one.
+
+        `config` holds the settings as they were given, without the cluster map.
+        """
         if config.is_local:
             return cls(directory, identity.read(directory).get(identity.CELL, ()))
         return cls(directory, config.cell.replicas if config.cell else ())
 
     @property
     def may_have_voted(self) -> bool:
-        """Before the cell is founded here: whether a lost directory may have been part of it."""
+        """True if a lost directory of this node may have voted in the lock service's group.
+
+        This is meaningful only until the node has recorded the bootstrap.
+        """
         return self._fresh != self.incarnation
 
     def observe_peers(self, peers: Mapping[str, About | None]) -> None:
-        """Record what the peers prove about this node's past.  Raises as `found`."""
+        """Record what the peers' HELLOs prove about this node's earlier votes in the lock service.
+
+        Raises:
+            IdentityError, OSError: the record cannot be written.
+        """
         if self.is_bootstrapped:
             return
         self._seen_without |= {name for name, each in peers.items() if each and not each.has_cell}
@@ -81,35 +94,35 @@ class LockMembership:
             identity.update(self.directory, {_FRESH: fresh})
             self._fresh = fresh
 
-    def obstacles(self, in_force: int, peers: Mapping[str, About | None]) -> list[str]:
-        """The reasons why the cell cannot be founded yet; [] if it can."""
-        founders = {
+    def obstacles(self, active_level: int, peers: Mapping[str, About | None]) -> list[str]:
+        """Return the reasons why the lock service cannot be bootstrapped yet, or [] if it can."""
+        bootstrapped = {
             n for n, each in peers.items() if each and each.has_cell and each.cell == self.id
         }
         if self.may_have_voted:
-            # The cell may be brand new.  If a majority chose to fetch it, nobody could serve them.
-            founders -= self._seen_without
-            if founders and len(self.replicas) == 1 and self.replicas[0] not in peers:
+            # The cell may be brand new. If a majority chose to fetch it, nobody could serve them.
+            bootstrapped -= self._seen_without
+            if bootstrapped and len(self.replicas) == 1 and self.replicas[0] not in peers:
                 return ["its only replica lost its data: restore the cluster from a backup"]
-        if founders:
+        if bootstrapped:
             return []
-        found = []
+        reasons = []
         for name, about in peers.items():
             if about is None:
-                found.append(f"{name} is not connected")
+                reasons.append(f"{name} is not connected")
             elif not about.cell:
-                found.append(f"the cluster file of {name} has no [locks]")
+                reasons.append(f"the cluster file of {name} has no [locks]")
             elif about.cell != self.id:
-                found.append(f"the cluster file of {name} puts the cell on other nodes")
-        if not found and in_force == level.FIRST:
-            found.append("the cluster is at level 1: run `ringleader cluster upgrade --finish`")
-        return found
+                reasons.append(f"the cluster file of {name} puts the lock service on other nodes")
+        if not reasons and active_level == level.FIRST:
+            reasons.append("the cluster is at level 1: run `ringleader cluster upgrade --finish`")
+        return reasons
 
     def bootstrap(self) -> None:
-        """Record the cell durably.
+        """Record durably that the lock service is bootstrapped on the nodes in `replicas`.
 
         Raises:
-            IdentityError, OSError: that failed; nothing has changed.
+            IdentityError, OSError: the record cannot be written, and nothing has changed.
         """
         identity.update(self.directory, {identity.CELL: self.replicas, _FRESH: None})
         self.is_bootstrapped = True

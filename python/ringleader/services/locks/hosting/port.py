@@ -1,4 +1,4 @@
-"""The sockets of ZooKeeper clients."""
+"""Accepts the sockets of ZooKeeper clients, and connects them to the lock service's server."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _SPECIAL = re.compile(r'[,+"\\<>;=]|^[ #]| $')
 
 
 def subject_of(certificate: Any) -> str:
-    """The subject of a certificate from `SSLObject.getpeercert`, as in RFC 2253."""
+    """Return the subject of a certificate from `SSLObject.getpeercert`, in RFC 2253's format."""
 
     def attribute(key: str, value: str) -> str:
         return _SHORT_NAMES.get(key, key) + "=" + _SPECIAL.sub(r"\\\g<0>", value)
@@ -39,9 +39,11 @@ def subject_of(certificate: Any) -> str:
 
 
 class LockListener:
-    """Listens, and hands connections to `cell`.  While that is None, it closes them.
+    """Listens for ZooKeeper clients, and hands their connections to the server in `cell`.
 
-    `refused` counts the connections that never reached the cell, by reason.
+    Attributes:
+        cell: the server. While it is None, new connections are closed at once.
+        refused: the number of connections that never reached the server, by reason.
     """
 
     def __init__(self, config: ClusterConfig, clients_max: int) -> None:
@@ -53,10 +55,11 @@ class LockListener:
 
     @property
     def is_open(self) -> bool:
+        """True while the port is open."""
         return self._listener is not None
 
     async def start(self, host: str, port: int, context: ssl.SSLContext | None) -> None:
-        """Listen.
+        """Open the port, with TLS if a context is given.
 
         Raises:
             OSError: the address is not available.
@@ -76,7 +79,7 @@ class LockListener:
             self._listener = listener
 
     def stop(self, reason: str = "node stops") -> None:
-        """Close everything.  Clients go on at other nodes, with their sessions."""
+        """Close the port and all connections. Clients continue their sessions on other nodes."""
         if self._listener is not None:
             self._listener.close()
         if self.cell is not None:
@@ -84,6 +87,10 @@ class LockListener:
         self.cell = self._listener = None
 
     def accept(self, transport: asyncio.Transport) -> ClientConnection | None:
+        """Hand a new connection to the server, or close it and return None if it is refused.
+
+        The client's IP address, and its certificate's subject if any, are its identities for ACLs.
+        """
         config, cell, about = self.config, self.cell, transport.get_extra_info
         is_protected = config.protected_mode and not config.password
         if cell is None:
@@ -104,12 +111,12 @@ class LockListener:
         return None
 
     def bound_memory(self) -> None:
-        """Above `limits.clients_bytes_max`, close the connections that hold most."""
+        """Close the connections that hold most memory, until all fit into `clients_bytes_max`."""
         if self.cell is None:
             return
         connections, watches = self.cell.shared.connections, self.cell.watches
         held_bytes = watches.memory_bytes + sum(each.buffered_bytes for each in connections)
-        held_bytes -= sum(map(watches.held_bytes, watches.closed_watchers))  # is about to be freed
+        held_bytes -= sum(map(watches.held_bytes, watches.closed_watchers))  # about to be freed
         excess = held_bytes - self.config.limits.clients_bytes_max
         sizes = {
             each: each.buffered_bytes + watches.held_bytes(each)
@@ -124,6 +131,8 @@ class LockListener:
 
 
 class _Connection(asyncio.Protocol):
+    """Passes the events of one client's socket to its `ClientConnection`, if it was accepted."""
+
     __slots__ = ("connection", "port")
 
     def __init__(self, port: LockListener) -> None:
@@ -131,22 +140,27 @@ class _Connection(asyncio.Protocol):
         self.connection: ClientConnection | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Offer the new connection to the listener, which may refuse it."""
         self.connection = self.port.accept(cast("asyncio.Transport", transport))
 
     def data_received(self, data: bytes) -> None:
+        """Pass the client's bytes to its connection."""
         if self.connection is not None:
             self.connection.feed(data)
 
     def eof_received(self) -> None:
+        """Answer what the client has sent, before its socket is closed."""
         # `echo ruok | nc` closes its side at once, and still wants the answer.
         if self.connection is not None:
             self.connection.turn(0.0)
             self.connection.flush()
 
     def resume_writing(self) -> None:
+        """Continue serving the client, now that it reads its replies again."""
         if self.connection is not None:
             self.connection.wake()
 
     def connection_lost(self, error: Exception | None) -> None:
+        """Close the client's connection. Its session lives on until it expires."""
         if self.connection is not None:
             self.connection.close()

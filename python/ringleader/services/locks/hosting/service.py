@@ -141,7 +141,7 @@ class LockService(Service):
         except OSError as error:  # `poll` tries again
             why = f"cannot listen at locks_port {self._own.locks_port}: {error.strerror}"
             if why != self._listen_error:
-                self.logger.error("the lock service takes no clients here", why=why)
+                self.logger.error("the lock service accepts no clients on this node", why=why)
             self._listen_error = why
         self._opening = None
         if self.cell is None or not self._is_started:
@@ -246,7 +246,7 @@ class LockService(Service):
     def poll(self) -> None:
         """Bound the log and the clients' memory, retry the port, and log waits and refusals."""
         if (obstacle := self._bootstrap.waiting) and obstacle != self._logged_obstacle:
-            self.logger.warning("the lock service cannot begin yet", why=obstacle)
+            self.logger.warning("the lock service cannot be bootstrapped yet", why=obstacle)
         self._logged_obstacle = obstacle
         if self.replica is None or self.cell is None:
             return
