@@ -1,13 +1,15 @@
-"""A node's part in changing the cluster.  It has no clock, sockets or files of its own.
+"""Runs one node's share of cluster membership. `AgentEnvironment` provides clock, network and disk.
 
-follow        keeps the newest map
-replicas      begins and drops this node's replicas
-member        acts for the groups that this node leads
-split         splits shards
-inspector     reads the state of this node's replicas
-census        keeps what the nodes report
-coordinator   runs while this node leads the map group
-desk          takes operators' requests
+The agent connects these parts:
+
+    gossip: keeps the newest cluster map
+    replicas: starts and deletes this node's replicas
+    executor: acts for the groups that this node leads
+    splitter: splits shards
+    inspector: reads the health of this node's replicas
+    liveness: keeps the reports of all nodes
+    coordinator: runs while this node leads the map group
+    admin_relay: accepts admin requests
 """
 
 from __future__ import annotations
@@ -45,27 +47,30 @@ from ringleader.runtime.monitor.state import NodeState, ReplicaStates
 #: Seconds between two calls of `Agent.tick`.
 PERIOD_S: Final = 0.1
 REPORT_PERIOD_S: Final = 1.0
-#: A node is down after so many reports are missing.
+#: A node counts as down after this many report periods without a report.
 REPORTS_MISSED: Final = 4
 
 
 class Agent:
-    """See the module's docstring.
+    """Runs cluster membership on one node: follows the cluster map, moves replicas, and reports.
+
+    While the node leads the map group, its agent is also the coordinator of the cluster.
 
     Args:
-        kept: what `host.save` got last.
-        boot: a random number below 2**63, new at each start.
-        election_s: the groups' election timeout.
-        version: of this release, for the status.
-        node_state: returns the state of the node, to which the agent adds that of its replicas.
-        make_splitter: makes the object that splits this node's shards. Without one, requests to
-            split are refused.
+        saved: the state that was last passed to `host.save`.
+        boot: a random number below 2**63 that identifies this run of the process.
+        election_s: the election timeout of the groups.
+        version: the version of this release, for the status.
+        setup: the address and the command timeout with which this node was started.
+        node_state: returns the health of the node, to which the agent adds that of its replicas.
+        make_splitter: creates the object that splits the shards of this node. Without such an
+            object, requests to split are refused.
     """
 
     def __init__(
         self,
         host: AgentEnvironment,
-        kept: AgentState,
+        saved: AgentState,
         *,
         boot: int,
         election_s: float,
@@ -75,8 +80,8 @@ class Agent:
         make_splitter: MakeSplitter = lambda *_: None,
     ) -> None:
         self.host = host
-        self.gossip = MapGossip(kept.map, self._send, self._use)
-        self.replicas = LocalReplicas(host, kept, boot, self._send, self._note_news)
+        self.gossip = MapGossip(saved.map, self._send, self._use)
+        self.replicas = LocalReplicas(host, saved, boot, self._send, self._note_change)
         self.executor = MoveExecutor(host, self.replicas.drivers, self._send, election_s)
         self.liveness = NodeLiveness(host, REPORTS_MISSED * REPORT_PERIOD_S)
         self.splitter = make_splitter(self.replicas, self.liveness.up, self._report)
@@ -87,52 +92,65 @@ class Agent:
         self._setup = setup
         self._node_state = node_state
         self._inspector = Inspector(host.name)
-        self._draft: ClusterMap | None = None
+        self._initial_map: ClusterMap | None = None
         self._sequence = 0
-        self._has_news = True
+        self._has_changed = True
         self._report_due_s = 0.0
-        #: Messages to this node itself.  They wait, so that no part is entered twice.
+        #: Messages from this node to itself. They are queued so that no part is re-entered.
         self._inbox: deque[messages.Message] = deque()
 
     @property
     def map(self) -> ClusterMap | None:
-        """The newest map that this node knows."""
+        """Return the newest cluster map that this node knows, or None if it has none yet."""
         return self.gossip.map
 
     def start(self) -> None:
-        """Use what was kept."""
+        """Apply the saved cluster map, and start the replicas that are on this node's disk."""
         if self.map:
             self._use(self.map)
         self.replicas.start()
 
-    def bootstrap(self, draft: ClusterMap) -> None:
-        """Offer the first map.  That of the map group's first leader counts."""
-        self._draft = draft
+    def bootstrap(self, initial_map: ClusterMap) -> None:
+        """Set the map that this node proposes as the cluster's first, should it become coordinator.
+
+        The proposal of the map group's first leader wins.
+        """
+        self._initial_map = initial_map
 
     def adopt(self, map: ClusterMap) -> None:
-        """Use a committed map, if it is newer.  Raises FormatError if it is another cluster's."""
+        """Switch to a committed cluster map if it is newer than this node's.
+
+        Raises:
+            FormatError: the map belongs to another cluster.
+        """
         self.gossip.adopt(map)
 
     def tick(self) -> None:
-        """Do what is due."""
+        """Do the periodic work: follow the map group, advance splits, report, and coordinate.
+
+        Call this every `PERIOD_S`.
+        """
         self._follow_map_group()
         if self.splitter:
             self.splitter.tick()
-        if self._has_news or self.host.now_s() >= self._report_due_s:
+        if self._has_changed or self.host.now_s() >= self._report_due_s:
             self._report()
         if self.coordinator:
-            self.coordinator.tick(self._draft)
+            self.coordinator.tick(self._initial_map)
         self.work()
 
     @property
     def has_work(self) -> bool:
-        """Whether a plan or a status waits for `work`."""
+        """Return whether a plan or a status is being computed, so that `work` should be called."""
         return self.admin_relay.has_work or bool(
             self.coordinator and self.coordinator.editor.has_work
         )
 
     def work(self) -> None:
-        """Go on with long work for a few ms.  Each tick does that too, so calls only save time."""
+        """Continue computing plans and statuses for a few milliseconds.
+
+        Each tick does this too, so further calls only make the work finish sooner.
+        """
         self.admin_relay.run()
         self._read_inbox()
         if self.coordinator:
@@ -140,40 +158,52 @@ class Agent:
             self._read_inbox()
 
     def receive(self, node: str, data: bytes) -> None:
-        """Handle what another agent has sent.  Raises FormatError if it is no message."""
+        """Handle a message from another node's agent. Raise FormatError if it is malformed."""
         self._handle(node, messages.decode(data))
         self._read_inbox()
 
     def admin(self, request: bytes, respond: Callable[[bytes], None]) -> None:
-        """Answer an encoded `AdminEnvelope` later, with an encoded `AdminReply` or `Status`."""
+        """Submit an encoded admin request (`AdminEnvelope`) to the cluster's coordinator.
+
+        `respond` is called later with an encoded `AdminReply` or `report.ClusterStatus`.
+        """
         self.admin_relay.submit(request, respond)
 
     def submit(self, request: AdminRequest, done: Callable[[AdminReply], None]) -> None:
-        """Like `admin`, for a wish of the node itself."""
+        """Submit an admin request of this node to the coordinator, and pass the reply to `done`."""
         data = msgspec.msgpack.encode(AdminEnvelope(request))
         self.admin(data, lambda reply: done(msgspec.msgpack.decode(reply, type=AdminReply)))
 
     def status(self) -> report.ClusterStatus:
-        """What this node knows by itself, in one step.  `admin` asks the coordinator."""
+        """Return the cluster's status as this node sees it, without asking the coordinator.
+
+        The status is computed at once, not in steps.
+        """
         own = (self.coordinator.progress, self.coordinator.postponed) if self.coordinator else ()
         return goal.finish(report.status(self.map, self.liveness, *own))
 
     def replica_states(self, drivers: Mapping[int, Driver]) -> ReplicaStates:
-        """Return the state of the node's replicas.  Before there is a map, they are not the
-        agent's, so the caller names them."""
+        """Return the health of the given replicas of this node, and which replicas are missing.
+
+        The caller passes the drivers because the agent does not own them before the cluster has a
+        map.
+        """
         return self._inspector.look(drivers, self.map, self.replicas.lost(), self.host.now_s())
 
     def _send(self, node: str, message: messages.Message) -> None:
+        """Send a message to a node's agent, which may be this one."""
         if node == self.host.name:
             self._inbox.append(message)
         else:
             self.host.send(node, messages.encode(message))
 
     def _read_inbox(self) -> None:
+        """Handle the messages that this agent has sent to itself."""
         while self._inbox:
             self._handle(self.host.name, self._inbox.popleft())
 
     def _handle(self, node: str, message: messages.Message) -> None:
+        """Dispatch a message to the part of the agent that is responsible for it."""
         match message:
             case messages.NodeReport():
                 self.liveness.record(node, message)
@@ -190,7 +220,8 @@ class Agent:
             case messages.RemovalQuery():
                 self.executor.confirm_removal(node, message)
             case messages.ReplicaLost() if message.group == MAP_GROUP:
-                # No coordinator can vouch for it.  But two voters give no node up without both.
+                # Without this replica, there may be no coordinator to approve the write-off. None
+                # is needed, because two voters cannot declare a node lost unless both agree.
                 self.executor.write_off(MAP_GROUP, ReplicaDescriptor(node, message.replica_id))
             case messages.ReplicaLost() if self.coordinator:
                 self.coordinator.approve_write_off(
@@ -212,12 +243,13 @@ class Agent:
                 self.admin_relay.on_answer(message)
 
     def _follow_map_group(self) -> None:
+        """Adopt the map that the local replica has applied, and start or stop coordinating."""
         driver: Any = self.replicas.drivers.get(MAP_GROUP)
         if driver is not None:
             self.adopt(map_of(driver))
         term = driver.core.term if driver is not None and leads(driver) else 0
         if term != (self.coordinator.term if self.coordinator else 0):
-            self._note_news()
+            self._note_change()
             self.coordinator = None
             if term:
                 self.coordinator = Coordinator(
@@ -230,11 +262,11 @@ class Agent:
                 )
 
     def _publish(self, map: ClusterMap) -> None:
-        """Use a map that this node has just committed, and spare the others the wait for it."""
+        """Adopt a map that this node has just committed, and push it to the other nodes."""
         old = self.map or map
         since = self.gossip.epoch
         if map.epoch < since:
-            return  # a former coordinator has heard from a later one
+            return  # this deposed coordinator already has a map from its successor
         self.adopt(map)
         for node in sorted({*old.nodes, *map.nodes} - {self.host.name}):
             self.gossip.send_update(node, messages.FetchMap(since))
@@ -245,19 +277,22 @@ class Agent:
                 self.host.log("moved", group=title(group.number), source=source, target=target)
 
     def _use(self, map: ClusterMap) -> None:
+        """Pass a newer cluster map to the node and to the parts of the agent."""
         self.liveness.use(map)
         self.host.use_map(map)
         self.replicas.use(map)
         if self.splitter:
             self.splitter.use(map)
-        self._note_news()
+        self._note_change()
 
-    def _note_news(self) -> None:
-        self._has_news = True
+    def _note_change(self) -> None:
+        """Make the next tick send a report, even if none is due."""
+        self._has_changed = True
 
     def _report(self) -> None:
+        """Update the leadership preferences, send due notices, and report to all nodes."""
         host, replicas, map = self.host, self.replicas, self.map
-        self._has_news = False
+        self._has_changed = False
         self._report_due_s = host.now_s() + REPORT_PERIOD_S
         if map is None:
             return

@@ -1,4 +1,4 @@
-"""The status of a cluster, for operators: plain structs without secrets."""
+"""Computes the status of a cluster for operators, as plain structs without secrets."""
 
 from __future__ import annotations
 
@@ -30,9 +30,10 @@ from ringleader.runtime.membership.planner.forecast import seconds_after_copy
 from ringleader.runtime.monitor import verdict
 from ringleader.runtime.monitor.verdict import ClusterHealth, describe_groups
 
-#: Of the moves that have not begun, so many are listed.
+#: The most moves that a status lists among those that have not begun.
 WAITING_LISTED: Final = 64
-#: A leader answers several times a second.
+#: A moving group counts as leaderless after this long without a reply. A leader replies several
+#: times a second.
 UNHEARD_S: Final = 3.0
 BEYOND_REPAIR: Final = (
     "lost disks may have had the only copy of acknowledged writes; restore a backup, or make one "
@@ -41,16 +42,17 @@ BEYOND_REPAIR: Final = (
 
 
 class ClusterNodeStatus(Struct, frozen=True):
-    """One node.
+    """One node's entry in the output of `ringleader cluster status`.
 
     Attributes:
         state: "up", "joining", "leaving", "drained" or "down".
-        shards, goal, leads: how many shards it holds, should hold, and leads.
-        leads_services: whether it leads the map or the lock service.
-        debts: replicas that it has yet to delete.
-        drained_s: until its drain ends.
-        problems: its own; `ClusterStatus.problems` has them too.
-        stop_risks: why it is not safe to stop it now; none if it is.
+        shards, goal, leads: how many shards the node holds, should hold, and leads.
+        knows: the highest feature level that its release supports.
+        leads_services: whether the node leads the map group or the lock service.
+        debts: the number of former replicas that the node has yet to delete.
+        drained_s: the seconds until its drain ends.
+        problems: the node's own problems, which `ClusterStatus.problems` lists too.
+        stop_risks: why it is not safe to stop the node now. It is empty if a stop is safe.
     """
 
     name: str
@@ -76,12 +78,12 @@ class ClusterNodeStatus(Struct, frozen=True):
 
 
 class MoveStatus(Struct, frozen=True):
-    """One move.
+    """One replica move's entry in the output of `ringleader cluster status`.
 
     Attributes:
-        step: a `MoveStep` in lower case, "undo", or "waits" if it has not begun.
-        why: what it waits for, if known.  A move that `is_stuck` always says.
-        still_s: since it last got further.
+        step: the name of a `MoveStep` in lower case, "undo", or "waits" if the move has not begun.
+        why: what the move is waiting for, if that is known. A stuck move always has a reason.
+        still_s: the seconds since the move last made progress.
     """
 
     group: int
@@ -97,7 +99,12 @@ class MoveStatus(Struct, frozen=True):
 
 
 class JobStatus(Struct, frozen=True):
-    """One job, as in `AdminJob`.  `rate` is in bytes per second; `left_s` is None if unknown."""
+    """The progress of one job, such as adding a node, in `ringleader cluster status`.
+
+    Attributes:
+        rate: the copy rate in bytes per second.
+        left_s: the estimated seconds until the job ends, or None if unknown.
+    """
 
     id: int
     kind: str
@@ -114,17 +121,19 @@ class JobStatus(Struct, frozen=True):
 
 
 class ClusterStatus(Struct, frozen=True):
-    """A cluster, as one node sees it.
+    """The status of a whole cluster as one node sees it: health, nodes, jobs and moves.
 
     Attributes:
-        epoch: 0 if that node has no map yet.
-        coordinator: "" if none answered.  Moves then show only what the map records.
-        problems: in words; none if the cluster is healthy.
+        epoch: the epoch of that node's map, or 0 if it has no map yet.
+        coordinator: the coordinator's name, or "" if none answered. Moves then show only what the
+            map records.
+        problems: one sentence for each problem. A healthy cluster has none.
         invited: the names under which machines may join.
-        warnings: in words; they leave the cluster healthy.
-        stop_risks: the groups that have no up-to-date majority even if no node stops, in words.
+        warnings: one sentence for each finding that leaves the cluster healthy.
+        stop_risks: sentences that name the groups without an up-to-date majority, even if no node
+            stops.
         unchecked: the nodes whose release is too old to check replicas, so that `stop_risks` may be
-            incomplete.  None if this status is from such a node.
+            incomplete. It is None if this status comes from such a node.
     """
 
     name: str = ""
@@ -145,10 +154,11 @@ class ClusterStatus(Struct, frozen=True):
 
 
 def assess(map: ClusterMap, liveness: NodeLiveness, epoch: int) -> Steps[ClusterHealth]:
-    """Judge the cluster by the last reports.
+    """Judge from the nodes' last reports whether the cluster is healthy, and which may stop.
 
-    A stop relies only on nodes that have saved the map of `epoch`.  A drain makes a new epoch, so
-    their reports are younger than the command, and their disks have worked since.
+    A stop counts as safe only on the strength of nodes that have saved the map of `epoch`. A drain
+    creates a new epoch, so the reports of such nodes are newer than the drain, and their disks have
+    worked since.
     """
     away = {
         name: f"{name} has not saved the newest cluster map"
@@ -171,7 +181,10 @@ def status(
     progress: MoveProgress | None = None,
     postponed: Container[int] = (),
 ) -> Steps[ClusterStatus]:
-    """The status.  Only the coordinator has `progress`, and groups that are `postponed`."""
+    """Compute the cluster's status from the map and the nodes' reports, in short steps.
+
+    Only the coordinator passes the `progress` of moves, and the groups whose moves are `postponed`.
+    """
     if map is None:
         return ClusterStatus(problems=("the cluster has no map yet",))
     up, down, now_s = liveness.up(), liveness.down(map), liveness.host.now_s()
@@ -185,12 +198,12 @@ def status(
     problems += [f"{name} has a new address: restart it" for name in liveness.misplaced(map)]
     if progress is None:
         problems.append("no coordinator answers: the cluster serves, but cannot change")
-    if unled := set(health.leaderless):
-        problems.append(f"no leader for {describe_groups(unled)}")
+    if leaderless := set(health.leaderless):
+        problems.append(f"no leader for {describe_groups(leaderless)}")
     for name in sorted(map.nodes.keys() - down.keys()):
         problems += [f"{name}: {words}" for words in health.problem_texts(name)]
     for words, numbers in (
-        *((words, numbers & unled) for words, numbers in sorted(tally.stranded.items())),
+        *((words, numbers & leaderless) for words, numbers in sorted(tally.stranded.items())),
         ("a move stands still", {move.group for move in tally.moves if move.is_stuck}),
     ):
         if numbers:
@@ -226,7 +239,7 @@ def status(
 
 
 class _Tally:
-    """Sums over the groups."""
+    """Accumulates the per-node and per-job totals of a status, one group at a time."""
 
     def __init__(
         self,
@@ -245,21 +258,23 @@ class _Tally:
         self.waiting: list[MoveStatus] = []
         self.giving = Counter(move.source.node for _, move in map.moves() if move.source)
         self.taking = Counter(move.target.node for _, move in map.moves() if move.target)
-        #: The groups that may never have a leader again without help, by the reason and the cure.
+        #: The groups that may never elect a leader without help, by the text of the reason and
+        #: remedy.
         self.stranded: defaultdict[str, set[int]] = defaultdict(set)
         self.held: Counter[str] = Counter()
         self.wanted: Counter[str] = Counter()
-        self.debts: Counter[str] = Counter()
+        self.pending_deletes: Counter[str] = Counter()
         self.moves_left: Counter[int] = Counter()
         self.bytes_left: Counter[int] = Counter()
 
     def add(
         self, group: GroupDescriptor, size: int, track: TrackedMove | None, now_s: float
     ) -> None:
+        """Count a group's replicas and remaining moves, and list its current or next move."""
         if group.number < MAP_GROUP:
             self.held.update(group.nodes)
             self.wanted.update(goal.planned_nodes(group))
-        self.debts.update(debt.node for debt in group.pending_deletes)
+        self.pending_deletes.update(former.node for former in group.pending_deletes)
         left = move_order.remaining_moves(self.map, group)
         self.moves_left[group.job] += len(left)
         self.bytes_left[group.job] += sum(size for _, target in left if target)
@@ -273,12 +288,13 @@ class _Tally:
             self.waiting.append(
                 MoveStatus(group.number, source, target, group.job, "waits", size, why=why)
             )
-        if words := self._cure(group, not (track and group.move) or self.moves[-1].is_stuck):
+        if words := self._remedy(group, not (track and group.move) or self.moves[-1].is_stuck):
             self.stranded[words].add(group.number)
 
     def node(
         self, node: NodeDescriptor, report: NodeReport | None, down_ms: int | None, now_ms: int
     ) -> ClusterNodeStatus:
+        """Return a node's status, after all groups have been added."""
         name = node.name
         states = {
             "down": down_ms is not None,
@@ -305,11 +321,12 @@ class _Tally:
             node.peer_port,
             (down_ms or 0) / 1000,
             len(leads) > shards_led,
-            self.debts[name],
+            self.pending_deletes[name],
             max(0, node.drained_until_ms - now_ms) / 1000,
         )
 
     def job(self, job: AdminJob, rate: float, now_ms: int) -> JobStatus:
+        """Return a job's progress and estimated remaining time, once all groups are added."""
         done, left, bytes_left = job.moves_done, self.moves_left[job.id], self.bytes_left[job.id]
         note = job.note
         if (job.kind, job.state) == ("split", "running"):
@@ -321,13 +338,13 @@ class _Tally:
         if job.state != "running" or self.map.policy.paused:
             rate = 0.0
         elif rate and bytes_left:
-            # Jobs share the rate as they share the moves.  One that has none waits for the others.
+            # Jobs share the rate as they share the moves. One that has none waits for the others.
             own = [move.bytes for move in self.moves if move.job == job.id]
             ahead = self.bytes_left.total()
             if own:
                 ahead = min(ahead, bytes_left * len(self.moves) // len(own))
             left_s = ahead / rate + seconds_after_copy(max(own, default=0))
-        elif done:  # small moves take their time too
+        elif done:  # moves without bytes take time too
             left_s = max(0, now_ms - job.started_ms) / 1000 * left / done
         total = max(job.bytes, bytes_left)
         about = (job.id, job.kind, job.title, job.node, job.state, note)
@@ -336,6 +353,7 @@ class _Tally:
     def _moving(
         self, group: GroupDescriptor, size: int, track: TrackedMove | None, now_s: float
     ) -> MoveStatus:
+        """Return the status of a group's move in progress, with the reason if it is waiting."""
         move = group.move
         assert move is not None
         source, target = (each.node if each else "" for each in (move.source, move.target))
@@ -349,11 +367,11 @@ class _Tally:
                 step, why = track.seen.step, why or track.seen.why
         if is_stuck := still_s >= STUCK_S:
             why = why or {
-                MoveStep.MAKE: f"{target} does not make its replica: see its log and its disk",
-                MoveStep.LEARN: "its leader cannot save a snapshot: see that node's disk",
-                MoveStep.COPY: f"{target} stores nothing of the copy: see its disk",
+                MoveStep.MAKE: f"{target} does not create its replica: check its log and its disk",
+                MoveStep.LEARN: "its leader cannot save a snapshot: check that node's disk",
+                MoveStep.COPY: f"{target} does not store the snapshot: check its disk",
                 MoveStep.CATCH_UP: f"{target} is slower than the writes",
-                MoveStep.LEAD: f"no replica takes the lead from {source}",
+                MoveStep.LEAD: f"no replica takes over leadership from {source}",
             }.get(step, "its leader does not commit the change")
         words = "undo" if move.undo else step.name.lower().replace("_", " ")
         size = size if target else 0
@@ -361,11 +379,15 @@ class _Tally:
             group.number, source, target, group.job, words, size, done, why, still_s, is_stuck
         )
 
-    def _cure(self, group: GroupDescriptor, is_still: bool) -> str:
-        """What a group needs if it has no leader; "": only time, or the nodes that are down."""
+    def _remedy(self, group: GroupDescriptor, is_still: bool) -> str:
+        """Return what an operator must do if this group has no leader.
+
+        Return "" if the group only needs time, or the return of the nodes that are down.
+        """
         up, nodes, move = self.up, self.map.nodes, group.move
         sets = [{*group.replicas}]
-        if move and move.step > MoveStep.MAKE:  # only the group knows which voters are in force
+        # only the group knows which set of voters is current
+        if move and move.step > MoveStep.MAKE:
             sets.append({each for each in placed(group) if each != move.source})
         for voters in sets if is_still else ():
             whole = [
@@ -378,11 +400,12 @@ class _Tally:
                 return BEYOND_REPAIR
             if len(voters) == len(whole) == 2 and len(down := set(whole) - up.keys()) == 1:
                 name = down.pop()
-                cure = "--refetch" if group.number == MAP_GROUP else f"`remove {name} --gone`"
-                return f"one of two replicas is on {name}; if its disk is lost, use {cure}"
+                remedy = "--refetch" if group.number == MAP_GROUP else f"`remove {name} --gone`"
+                return f"one of two replicas is on {name}; if its disk is lost, use {remedy}"
         return ""
 
     def _obstacle(self, group: GroupDescriptor, target: str) -> str:
+        """Return why a group cannot move now (no majority, target down, or a pause), or ""."""
         down = [name for name in group.nodes if name not in self.up]
         if not goal.has_quorum(
             self.map, group.nodes, goal.Observations(down=dict.fromkeys(down, 0))
@@ -393,6 +416,7 @@ class _Tally:
         return "paused" if self.map.policy.paused else ""
 
     def _queue(self, group: GroupDescriptor, source: str, target: str) -> str:
+        """Return why a move that nothing blocks outright has not begun yet."""
         if why := self.load.obstacle(group.number, target):
             self.full.setdefault(target, why)
             return f"{target} has no room"
@@ -401,7 +425,7 @@ class _Tally:
         for name, count in ((target, self.taking[target]), (source, self.giving[source])):
             if count >= self.map.policy.moves:
                 return f"{count} move{'s' * (count > 1)} at {name}"
-        if any(debt.node == target for debt in group.pending_deletes):
+        if any(former.node == target for former in group.pending_deletes):
             return f"{target} has yet to delete an earlier replica"
         down = [name for name in group.nodes if name not in self.up and name != source]
         return f"{down[0]} is down" if down else "its turn has not come"

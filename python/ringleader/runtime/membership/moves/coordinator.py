@@ -1,11 +1,13 @@
-"""The coordinator: the leader of the map group, for one term.  It picks moves, asks, and records.
+"""Coordinates replica moves: chooses them, orders their steps, and records them in the map.
 
-A move has three records in the map: it begins (MAKE), its target exists (LEARN), it is over.  In
-between, the group's leader derives each step and says how far it is.  So a new coordinator needs
-nothing from the old one.
+The coordinator is the leader of the map group, for one term. It records each move three times: when
+the move begins (MAKE), when its target exists (LEARN), and when it is over. In between, the moving
+group's leader derives each step and reports its progress. So a new coordinator needs nothing from
+the old one.
 
-Each round notes the terms and boots that it has heard of, *then* confirms its leadership, and only
-then sends orders that name them.  `member` and `replicas` say why.
+In each round, the coordinator first notes the terms and boot ids that it has heard of, *then*
+confirms its own leadership, and only then sends orders that name them. This fences off a deposed
+coordinator, as the modules `leader` and `local_replicas` explain.
 """
 
 from __future__ import annotations
@@ -45,18 +47,25 @@ from ringleader.runtime.membership.planner.balance import yield_point
 from ringleader.runtime.membership.planner.capacity import ProjectedUsage, current_usage
 
 RECONCILE_PERIOD_S: Final = 1.0
-#: A move whose copy began more often is put off: its group's log grows faster than it is sent.
+#: A move whose snapshot had to be sent more often than this is postponed, because the group's log
+#: grows faster than it is sent.
 COPIES_MAX: Final = 3
 POSTPONE_S: Final = 300.0
-#: Each one copies the map's table of groups.
+#: The most moves that one edit begins. Each of them copies the map's table of groups.
 BEGINS_PER_EDIT: Final = 16
 
 
 class Coordinator:
-    """See the module's docstring.
+    """Plans and drives the cluster's replica moves during one term as leader of the map group.
+
+    Args:
+        driver: this node's replica of the map group.
+        on_commit: is called with the applied map after each proposal.
+        can_split: whether the service that owns the shards is able to split them.
 
     Attributes:
-        put_off: when each of these groups may move again, unless the rate rises before.
+        postponed: the time at which each postponed group may move again. Raising the rate ends all
+            postponements.
     """
 
     def __init__(
@@ -80,16 +89,17 @@ class Coordinator:
         self._send = send
         self._can_split = can_split
         self._is_editing = False
-        self._tidy_due_s = host.now_s()
-        self._tidied_epoch = 0
+        self._reconcile_due_s = host.now_s()
+        self._reconciled_epoch = 0
         self._rate = 0
-        #: The debts of each leaving node, and since when they have been the same.
+        #: For each leaving node: the former replicas that it has yet to delete, and since when that
+        #: set has been unchanged.
         self._pending_deletes: dict[str, tuple[set[tuple[int, int]], float]] = {}
-        #: The nodes whose lack of room was logged.
+        #: The nodes whose lack of room has been logged.
         self._full: set[str] = set()
 
     def observed(self, map: ClusterMap) -> goal.Observations:
-        """What plans are made from."""
+        """Return the planner's inputs besides the map, such as sizes and nodes that are down."""
         liveness = self._liveness
         return goal.Observations(
             self.host.wall_ms(),
@@ -106,26 +116,30 @@ class Coordinator:
             can_split=self._can_split,
         )
 
-    def tick(self, draft: ClusterMap | None) -> None:
-        """One round.  `draft` becomes the first map, if there is none."""
+    def tick(self, initial_map: ClusterMap | None) -> None:
+        """Run one round: send orders for the moves in progress, and queue an update of the map.
+
+        If the cluster has no map yet, `initial_map` is proposed as the first.
+        """
         map = map_of(self.driver)
         self.progress.use(map, self.host.now_s())
         if tracks := self.progress.tracks:
             terms = {number: each.seen.term for number, each in tracks.items() if each.seen}
-            confirm(self.driver, partial(self._order, terms, self._liveness.up()))
+            confirm(self.driver, partial(self._send_orders, terms, self._liveness.up()))
         if not self._is_editing:
             self._is_editing = True
-            self.editor.add(partial(self._upkeep, draft), self._edited)
+            self.editor.add(partial(self._reconcile, initial_map), self._edited)
 
     def approve_write_off(self, number: int, lost: ReplicaDescriptor) -> None:
-        """Let a group's other replicas do without a lost one.
+        """Permit the other replicas of a group to form a quorum without a lost replica.
 
-        Not those on a node that was given up: the lost one may have gone on without them.  Only a
-        map that is confirmed after the loss tells which these are.
+        Replicas on nodes that were declared lost get no permission, because the lost replica may
+        have gone on without them. Only a map that is confirmed after the loss tells which nodes
+        these are.
 
-        The lost replica's successor on the same node is told too.  It may have the longest log
-        during the swap, and then only it can be elected.  It is not told if a node was given up,
-        because it would then take the replica on that node for a quorum.
+        The lost replica's successor on the same node gets the permission too. It may have the
+        longest log during the swap, and then only it can be elected. It gets none if a node was
+        declared lost, because it would then regard the replica on that node as a quorum.
         """
 
         def confirmed() -> None:
@@ -140,9 +154,11 @@ class Coordinator:
         confirm(self.driver, confirmed)
 
     def _edited(self, is_done: bool) -> None:
+        """Allow the next round to queue another update of the map."""
         self._is_editing = False
 
-    def _order(self, terms: dict[int, int], reports: dict[str, NodeReport]) -> None:
+    def _send_orders(self, terms: dict[int, int], reports: dict[str, NodeReport]) -> None:
+        """Ask each move's target to create its replica, or the group to take the next step."""
         map = map_of(self.driver)
         for group, move in map.moves():
             number = group.number
@@ -155,10 +171,10 @@ class Coordinator:
                 boot = reports[move.target.node].boot
                 self._send(move.target.node, CreateReplica(number, move.target.replica_id, boot))
 
-    def _upkeep(self, draft: ClusterMap | None, old: ClusterMap) -> Steps[ClusterMap]:
-        """Record what has happened, and begin what is due."""
+    def _reconcile(self, initial_map: ClusterMap | None, old: ClusterMap) -> Steps[ClusterMap]:
+        """Return the next map: record the progress of moves and splits, and begin due moves."""
         if not old.epoch:
-            return draft or old
+            return initial_map or old
         map, reports, now_s = old, self._liveness.up(), self.host.now_s()
         if (level := self.host.active_level()) > old.head.level:
             map = replace(map, head=replace(map.head, level=level))
@@ -173,9 +189,9 @@ class Coordinator:
                 ):
                     map = map.without_pending_delete(number, ReplicaDescriptor(node, replica_id))
         map = split.advance(map, reports)
-        if map is old and old.epoch == self._tidied_epoch and now_s < self._tidy_due_s:
+        if map is old and old.epoch == self._reconciled_epoch and now_s < self._reconcile_due_s:
             return old
-        self._tidy_due_s, self._tidied_epoch = now_s + RECONCILE_PERIOD_S, old.epoch
+        self._reconcile_due_s, self._reconciled_epoch = now_s + RECONCILE_PERIOD_S, old.epoch
         if map.policy.rate > self._rate:
             self.postponed.clear()
         self._rate = map.policy.rate
@@ -186,9 +202,9 @@ class Coordinator:
         map = yield from reconcile.reconcile(map, self.observed(map))
         map = admin_key.after_removals(old, map, self.host.make_admin_key)
         if not map.policy.paused:
-            map = self._begun(map, _renewals(map, reports))
+            map = self._begun(map, _replacements(map, reports))
             yield
-            # A group with a lost replica gets that back first.
+            # A group with a lost replica replaces that one before any other move.
             observed = self.observed(map)
             waiting = [
                 map.groups[n]
@@ -202,6 +218,7 @@ class Coordinator:
         return map
 
     def _note_pending_deletes(self, map: ClusterMap, now_s: float) -> None:
+        """Record since when each leaving node has made no progress in deleting its replicas."""
         before, self._pending_deletes = self._pending_deletes, {}
         for name in sorted(map.leaving):
             groups = map.groups.items()
@@ -215,7 +232,10 @@ class Coordinator:
             self._pending_deletes[name] = before[name] if is_same else (pending_deletes, now_s)
 
     def _log_lack_of_room(self, map: ClusterMap, load: ProjectedUsage) -> Steps[None]:
-        """Log once that moves wait for a node.  Nobody has seen the plan of a repair."""
+        """Log once for each node that moves are waiting because it has no room.
+
+        A repair starts by itself, so no operator has seen the warnings of its plan.
+        """
         full: dict[str, str] = {}
         waiting = (group for group in map.groups.values() if group.goal and not group.move)
         for at, group in enumerate(waiting):
@@ -230,6 +250,7 @@ class Coordinator:
     def _recorded(
         self, map: ClusterMap, group: GroupDescriptor, move: Move, reports: dict[str, NodeReport]
     ) -> ClusterMap:
+        """Return the map with a move's progress recorded, or marked for rollback if it is stuck."""
         number, target = group.number, move.target
         report = reports.get(target.node) if target else None
         if move.step == MoveStep.MAKE:
@@ -240,7 +261,7 @@ class Coordinator:
                 and ReplicaDescriptor(target.node, replica_id) == move.source
             )
             if move.undo or is_found:
-                return map.with_move_undone(number)  # no leader was ever told of it
+                return map.with_move_undone(number)  # no leader has ever been told of the move
             if target is None or replica_id == target.replica_id:
                 return map.with_step(number, MoveStep.LEARN, self.host.wall_ms())
             return map
@@ -255,8 +276,9 @@ class Coordinator:
             self.host.log("a move is put off: writes outrun its copy", group=title(number))
             return map.with_undo_requested(number)
         if seen and seen.step == MoveStep.SWAP and seen.why and now_s - track.moved_s > 2 * STUCK_S:
-            return map.with_undo_requested(number)  # it would keep repair from the group
-        # A lost target never catches up.  A lost voter may block the move, and is more urgent.
+            return map.with_undo_requested(number)  # the move would block the group's repair
+        # A lost target never catches up. A lost voter may block the move, and replacing it is more
+        # urgent.
         lost = {each for each in placed(group) if _is_lost(number, each, reports)}
         if len(group.replicas) == 2:
             lost.update(each for each in group.replicas if map.nodes[each.node].is_gone)
@@ -265,6 +287,7 @@ class Coordinator:
         return map
 
     def _begun(self, map: ClusterMap, moves: list[tuple[int, str, str]]) -> ClusterMap:
+        """Return the map with these moves (group, source, target) begun, except postponed ones."""
         due = [move for move in moves if move[0] not in self.postponed]
         for number, source, target in due[:BEGINS_PER_EDIT]:
             usable = partial(_has_own_ballots, map.groups[number])
@@ -273,15 +296,17 @@ class Coordinator:
 
 
 def _has_own_ballots(group: GroupDescriptor, new: ReplicaDescriptor) -> bool:
+    """Return whether a new replica's Paxos ballots would differ from those of all current ones."""
     return all(number_of(each.member) != number_of(new.member) for each in group.replicas)
 
 
 def _is_lost(number: int, replica: ReplicaDescriptor, reports: dict[str, NodeReport]) -> bool:
+    """Return whether a replica's node reports that the replica is missing from its disk."""
     return replica.node in reports and reports[replica.node].lost.get(number) == replica.replica_id
 
 
-def _renewals(map: ClusterMap, reports: dict[str, NodeReport]) -> list[tuple[int, str, str]]:
-    """Moves that give lost replicas a new life on the same node."""
+def _replacements(map: ClusterMap, reports: dict[str, NodeReport]) -> list[tuple[int, str, str]]:
+    """Return the moves that replace lost replicas with new ones on the same nodes."""
     found: dict[int, str] = {}
     for node, report in sorted(reports.items()):
         if not report.lost:
@@ -292,7 +317,7 @@ def _renewals(map: ClusterMap, reports: dict[str, NodeReport]) -> list[tuple[int
         room = map.policy.moves - max(coming, going)
         for number, replica_id in sorted(
             report.lost.items(), reverse=True
-        ):  # the cell and the map first
+        ):  # the lock service and the map come first
             group = map.groups.get(number)
             if room <= 0 or group is None or group.move or number in found or number in splitting:
                 continue

@@ -367,7 +367,7 @@ class GroupText:
             ends = (each.member if each else "-" for each in (move.source, move.target))
             words += ["undo" if move.undo else move.step.name.lower(), " > ".join(ends)]
         if group.pending_deletes:
-            words += ["debts", *(each.member for each in group.pending_deletes)]
+            words += ["deletes", *(each.member for each in group.pending_deletes)]
         if group.parent is not None:
             words.append(f"parent {group.parent}")
         return " ".join(words)

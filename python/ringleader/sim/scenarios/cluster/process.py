@@ -1,4 +1,4 @@
-"""A running node: what `runtime.runtime.Runtime` assembles, on a simulated computer."""
+"""Simulates a running node: the real agent, router, replicas and log on a simulated computer."""
 
 from __future__ import annotations
 
@@ -37,18 +37,19 @@ from ringleader.sim.scenarios.store.replica import EPOCH_MS
 from ringleader.storage.record import LogIdentity
 from ringleader.storage.wal import Wal
 
-PATIENCE_S: Final = 3.0
+COMMAND_TIMEOUT_S: Final = 3.0
 _AGENT_TICKS: Final = round(PERIOD_S * 1e6 / TICK_US)
 _CLAIM_TICKS: Final = 10
 
 
 class _Driver(Driver):
-    """Shows the checks what an agent asks of a leader."""
+    """A driver that tells the checker about each membership change and leadership transfer."""
 
     checker: ClusterChecker
     number: int
 
     def change_config(self, change: ConfChange) -> int:
+        """Propose a membership change, and let the checker verify that it is safe."""
         core: Any = self.core
         old = core.membership
         index = super().change_config(change)
@@ -56,16 +57,20 @@ class _Driver(Driver):
         return index
 
     def transfer(self, to: NodeId) -> None:
+        """Start a leadership transfer, and tell the checker that a move may be at its step LEAD."""
         super().transfer(to)
         self.checker.reach(self.number, MoveStep.LEAD, self.core.id)
 
 
 class _Transport:
+    """Sends the consensus messages of one group through the simulated network."""
+
     def __init__(self, process: Process, number: int) -> None:
         self.process = process
         self.number = number
 
     def send(self, messages: Sequence[Any]) -> None:
+        """Queue messages for their peers, except snapshot chunks that the throttle takes over."""
         process, number = self.process, self.number
         for each in messages:
             if isinstance(each, SnapshotChunk) and process.throttle.holds(
@@ -76,7 +81,10 @@ class _Transport:
 
 
 class _Pacer:
-    """A `consensus.pacing.Pacer`.  With the faults `pieces`, a turn often has no time left."""
+    """Schedules a driver's long work in the simulator, as a `consensus.pacing.Pacer`.
+
+    With the fault set `pieces`, a turn often has no time left.
+    """
 
     costly = SimPacer.costly
 
@@ -85,23 +93,29 @@ class _Pacer:
         self.is_tight = computer.site.faults.pieces.paced
 
     def has_time(self) -> bool:
+        """Return whether this turn has time for more work. Under the fault, that is random."""
         return not self.is_tight or self.computer.random.random() < 0.5
 
     def soon(self, call: Callable[[], None]) -> None:
+        """Call a function in a later turn, after a short random delay."""
         self.computer.later(self.computer.random.randrange(TICK_US if self.is_tight else 500), call)
 
     def read(self, cut: Cut, done: Callable[[list[bytes] | Exception], None]) -> None:
+        """Read the next piece of a snapshot in a later turn, and pass it to `done` in a list."""
         self.soon(lambda: done([piece] if (piece := cut.read()) else []))
 
 
 @lru_cache(maxsize=16)
 def _table(slots: tuple[range, ...]) -> list[int]:
+    """Return the number of the shard of each slot, given each shard's range of slots."""
     by_start = sorted(range(len(slots)), key=lambda number: slots[number].start)
     return [number for number in by_start for _ in slots[number]]
 
 
 class Process:
-    """The `elastic.host.AgentEnvironment` of an agent, and the clock of its shards.
+    """One run of a simulated node, from its start to its crash.
+
+    It is the `AgentEnvironment` of its agent, and the clock of its replicas.
 
     Raises:
         StorageError: the log is damaged.
@@ -124,14 +138,14 @@ class Process:
         self.wire = Wire(computer)
         self.throttle = SnapshotThrottle()
         self.pacer = _Pacer(computer)
-        #: The map in use, or what the cluster file says.
+        #: The map in use. Until there is one, it is the map that the cluster file describes.
         self.map = site.draft
         shards = self.map.shards
         nodes, table = [each.nodes for each in shards], _table(tuple(each.slots for each in shards))
-        self.router = Router(self.name, nodes, table, commands, self.wire, self, PATIENCE_S)
+        self.router = Router(self.name, nodes, table, commands, self.wire, self, COMMAND_TIMEOUT_S)
         self.drivers: dict[int, Any] = {}
         self.shards: dict[int, Replica] = {}
-        self._born: dict[int, SplitLog] = {}
+        self._split_logs: dict[int, SplitLog] = {}
         self._dirty: dict[Replica, None] = {}
         self._late: set[Replica] = set()
         self._ticks = 0
@@ -157,12 +171,14 @@ class Process:
         )
 
     def start(self) -> None:
+        """Start the saved replicas, and tell the peers which shards this node leads."""
         self.agent.start()
         self._claim()
 
     # --- events ---------------------------------------------------------------------------------
 
     def tick(self, _: int) -> None:
+        """Do the node's periodic work: routing, throttled snapshots, the agent, and timeouts."""
         self.router.tick()
         for number, chunk in self.throttle.release(self.now_s()):
             self.wire.frame(node_of(chunk.to)).messages.append((number, chunk))
@@ -183,20 +199,22 @@ class Process:
                     self.checker.coverage["replicas seen at rest"] += 1
                 else:
                     replica.poll()
-                replica.time_out_commands(PATIENCE_S)
+                replica.time_out_commands(COMMAND_TIMEOUT_S)
                 if replica.failed is not None:
                     self.router.remove(replica)
 
     def _claim(self) -> None:
+        """Tell every peer which shards this node leads."""
         claims = self.router.claims()
         for name in self.map.nodes:
             if name != self.name:
                 self.wire.frame(name).claims = claims
 
     def receive(self, frame: Frame) -> None:
+        """Hand the messages of a peer's frame to the replicas, the agent and the router."""
         sender = frame.sender
         if sender not in self.map.nodes:
-            self._swap_maps(self.site.nodes[sender])
+            self._exchange_maps(self.site.nodes[sender])
             return
         now_us = self.wire.heard_us[sender] = self.site.clock.now_us
         for number, message in frame.messages:
@@ -220,15 +238,18 @@ class Process:
         if frame.claims is not None:
             self.router.learn_claims(sender, frame.claims)
 
-    def _swap_maps(self, other: Computer) -> None:
-        """Nodes that refuse each other compare their maps, as in `elastic.door`."""
+    def _exchange_maps(self, other: Computer) -> None:
+        """Give the newer map to both of two nodes that are not peers, as `AdminServer` does."""
         if other.up and not self.site.network.link(self.name, other.id).cut:
             for giver, taker in ((other, self.computer), (self.computer, other)):
                 if giver.process.map.epoch > taker.process.map.epoch:
                     taker.later(self.site.election_us, taker.process.agent.adopt, giver.process.map)
 
     def turn(self) -> None:
-        """As in a real node: propose, send, write, send."""
+        """End an event as a real node does: propose, send, write the log, and send again.
+
+        A planned crash may strike before the first send or before the write.
+        """
         computer, wire = self.computer, self.wire
         while self._dirty:
             replica, _ = self._dirty.popitem()
@@ -251,11 +272,12 @@ class Process:
             computer.crash(self.site.election_us)
 
     def _flush_late(self, replica: Replica) -> None:
+        """Let the next turn propose the commands that a replica has held back."""
         self._late.remove(replica)
         self._dirty[replica] = None
 
     def _state(self) -> NodeState:
-        """Return the node's state.  The agent asks once for each report."""
+        """Return the node's health. The agent asks once for each report."""
         self._reported_us.append(self.site.clock.now_us)
         working = [it for it in self.drivers.values() if it.failed is None and not it.restoring]
         silent_us = TICK_US * max((it.core.disk_silent_ticks for it in working), default=0)
@@ -263,28 +285,35 @@ class Process:
         return NodeState(disk_hangs="the disk has not answered" if hangs else "")
 
     def take_snapshot(self, number: int) -> None:
+        """Take a snapshot of a group, if this node runs a replica of it."""
         if number in self.drivers:
             self.drivers[number].take_snapshot()
 
     def _fail(self, _: StorageError) -> None:
+        """Stop the process at the end of this turn, because its disk has failed."""
         self.checker.coverage["nodes stopped by their disk"] += 1
         self._is_ending = True
 
     # --- the clock ------------------------------------------------------------------------------
 
     def now_s(self) -> float:
+        """Return the seconds of this computer's monotonic clock, which may drift."""
         return self.computer.clock.now_us / 1e6
 
     def make_admin_key(self) -> bytes:
+        """Return a new admin key, derived from the node and the time so that a run repeats."""
         return f"{self.name} {self.computer.clock.now_us}".encode()
 
     def active_level(self) -> int:
+        """Return the active feature level, which is always the newest in the simulator."""
         return NEWEST
 
     def wall_ms(self) -> int:
+        """Return this computer's wall-clock time in milliseconds, which has a random offset."""
         return EPOCH_MS + self.computer.clock.now_us // 1000 + self.computer.wall_offset_ms
 
     def catch_up(self) -> float:
+        """Give the replicas all ticks that have elapsed, and return the time in seconds."""
         now_us = self.computer.clock.now_us
         if count := now_us // TICK_US - self._ticked:
             self._ticked += count
@@ -296,6 +325,7 @@ class Process:
     # --- the host -------------------------------------------------------------------------------
 
     def send(self, node: str, data: bytes) -> None:
+        """Send an agent's message to a node, and record removals and move orders for the checks."""
         if b"Out" in data and type(out := messages.decode(data)) is messages.RemovalConfirmed:
             self.checker.groups[out.group].confirmed_out.add(member(node, out.replica_id))
         if b"Order" in data[:12] and node in self.site.nodes:
@@ -303,9 +333,12 @@ class Process:
         self.wire.send_data(node, data)
 
     def is_up(self, node: str) -> bool:
+        """Return whether a frame has recently arrived from this node."""
         return not self.wire.silent(node)
 
     def save(self, saved_state: AgentState, done: Callable[[], None]) -> None:
+        """Write the agent's state, and call `done` once the simulated disk has synced it."""
+
         def synced(error: StorageError | None) -> None:
             if error is not None:
                 self._fail(error)
@@ -317,6 +350,7 @@ class Process:
         self.computer.disk.sync_names(synced)
 
     def use_map(self, map: ClusterMap) -> None:
+        """Check a new cluster map, and route by it. Stop for good if it removes this node."""
         self.checker.used(self.name, map)
         if map.epoch < self.map.epoch:
             self.checker.violate(3, f"{self.name} goes back to epoch {map.epoch}")
@@ -335,17 +369,20 @@ class Process:
         initial_members: Sequence[str],
         machine: StateMachine | None,
     ) -> Driver:
+        """Start a replica of a group from its log, or return the driver that is running already."""
         if group in self.drivers:
             running: Driver = self.drivers[group]
             return running
         site, storage = self.site, self.wal.group(group)
         id, seed = member(self.name, replica_id), self.computer.random.getrandbits(56)
-        born = self._born.pop(group, None)
-        recovered = born.recovered if born else storage.load()
+        split_log = self._split_logs.pop(group, None)
+        recovered = split_log.recovered if split_log else storage.load()
         core = site.family.core(id, Membership(initial_members), recovered, site.config, seed)
         core.announces_loss = True
         self.checker.started(group, core, self.computer.disk_id)
-        state = self._watched(machine) if machine else born.store if born else self._store()
+        state = (
+            self._watched(machine) if machine else split_log.store if split_log else self._store()
+        )
         driver = self.drivers[group] = _Driver(
             core,
             storage,
@@ -354,7 +391,7 @@ class Process:
             forward=False,
             snapshot_bytes=site.snapshot_bytes,
             keep_entries=site.keep_entries,
-            patience_ticks=round(PATIENCE_S * 1e6 / TICK_US),
+            patience_ticks=round(COMMAND_TIMEOUT_S * 1e6 / TICK_US),
             pacer=self.pacer,
         )
         driver.checker, driver.number = self.checker, group
@@ -370,20 +407,24 @@ class Process:
             )
             self.router.add(self.shards[group])
             self.quiescence.add(self.shards[group])
-        if born:
+        if split_log:
             skip_lease_wait(driver)
         return driver
 
     def prepare_split(self, group: int) -> SplitLog:
+        """Create the initial log of a shard that is being split off."""
         storage, consensus = self.wal.group(group), self.site.family.name
-        born = self._born[group] = SplitLog(self._store(), storage, self.pacer, consensus)
-        return born
+        split_log = self._split_logs[group] = SplitLog(
+            self._store(), storage, self.pacer, consensus
+        )
+        return split_log
 
     def _store(self) -> Store:
+        """Return an empty store that follows the feature level of the map."""
         return Store(lambda: self.map.head.level)
 
     def _watched(self, machine: Any) -> Any:
-        """The map's machine, which now shows the checks every epoch."""
+        """Make the map group's state machine show each applied map to the checker."""
         execute = machine.execute
 
         def watched(command: bytes) -> Any:
@@ -395,7 +436,8 @@ class Process:
         return machine
 
     def drop_replica(self, group: int, done: Callable[[], None]) -> None:
-        self._born.pop(group, None)
+        """Stop a group's replica, delete its log, and then call `done`."""
+        self._split_logs.pop(group, None)
         if replica := self.shards.pop(group, None):
             self.quiescence.remove(group)
             self.router.remove(replica)
@@ -407,9 +449,11 @@ class Process:
         self.wal.drop(group, done)
 
     def size(self, group: int) -> int:
+        """Return the approximate size of a shard's data in bytes."""
         return self.shards[group].machine.size
 
     memory = size
 
     def log(self, event: str, **fields: object) -> None:
+        """Add an event of the agent to the story that is printed if the run fails."""
         self.checker.note(self.name, event, fields)
