@@ -203,7 +203,7 @@ class Coordinator:
         map = admin_key.after_removals(old, map, self.host.make_admin_key)
         if not map.policy.paused:
             map = self._begun(map, _replacements(map, reports))
-            yield
+            yield None
             # A group with a lost replica replaces that one before any other move.
             observed = self.observed(map)
             waiting = [
