@@ -168,13 +168,13 @@ size_t rl_tree_shared(const rl_path *path, rl_node *other) {
     if (rl_tree_seek(other, item->rank, entry->bytes, entry->key_bytes, &there) != entry) return 0;
     size_t total = 1;
     for (int height = 0; height < path->depth && height < there.depth; height++) {
-        const rl_node *node = path->nodes[height], *twin = there.nodes[height];
+        const rl_node *node = path->nodes[height], *other_node = there.nodes[height];
         int at = path->at[height] + 1, to = there.at[height] + 1;
-        for (; at < node->count && to < twin->count; at++, to++) {
-            if (node->items[at].to != twin->items[to].to) break;
+        for (; at < node->count && to < other_node->count; at++, to++) {
+            if (node->items[at].to != other_node->items[to].to) break;
             total += height == 0 ? 1 : rl_tree_count(node->items[at].to);
         }
-        if (at < node->count || to < twin->count) break;
+        if (at < node->count || to < other_node->count) break;
     }
     return total;
 }

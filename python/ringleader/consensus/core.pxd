@@ -97,9 +97,9 @@ cdef class CoreBase:
     cdef readonly int64_t applying
     cdef HardState _shown
     cdef readonly object founding
-    cdef bint _founding_owed
+    cdef bint _founding_dirty
     cdef object _founders
-    cdef int64_t _commit_owed
+    cdef int64_t _commit_to_persist
     cdef int64_t _ready_number
     cdef int64_t _advanced
     cdef readonly object seed
@@ -112,7 +112,7 @@ cdef class CoreBase:
     cdef int64_t _bytes_between(self, int64_t after, int64_t last) except? -1
     cpdef tick(self, int64_t count=*)
     cdef _on_deadline(self)
-    @cython.locals(peer=CoreProgress, late=int64_t, patience=int64_t, since=int64_t)
+    @cython.locals(peer=CoreProgress, late=int64_t, timeout=int64_t, since=int64_t)
     cdef _on_leader_deadline(self)
     cdef _set_election_deadline(self)
     cdef int64_t _draw(self)

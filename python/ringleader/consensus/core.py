@@ -156,7 +156,7 @@ class CoreBase:
         self.vote = hard_state.vote
         #: The founding record, and whether it must be written again.
         self.founding: Founding | None = getattr(hard_state, "founding", None)
-        self._founding_owed = True
+        self._founding_dirty = True
         self._founders = Membership()
         start = snapshot.index if snapshot is not None else 0
         self.commit = max(start, min(hard_state.commit, self.log.last))
@@ -242,7 +242,7 @@ class CoreBase:
         self.applying = start
         self._shown = HardState(self.term, self.vote, self.commit)
         #: A commit index to write to the hard state as soon as possible.
-        self._commit_owed = 0
+        self._commit_to_persist = 0
         self._ready_number = 0
         self._advanced = 0
         self._outstanding: list[Ready] = []
@@ -346,11 +346,11 @@ class CoreBase:
         config = self.config
         if self.now >= self.quorum_due:
             # D§6.2: a leader that reaches no quorum steps down.
-            patience = config.election_ticks + self.slack_ticks
+            timeout = config.election_ticks + self.slack_ticks
             heard = {peer.id: peer.heard for peer in self._peers}
             heard[self.id] = self.now
             since = self._quorum_round(heard) if config.check_quorum else self.now
-            self.quorum_due = since + patience + self.disk_slack_ticks  # replies wait for disks
+            self.quorum_due = since + timeout + self.disk_slack_ticks  # replies wait for disks
             if self.quorum_due <= self.now:
                 late = self.now - self.deadline
                 if late == 0 or since == self._excused:
@@ -358,9 +358,9 @@ class CoreBase:
                     return
                 # The process was paused and could not receive. Extend the deadline once.
                 self._excused = since
-                self.quorum_due = self.now + min(late, patience)
+                self.quorum_due = self.now + min(late, timeout)
             for peer in self._peers:
-                peer.active = self.now - peer.heard < patience
+                peer.active = self.now - peer.heard < timeout
         failed = self.now >= self._transfer_deadline
         if failed:
             self._end_transfer()
@@ -536,7 +536,7 @@ class CoreBase:
                     f"with the voters {given.voters}; start it without voters"
                 )
             self._founders = given
-        self._founding_owed = founding != self._present_founding()
+        self._founding_dirty = founding != self._present_founding()
 
     def _present_founding(self) -> Founding:
         """The settings that must be the same after a restart."""
@@ -1070,9 +1070,9 @@ class CoreBase:
     def _owes_commit(self) -> bool:
         """Whether a commit index must be persisted, and its entries are durable."""
         return bool(
-            self._shown.commit < self._commit_owed
-            and self._commit_owed <= self.commit
-            and self._commit_owed <= self.stable
+            self._shown.commit < self._commit_to_persist
+            and self._commit_to_persist <= self.commit
+            and self._commit_to_persist <= self.stable
         )
 
     def ready(self) -> Ready:
@@ -1109,13 +1109,13 @@ class CoreBase:
             shown.term != self.term
             or shown.vote != self.vote
             or self._owes_commit()
-            or (self._founding_owed and (ready.block is not None or ready.snapshot is not None))
+            or (self._founding_dirty and (ready.block is not None or ready.snapshot is not None))
         ):
             # Never record a commit beyond `stable`: after a crash, other entries may be there.
             durable = self.commit if self.commit < self.stable else self.stable
-            if self._founding_owed or self.founding is None:
+            if self._founding_dirty or self.founding is None:
                 self.founding = self._present_founding()
-                self._founding_owed = False
+                self._founding_dirty = False
             self._shown = ready.hard_state = FoundedState(
                 self.term, self.vote, durable, self.founding
             )

@@ -47,12 +47,12 @@ cdef class Driver:
     cdef dict _tickets
     cdef dict _reads
     cdef list _reads_ready
-    cdef int64_t _patience_due
+    cdef int64_t _timeouts_due
     cdef int64_t _applied_term
     cdef bint _terms_stay
     cdef object _pacer
     cdef bint _resumes
-    cdef int64_t _owed
+    cdef int64_t _apply_until
     cdef object _feed
     cdef object _slices
     cdef object _steps

@@ -217,14 +217,14 @@ class Driver:
         self._reads: dict[bytes, tuple[int, Done]] = {}
         #: (index to wait for, number, asked at, done), a heap.
         self._reads_ready: list[tuple[int, int, int, Done]] = []
-        self._patience_due = patience_ticks
+        self._timeouts_due = patience_ticks
         self._applied_term = 0
         self._terms_stay = core.terms_stay
         self._pacer: Any = pacer
         #: Whether the pacer will call `_resume`.
         self._resumes = False
         #: With a pacer: the last entry that the core has handed over for applying.
-        self._owed = 0
+        self._apply_until = 0
         self._feed: CutFeed | None = None
         #: The rest of the restore of `_held[0].snapshot`.
         self._slices: Iterator[None] | None = None
@@ -280,7 +280,7 @@ class Driver:
             self._fail(self.storage.failed)
         core = self.core
         core.tick(count)
-        if core.now >= self._patience_due:
+        if core.now >= self._timeouts_due:
             self._time_out_requests()
         if self._reads_ready and core.leader != core.id and getattr(core, "disk_hangs", False):
             # A hanging disk blocks applying, so another node can answer sooner.
@@ -574,7 +574,7 @@ class Driver:
 
     def _time_out_requests(self) -> None:
         now = self.core.now
-        self._patience_due = now + self.patience_ticks
+        self._timeouts_due = now + self.patience_ticks
         old = now - self.patience_ticks
         for context in [key for key, (asked, _) in self._reads.items() if asked <= old]:
             self._reads.pop(context)[1](Outcome("refused", leader=self.core.leader))
@@ -612,7 +612,7 @@ class Driver:
 
     def _apply_paced(self, ready: Ready) -> None:
         if ready.committed is not None:
-            self._owed = ready.committed.last
+            self._apply_until = ready.committed.last
             # While a view of the log exists, the log can grow only by copying all of itself.
             ready.committed = None
         while self._has_backlog() and self._pacer.has_time():
@@ -628,17 +628,17 @@ class Driver:
     def _has_backlog(self) -> bool:
         """Whether entries wait to be applied. A received snapshot replaces them."""
         applied = self.core.last_applied
-        return applied < self._owed and self.core.log.base <= applied
+        return applied < self._apply_until and self.core.log.base <= applied
 
     def _backlog_bytes(self) -> int:
-        return self.core.log.payload_size(self.core.last_applied + 1, self._owed + 1)
+        return self.core.log.payload_size(self.core.last_applied + 1, self._apply_until + 1)
 
     def _apply_slice(self) -> None:
         first = self.core.last_applied + 1
         log = self.core.log
         if self._steps is None:
             machine: Any = self.machine
-            end = min(first + APPLY_SLICE_ENTRIES, self._owed + 1)
+            end = min(first + APPLY_SLICE_ENTRIES, self._apply_until + 1)
             if not getattr(machine, "has_costly_entries", False) and not (
                 hasattr(machine, "applying")
                 and log.payload_size(first, first + 1) > APPLY_SLICE_BYTES

@@ -496,9 +496,9 @@ class _Saving:
 
     def _begin(self) -> None:
         self.wal.disk.create(layout.part_name(self.number))
-        self._go_on()
+        self._write_next()
 
-    def _go_on(self) -> None:
+    def _write_next(self) -> None:
         if self.pull is None:
             self._copy_source()
         elif self.pieces:
@@ -553,7 +553,7 @@ class _Saving:
         disk.sync(name, self._whole)
 
     def _synced(self, error: StorageError | None) -> None:
-        self.wal._then(error, self._go_on)
+        self.wal._then(error, self._write_next)
 
     def _whole(self, error: StorageError | None) -> None:
         self.wal._then(error, self._rename)

@@ -1413,14 +1413,14 @@ class MultiPaxos(RepairingCore):
         if len(in_force) == 1:
             self._coming = NOWHERE
             # Persist this commit index, or a restarted node would ask the old members again.
-            self._commit_owed = in_force[0][0] - 1
+            self._commit_to_persist = in_force[0][0] - 1
         if (
             membership is self.membership
             and len(in_force) == len(self._quorums)
             and type(self.quorum) is not Nobody
         ):
             return
-        self._founding_owed = True
+        self._founding_dirty = True
         self.membership = membership
         self._quorums = [self._quorum_of(item[1]) for item in in_force]
         self.quorum = self._quorums[0]

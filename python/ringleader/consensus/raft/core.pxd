@@ -28,7 +28,7 @@ from ringleader.consensus.repairing cimport RepairingCore
 # Once compiled, these constants are C variables and not module attributes.
 cdef int FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER
 cdef int PROBE, REPLICATE, SNAPSHOT
-cdef int64_t TERM_JUMP_MAX, STRANGER_TIMEOUTS, NEVER
+cdef int64_t TERM_JUMP_MAX, REMOVED_NODE_TIMEOUTS, NEVER
 
 
 cdef class Raft(RepairingCore):

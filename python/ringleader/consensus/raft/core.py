@@ -119,7 +119,7 @@ from ringleader.limits import MEMBERS_MAX
 #: How far a non-member's term may exceed this node's.
 TERM_JUMP_MAX = 2**32
 #: Most election timeouts for which a leader keeps replicating to a removed node.
-STRANGER_TIMEOUTS = 16
+REMOVED_NODE_TIMEOUTS = 16
 
 
 class Raft(RepairingCore):
@@ -225,9 +225,9 @@ class Raft(RepairingCore):
 
     def _on_leader_deadline(self) -> None:
         config = self.config
-        patience = config.election_ticks + self.slack_ticks
+        timeout = config.election_ticks + self.slack_ticks
         for peer in self._peers:
-            peer.keep_step(self._last, self.round + 1, config.heartbeat_ticks, patience)
+            peer.keep_step(self._last, self.round + 1, config.heartbeat_ticks, timeout)
             self._watch_snapshot(peer)
         for peer in self._strangers.values():
             peer.late += config.heartbeat_ticks
@@ -1091,21 +1091,21 @@ class Raft(RepairingCore):
         """Leader: replicate to removed nodes until they know that `goal` is committed. Otherwise
         they would request votes forever. They count toward no quorum. A silent or slow one is
         dropped until it requests a vote again."""
-        patience = self.config.election_ticks + self.slack_ticks
+        timeout = self.config.election_ticks + self.slack_ticks
         if not self._has_witnesses:
             self._for_witnesses = self.commit
         for peer in list(self._strangers.values()):
             self._replicate(peer)
             if (
                 (peer.match >= peer.goal and peer.commit >= peer.goal)
-                or self.now - peer.heard >= patience
-                or peer.late >= STRANGER_TIMEOUTS * patience
+                or self.now - peer.heard >= timeout
+                or peer.late >= REMOVED_NODE_TIMEOUTS * timeout
             ):
                 del self._strangers[peer.id]
 
     def _use_membership(self, index: int, membership: Membership) -> None:
         if membership is not self.membership:
-            self._founding_owed = True
+            self._founding_dirty = True
         self.membership = membership
         self.membership_index = index
         self._voter = membership.is_voter(self.id)

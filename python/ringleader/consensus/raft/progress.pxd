@@ -23,4 +23,4 @@ cdef class Progress(CoreProgress):
     cpdef void become_replicate(self)
     cpdef void become_snapshot(self, object snapshot)
     cpdef bint acknowledged(self, int64_t match)
-    cpdef void keep_step(self, int64_t last, int64_t round, int64_t ticks, int64_t patience)
+    cpdef void keep_step(self, int64_t last, int64_t round, int64_t ticks, int64_t timeout)

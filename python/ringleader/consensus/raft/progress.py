@@ -143,19 +143,19 @@ class Progress(CoreProgress):
             self.next = match + 1
         return True
 
-    def keep_step(self, last: int, round: int, ticks: int, patience: int) -> None:
+    def keep_step(self, last: int, round: int, ticks: int, timeout: int) -> None:
         """Update `in_step` after `ticks`. The log ends at `last`, and `round` is about to start.
 
         Progress is measured in catch-up rounds (D§4.2.1). Each ends when the member has stored all
         entries that existed at its start. The member is in step while its rounds take less than
-        `patience`.
+        `timeout`.
         """
         if self.match >= self.goal and self.round >= self.goal_round:
-            self.in_step = self.late < patience
+            self.in_step = self.late < timeout
             self.late = 0
             self.goal = last
             self.goal_round = round
             return
         self.late += ticks
-        if self.late >= patience:
+        if self.late >= timeout:
             self.in_step = False
