@@ -273,7 +273,7 @@ def test_a_stranger_at_the_address_of_a_peer_is_neither_told_nor_believed(
         async with cluster("eu-1", "us-1") as made, answering(made, "us-1", answer) as heard:
             signs: list[Any] = []
             node = await made.start("eu-1", **settings("right", level=1, is_new=True))
-            node.on_prior_cluster = node.on_map_mismatch = lambda *sign: signs.append(sign)
+            node.on_prior_cluster = node.on_map_mismatch = lambda *evidence: signs.append(evidence)
             await until(lambda: [kind for kind, _ in heard].count(c.CHALLENGE) > 1)
             assert {kind for kind, _ in heard} <= {c.CHALLENGE, c.PROOF, c.BYE}
             assert not any(name in repr(heard) for name in ("eu-1", "us-1", "orders"))

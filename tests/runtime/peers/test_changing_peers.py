@@ -204,10 +204,10 @@ def test_damaged_frames_of_a_visit_open_nothing() -> None:
         return data[:at] + chance.choice([b"", changed])
 
     def converse(which: int) -> bytes:
-        visitor, node, frames = RpcCipher("admin", KEY), RpcCipher("admin", KEY), FrameReader(CODEC)
-        visitor.derive_keys(node.knock, is_client=True)
-        knock = c.Knock("admin", b"", visitor.knock.public)
-        for kind, value in ((c.KNOCK, knock), (c.SEALED, visitor.encrypt(b"text"))):
+        client, node, frames = RpcCipher("admin", KEY), RpcCipher("admin", KEY), FrameReader(CODEC)
+        client.derive_keys(node.knock, is_client=True)
+        knock = c.Knock("admin", b"", client.knock.public)
+        for kind, value in ((c.KNOCK, knock), (c.SEALED, client.encrypt(b"text"))):
             control = c.frame(kind, value)[c.HEAD_BYTES :]
             control = damaged(control) if kind == which else control
             frames.feed(c.encode_head(kind, control, 0) + control)

@@ -915,7 +915,7 @@ def test_a_release_that_does_not_know_the_level_is_refused(
                 eu.raise_level(2)
                 bye = await old.bye()
                 assert bye.reason == "version"
-                assert bye.text == "'us-1' knows levels up to 1, and 2 is in force: upgrade it"
+                assert bye.text == "'us-1' knows levels up to 1, and 2 is active: upgrade it"
             async with ByHand.to(made.addresses["eu-1"]) as old:
                 old.hello()
                 assert (await old.bye()).reason == "version"

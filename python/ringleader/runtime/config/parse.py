@@ -79,7 +79,7 @@ HTTP_PORT_OFFSET = 20_000
 _ENV = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
 #: Commands that wait for a leader are retried at each tick.
-_PATIENCE_TICKS_MIN = 5
+_TIMEOUT_TICKS_MIN = 5
 #: Lowest and highest value of each limit.
 _LIMIT_RANGES: dict[str, tuple[int, int]] = {
     "clients_max": (1, 10**6),
@@ -271,10 +271,10 @@ def _parsed(
     if layout is None:
         return None
     tick, heartbeat, election = _settled(times, nodes, layout, round_trips or wan, errors)
-    if bounds.patience_ms < _PATIENCE_TICKS_MIN * tick:
+    if bounds.patience_ms < _TIMEOUT_TICKS_MIN * tick:
         errors.add(
             "limits.patience_ms",
-            f"{bounds.patience_ms} ms is less than {_PATIENCE_TICKS_MIN} ticks of {tick} ms: "
+            f"{bounds.patience_ms} ms is less than {_TIMEOUT_TICKS_MIN} ticks of {tick} ms: "
             "raise it, or lower timing.tick_ms",
         )
     return ClusterConfig(

@@ -56,7 +56,7 @@ OF_ANOTHER_CLUSTER: Final = "belongs to another cluster of the same name, founde
 
 
 @dataclass(frozen=True, slots=True)
-class _Word:
+class _Report:
     """A peer's statement about this node.
 
     Attributes:
@@ -124,7 +124,7 @@ class Disks:
         self._initial_disks = tuple(
             bytes.fromhex(id) for id in fields.get(identity.INITIAL_DISKS, ())
         )
-        self._words: dict[str, _Word] = {}
+        self._reports: dict[str, _Report] = {}
         #: Peers whose disk differs from the recorded one.
         self.mismatched: set[str] = set()
         #: The disks of the peers by the cluster map.
@@ -150,10 +150,10 @@ class Disks:
 
         Nodes that have left are forgotten, so that their names can be used again.
         """
-        news = {peer: id for peer, id in mapped.items() if id and id != self._mapped.get(peer)}
-        self.seen = {peer: id for peer, id in self.seen.items() if peer in mapped} | news
-        self._words = {peer: word for peer, word in self._words.items() if peer in mapped}
-        self.mismatched &= mapped.keys() - news.keys()
+        changed = {peer: id for peer, id in mapped.items() if id and id != self._mapped.get(peer)}
+        self.seen = {peer: id for peer, id in self.seen.items() if peer in mapped} | changed
+        self._reports = {peer: report for peer, report in self._reports.items() if peer in mapped}
+        self.mismatched &= mapped.keys() - changed.keys()
         self._mapped = mapped
 
     def record_hello(self, peer: str, about: About) -> str:
@@ -165,23 +165,23 @@ class Disks:
         if self._is_of_another_cluster(peer, about):
             return OF_ANOTHER_CLUSTER
         disk = about.disk or UNKNOWN
-        takes_part = about.state not in (NEW, LOST)
-        self._see(peer, disk, about, takes_part)
-        word = self._words.pop(peer, None)
-        if word is not None and word.disk != disk:
-            word = None
+        is_voting = about.state not in (NEW, LOST)
+        self._see(peer, disk, about, is_voting)
+        report = self._reports.pop(peer, None)
+        if report is not None and report.disk != disk:
+            report = None
         if about.your_disk:
             together = about.new_together or about.state == NEW
-            if word is not None and word.your_disk == about.your_disk:
-                together |= word.together
-            word = _Word(disk, about.your_disk, together)
-        if word is not None:
-            self._words[peer] = word
-            if word.your_disk != self.id and self._state == NEW and not self.refetch.incarnation:
+            if report is not None and report.your_disk == about.your_disk:
+                together |= report.together
+            report = _Report(disk, about.your_disk, together)
+        if report is not None:
+            self._reports[peer] = report
+            if report.your_disk != self.id and self._state == NEW and not self.refetch.incarnation:
                 identity.update(self.directory, {identity.STATE: LOST})
                 self._state = LOST
         self.on_report()
-        if peer in self.mismatched and takes_part and self._shares(peer):
+        if peer in self.mismatched and is_voting and self._shares(peer):
             return (
                 "has another disk than this node recorded, and votes: acknowledged writes may be "
                 "lost"
@@ -203,20 +203,20 @@ class Disks:
             return peer not in self.unrelated
         return any(peer in replicas for replicas in self.groups)
 
-    def _see(self, peer: str, disk: bytes, about: About, takes_part: bool) -> None:
+    def _see(self, peer: str, disk: bytes, about: About, is_voting: bool) -> None:
         """Record the peer's disk, unless another one is recorded."""
         known = self.seen.get(peer)
         self.mismatched.discard(peer)
         if disk == UNKNOWN and known is not None:
             return  # the peer runs a release without disk ids for a while
-        is_free = known is None or (known == UNKNOWN and takes_part)
+        is_free = known is None or (known == UNKNOWN and is_voting)
         if known != disk and not is_free and (peer in self.pinned or not about.refetched):
             self.mismatched.add(peer)
-            if takes_part and not self._shares(peer):
+            if is_voting and not self._shares(peer):
                 # They share no shard, so accept the new disk.  Report it until the next start.
                 self._record({**self.seen, peer: disk}, self._together)
             return
-        if known is None and not takes_part and not (about.state == NEW and self.has_all_records):
+        if known is None and not is_voting and not (about.state == NEW and self.has_all_records):
             return  # this node cannot tell whether that name is new
         together = set(self._together)
         if known != disk:
@@ -254,7 +254,7 @@ class Disks:
     @property
     def disputing_peers(self) -> list[str]:
         """Peers that recorded another disk for this node's name."""
-        return sorted(name for name, word in self._words.items() if word.your_disk != self.id)
+        return sorted(name for name, report in self._reports.items() if report.your_disk != self.id)
 
     # --- taking part ------------------------------------------------------------------------------
 
@@ -271,33 +271,33 @@ class Disks:
             name for replicas in self.groups for name in replicas if name != self.name
         )
         vote_blockers = []
-        members, founders, silent = set(), {self.name}, set()
+        members, initial, silent = set(), {self.name}, set()
         for name in others:
-            about, word = peers.get(name), self._words.get(name)
+            about, report = peers.get(name), self._reports.get(name)
             if about is None:
                 if not tried(name):
                     vote_blockers.append(f"{name} was not reached yet")
             elif about.state in (LOST, REFETCHING):
                 continue  # it knows no more than a node that is down
-            elif word is None or word.your_disk != self.id:
+            elif report is None or report.your_disk != self.id:
                 silent.add(name)
             else:
-                if word.together:
-                    founders.add(name)
+                if report.together:
+                    initial.add(name)
                 if about.state != NEW:
                     members.add(name)
 
         def suffice(replicas: Sequence[str]) -> bool:
             count = len(replicas)
             if self.is_new:
-                return 2 * len((members | founders | silent).intersection(replicas)) > count
-            if silent.isdisjoint(replicas) and 2 * len(founders.intersection(replicas)) > count:
+                return 2 * len((members | initial | silent).intersection(replicas)) > count
+            if silent.isdisjoint(replicas) and 2 * len(initial.intersection(replicas)) > count:
                 return True
             return 2 * len(members.intersection(replicas)) > count - 1
 
         if not vote_blockers and not all(map(suffice, self.groups)):
             vote_blockers = [f"{name} cannot tell" for name in others if name in silent]
-            away = [name for name in others if name not in members | founders | silent]
+            away = [name for name in others if name not in members | initial | silent]
             vote_blockers += [f"{name} cannot be asked" for name in away]
             return vote_blockers or ["too few of its peers had data at its first start"]
         return vote_blockers
@@ -337,16 +337,18 @@ class Disks:
         if self._state == MEMBER:
             return
         together = {
-            n for n, word in self._words.items() if word.together and word.your_disk == self.id
+            n
+            for n, report in self._reports.items()
+            if report.together and report.your_disk == self.id
         }
         names = together | {self.name}
-        founders: list[bytes] = []
+        initial: list[bytes] = []
         if all(2 * len(names.intersection(replicas)) > len(replicas) for replicas in self.shards):
-            founders = [self.id, *(self._words[name].disk for name in sorted(together))]
+            initial = [self.id, *(self._reports[name].disk for name in sorted(together))]
         changes = {
             identity.STATE: None,
-            identity.INITIAL_DISKS: [id.hex() for id in founders] or None,
+            identity.INITIAL_DISKS: [id.hex() for id in initial] or None,
         }
         identity.update(self.directory, changes | {identity.PRIOR_CLUSTER: None})
         self._state, self.is_resuming = MEMBER, False
-        self._initial_disks = tuple(founders)
+        self._initial_disks = tuple(initial)

@@ -60,7 +60,7 @@ NEW = "new"
 #: The incarnation of the newest log; missing until the first log has begun.
 _LOG = "log"
 #: Files that do not count in an empty directory: an unfinished write, the file system's own folder.
-_NOBODYS = {f"{FILE_NAME}.new", "lost+found"}
+_IGNORED_NAMES = {f"{FILE_NAME}.new", "lost+found"}
 
 
 @dataclass(frozen=True)
@@ -113,17 +113,17 @@ class Identity:
         durable.make_directory(folder)
         mine = {**self._fields(), "node": node}
         try:
-            there = read(folder)
+            stored = read(folder)
         except FileNotFoundError:
-            if strangers := contents(folder):
+            if names := contents(folder):
                 raise IdentityError(
                     f"{folder}: not a node's directory: it has no {FILE_NAME}, but contains "
-                    f"{', '.join(strangers[:4])}; choose an empty directory"
+                    f"{', '.join(names[:4])}; choose an empty directory"
                 ) from None
             checksummed.write(folder / FILE_NAME, {**mine, **_new_disk()})
             return
-        if changes := _changes(there, mine):
-            first = "" if MAPPED in there else ", after `ringleader cluster upgrade --finish`"
+        if changes := _changes(stored, mine):
+            first = "" if MAPPED in stored else ", after `ringleader cluster upgrade --finish`"
             raise IdentityError(
                 f"{folder}: the data does not match the cluster file: {'; '.join(changes)}.  "
                 "Restore the cluster file, or start this node on its own directory.  Nodes, "
@@ -169,7 +169,7 @@ def write_joined(directory: Path, fields: dict[str, Any]) -> None:
 
 def contents(directory: Path) -> list[str]:
     """The names that keep a directory from counting as empty."""
-    return sorted(each.name for each in directory.iterdir() if each.name not in _NOBODYS)
+    return sorted(each.name for each in directory.iterdir() if each.name not in _IGNORED_NAMES)
 
 
 def restored(directory: Path) -> bytes | None:
@@ -260,18 +260,18 @@ def read(directory: Path) -> dict[str, Any]:
     return fields
 
 
-def _changes(there: dict[str, Any], now: dict[str, Any]) -> list[str]:
+def _changes(stored: dict[str, Any], now: dict[str, Any]) -> list[str]:
     """The differences, in words."""
-    if there.get("format") not in (FORMAT, LEVEL_FORMAT):
+    if stored.get("format") not in (FORMAT, LEVEL_FORMAT):
         known = f"{FORMAT} and {LEVEL_FORMAT}"
-        return [f"it has format {there.get('format')}, and this release knows {known}"]
-    if there.get(_LEVEL, FIRST) > NEWEST:
+        return [f"it has format {stored.get('format')}, and this release knows {known}"]
+    if stored.get(_LEVEL, FIRST) > NEWEST:
         return [
-            f"it has level {there[_LEVEL]}, and this release knows levels up to {NEWEST}: install "
+            f"it has level {stored[_LEVEL]}, and this release knows levels up to {NEWEST}: install "
             "a newer release"
         ]
     changes = [
-        f"{words} was {there.get(key)!r}, now it is {now[key]!r}"
+        f"{words} was {stored.get(key)!r}, now it is {now[key]!r}"
         for key, words in (
             ("node", "the node"),
             ("cluster", "the cluster's name"),
@@ -279,10 +279,10 @@ def _changes(there: dict[str, Any], now: dict[str, Any]) -> list[str]:
             ("shards", "shards"),
             ("layout", "the layout version"),
         )
-        if there.get(key) != now[key]
+        if stored.get(key) != now[key]
     ]
-    if not changes and there.get("sets") != now["sets"]:
-        changes.append(_moved(there["sets"], now["sets"]))
+    if not changes and stored.get("sets") != now["sets"]:
+        changes.append(_moved(stored["sets"], now["sets"]))
     return changes
 
 

@@ -117,7 +117,7 @@ class TlsListener:
             return
         sock.setblocking(False)
         self._silent[sock] = address
-        self._loop.add_reader(sock, self._hear, sock)
+        self._loop.add_reader(sock, self._peek, sock)
         self._loop.call_later(self._seconds, self._drop, sock)
 
     def _make_room(self) -> bool:
@@ -134,7 +134,7 @@ class TlsListener:
             self._loop.remove_reader(sock)
             sock.close()
 
-    def _hear(self, sock: socket.socket) -> None:
+    def _peek(self, sock: socket.socket) -> None:
         """Peek at the received bytes.  If the hello is complete, queue the handshake."""
         try:
             data = sock.recv(_RECORD_BYTES, socket.MSG_PEEK)
@@ -150,11 +150,11 @@ class TlsListener:
             self._ready.append((sock, self._silent.pop(sock)))
             self._begin_soon()
         else:  # poll: the unread bytes would trigger the reader in every turn
-            self._loop.call_later(TLS_HELLO_RETRY_SECONDS, self._hear_again, sock)
+            self._loop.call_later(TLS_HELLO_RETRY_SECONDS, self._peek_again, sock)
 
-    def _hear_again(self, sock: socket.socket) -> None:
+    def _peek_again(self, sock: socket.socket) -> None:
         if sock in self._silent:
-            self._loop.add_reader(sock, self._hear, sock)
+            self._loop.add_reader(sock, self._peek, sock)
 
     def _begin_soon(self) -> None:
         if not self._begins:

@@ -1,1 +1,1 @@
-"""Connections between nodes: who is there, what is sent, and in which form."""
+"""The transport between nodes: connections, authentication, frames and RPC."""

@@ -99,7 +99,7 @@ class Connections(Dialer):
         #: Called with a sign of an earlier cluster (`runtime.datadir.prior_cluster`), and whether a
         #: peer
         #: gave it.  True: this node stops, so it must not connect.
-        self.on_prior_cluster: Callable[[str, bool], bool] = lambda sign, is_peer: False
+        self.on_prior_cluster: Callable[[str, bool], bool] = lambda evidence, is_peer: False
         #: Whether a caller must answer at the address of its node.  Set it before `start`.
         self.dials_back = False
         self._map_label = b""
@@ -242,14 +242,14 @@ class Connections(Dialer):
         """A visitor counts as a stranger to the end, so their number is bounded."""
         if link in self._rpc_calls:
             self._rpc_calls[link].receive(kind, value)
-        elif (office := self.rpc_handlers.get(value.purpose)) is None:
+        elif (handler := self.rpc_handlers.get(value.purpose)) is None:
             self._refuse(link, "early", "this node has no cluster map in use")
-        elif office.is_for_peers and not self.auth.trusts(link):
+        elif handler.is_for_peers and not self.auth.trusts(link):
             self._refuse(link, "password", auth.NOT_OFFERED)
-        elif (key := office.key_for(value)) is None:
-            self._refuse(link, "secret", office.wrong_key)
+        elif (key := handler.key_for(value)) is None:
+            self._refuse(link, "secret", handler.wrong_key)
         else:
-            self._rpc_calls[link] = RpcCall(link, value, office, key)
+            self._rpc_calls[link] = RpcCall(link, value, handler, key)
 
     def _on_hello(self, link: Link[Peer], hello: c.Hello) -> None:
         peer = self._peers.get(hello.name)
@@ -323,9 +323,9 @@ class Connections(Dialer):
         names = certificate_names(link.transport.get_extra_info("peercert"))
         if self._verify_names and hello.name not in names:
             return False
-        sign = f"{c.printable(hello.name)} saw another disk under its name"
+        evidence = f"{c.printable(hello.name)} saw another disk under its name"
         is_peer = hello.name in self._peers and about.restored == self.restored
-        return self.on_prior_cluster(sign, is_peer)
+        return self.on_prior_cluster(evidence, is_peer)
 
     def _record_about(self, peer: Peer, about: About) -> tuple[str, str]:
         """Record a peer's `About` durably, before anything else is read from it.  Returns a reason

@@ -163,8 +163,8 @@ class Peers(Connections):
         #: Is offered each piece of a snapshot for a later life.  True: it has taken the piece.
         self.defer_chunk: Callable[[int, SnapshotChunk], bool] = lambda group, chunk: False
         #: Stands for all nodes that the map does not have: it is never connected.
-        self._nobody = Peer(self._own, 0.0, MessagesWriter(self._codec))
-        self._nobody.trouble = "is not in the cluster map"
+        self._unknown_peer = Peer(self._own, 0.0, MessagesWriter(self._codec))
+        self._unknown_peer.trouble = "is not in the cluster map"
         self._bulk_ms = 0
         self._bulk_until_s = 0.0
         self._dirty: list[Peer] = []
@@ -392,7 +392,7 @@ class Peers(Connections):
         peer = self._peers.get(name)
         if peer is None:
             if self.epoch:  # a hint or a group can name a node before the map does, and after
-                return self._nobody
+                return self._unknown_peer
             raise NodeNotFound(f"the node {self.name!r} has no peer {name!r}")
         return peer
 
@@ -507,7 +507,7 @@ class Peers(Connections):
                     counters.responses_late += 1
                 else:
                     outcomes.append((call[0], response))
-            self._outcomes.add(self._tell(outcomes))
+            self._outcomes.add(self._deliver(outcomes))
         elif kind == c.PING:
             peer.is_draining = value.draining
             if (
@@ -617,7 +617,7 @@ class Peers(Connections):
 
     # --- outcomes -------------------------------------------------------------------------------
 
-    def _tell(self, outcomes: list[tuple[Done, PeerResponse]]) -> Iterator[None]:
+    def _deliver(self, outcomes: list[tuple[Done, PeerResponse]]) -> Iterator[None]:
         for start in range(0, len(outcomes), PEER_STEP_REQUESTS):
             for done, response in outcomes[start : start + PEER_STEP_REQUESTS]:
                 try:
@@ -636,7 +636,7 @@ class Peers(Connections):
             peer.counters.requests_unsent += 1
         else:
             peer.counters.requests_lost += 1
-        self._outcomes.add(self._tell([(call[0], PeerResponse(number, status))]))
+        self._outcomes.add(self._deliver([(call[0], PeerResponse(number, status))]))
         if status == "unsent":
             # Until the caller knows, its later requests could overtake this one on a new link.
             self._outcomes.finish()

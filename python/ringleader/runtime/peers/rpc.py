@@ -74,18 +74,18 @@ class PeerCheck(NamedTuple):
 class RpcCall:
     """The node's side.  It answers the knock at once.  Raises as `RpcCipher.meet`."""
 
-    def __init__(self, link: Link[Any], knock: c.Knock, office: RpcHandler, key: bytes) -> None:
+    def __init__(self, link: Link[Any], knock: c.Knock, handler: RpcHandler, key: bytes) -> None:
         self.key = key
         self.host: str = (link.transport.get_extra_info("peername") or [""])[0]
         certificate = link.transport.get_extra_info("peercert")
         #: The names in the visitor's certificate; None without TLS.
         self.names = certificate_names(certificate) if certificate else None
         self._link = link
-        self._office = office
+        self._handler = handler
         self._texts_count = 0
-        self._seal = RpcCipher(knock.purpose, key)
-        self._seal.derive_keys(knock, is_client=False)
-        link.write([c.frame(c.KNOCK, self._seal.knock)])
+        self._cipher = RpcCipher(knock.purpose, key)
+        self._cipher.derive_keys(knock, is_client=False)
+        link.write([c.frame(c.KNOCK, self._cipher.knock)])
 
     def receive(self, kind: int, value: Any) -> None:
         """Takes the visitor's next frame.
@@ -95,16 +95,16 @@ class RpcCall:
         """
         if kind != c.SEALED or self._texts_count == 2:
             raise FormatError(f"a frame of kind {kind} is no part of this visit")
-        text = self._seal.decrypt(value)
+        text = self._cipher.decrypt(value)
         self._texts_count += 1
         if self._texts_count == 1:
             self._link.trust(PEER_RPC_SECONDS)
         else:
-            self._office.serve(self, text)
+            self._handler.serve(self, text)
 
     def reply(self, text: bytes) -> None:
         """Does nothing if the visitor has gone."""
-        self._link.write([c.frame(c.SEALED, self._seal.encrypt(text))])
+        self._link.write([c.frame(c.SEALED, self._cipher.encrypt(text))])
 
 
 async def rpc_call(

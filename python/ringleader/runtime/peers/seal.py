@@ -52,8 +52,8 @@ class RpcCipher:
             shared = self._private.exchange(X25519PublicKey.from_public_bytes(other.public))
         except ValueError as error:
             raise FormatError("an impossible public key") from error
-        visitor, node = (self.knock, other) if is_client else (other, self.knock)
-        info = b"ringleader visit 1" + visitor.public + node.public + visitor.purpose.encode()
+        client, node = (self.knock, other) if is_client else (other, self.knock)
+        info = b"ringleader visit 1" + client.public + node.public + client.purpose.encode()
         keys = HKDF(SHA256(), 2 * _KEY_BYTES, self._key, info).derive(shared)
         there, back = ChaCha20Poly1305(keys[:_KEY_BYTES]), ChaCha20Poly1305(keys[_KEY_BYTES:])
         self._out, self._in = (there, back) if is_client else (back, there)
