@@ -51,7 +51,7 @@ PROBES_MAX: Final = 1024
 
 #: Replicas per key under a policy.
 REPLICAS_MAX: Final = 255
-#: Policies whose precomputed tables a locator keeps. The oldest is dropped for a new one.
+#: Policies whose precomputed tables a locator caches. The oldest is dropped for a new one.
 POLICIES_CACHED_MAX: Final = 8
 #: Table of the successors of all points of a ring, for one policy. If it would be larger, the ring
 #: is walked for every key.
@@ -92,7 +92,7 @@ FILE_GROUP_BYTES_MAX: Final = 2**26
 FILE_HEAD_BYTES: Final = 2**16
 #: Rows of JSON or of a sheet that are Python objects at a time.
 FILE_BATCH_RECORDS: Final = 2**13
-#: What Excel opens.
+#: The largest sheet and cell that Excel opens.
 SHEET_ROWS_MAX: Final = 2**20
 SHEET_COLUMNS_MAX: Final = 2**14
 SHEET_CELL_CHARACTERS_MAX: Final = 2**15 - 1
@@ -131,7 +131,7 @@ GROUP_ID_MAX: Final = 2**32 - 1
 ENVELOPE_ROWS_MAX: Final = 2**26
 #: Process starts of one node.
 INCARNATION_MAX: Final = 2**62 - 1
-#: Highest possible level (`runtime.datadir.level`).
+#: Highest possible feature level (`runtime.datadir.level`).
 LEVEL_MAX: Final = 2**31 - 1
 #: Longest timer, in ticks.
 TIMER_TICKS_MAX: Final = 2**15 - 1
@@ -144,8 +144,9 @@ CATCH_UP_BYTES: Final = 2**26
 PEER_FRAME_BYTES_MAX: Final = PAYLOAD_BYTES_MAX + 2**24
 #: A frame of this size is closed. Later messages go into the next frame.
 PEER_FRAME_BYTES: Final = 2**22
-#: A larger frame has one large command, and heartbeats wait behind it.  For some seconds, elections
-#: wait for as long as it takes at this rate.
+#: A larger frame holds one large command, and delays the heartbeats behind it. For
+#: PEER_BULK_SECONDS, election timeouts are extended by the time that the frame takes at
+#: PEER_BULK_BYTES_PER_MS.
 PEER_BULK_BYTES: Final = PEER_FRAME_BYTES + 2**19
 PEER_BULK_BYTES_PER_MS: Final = 2**14
 PEER_BULK_SECONDS: Final = 2.0
@@ -169,7 +170,7 @@ PEER_RESPONSE_BYTES_MAX: Final = 2**24
 #: Their outcome is then unknown.
 PEER_UNREAD_BYTES_MAX: Final = 2**26
 PEER_LONG_REPLY_BYTES: Final = 2**12
-#: Requests executed between two checks of that limit.
+#: Requests executed between two checks of PEER_RESPONSE_BYTES_MAX.
 PEER_STEP_REQUESTS: Final = 16
 #: Accepted connections that have not yet sent their HELLO.
 PEER_UNAUTHENTICATED_MAX: Final = 64
@@ -177,15 +178,16 @@ PEER_UNAUTHENTICATED_MAX: Final = 64
 PEER_SECRETS_MAX: Final = 3
 #: A connection that sends no HELLO within this time is closed.
 PEER_HANDSHAKE_SECONDS: Final = 5.0
-#: A caller must answer at its node's address within this time.  It is below `PEER_SILENT_SECONDS`,
+#: A caller must answer at its node's address within this time. It is below `PEER_SILENT_SECONDS`,
 #: so that the caller still reads why it is refused.
 PEER_DIAL_BACK_SECONDS: Final = 2.5
-#: How long a visitor that has proved its key may stay, and the bytes of its request or the reply.
+#: How long an RPC client that has proved its key may stay, and the bytes of a request or reply.
 PEER_RPC_SECONDS: Final = 30.0
 PEER_RPC_BYTES_MAX: Final = 2**25
-#: Bytes of snapshots for moves that leave in one turn.
+#: Bytes of snapshots that a node sends in one turn of the event loop to move replicas.
 MOVE_BURST_BYTES: Final = 2**20
-#: Slow commands bring the rate of moves down to this many bytes per second.
+#: When commands are slow, the snapshot throttle lowers the rate to no less than this, in bytes per
+#: second.
 MOVE_RATE_MIN: Final = 10**6
 PEER_PING_SECONDS: Final = 0.25
 #: After this many pings without any data back, a peer counts as silent.
@@ -211,13 +213,13 @@ RECORD_BYTES_MAX: Final = BLOCK_BYTES_MAX + 8
 SEGMENT_BYTES: Final = 2**26
 #: The same for a node's log. Its segments are filled with zeros before they are used.
 WAL_SEGMENT_BYTES: Final = 2**24
-#: Size of such a file. The batch that fills a segment may exceed WAL_SEGMENT_BYTES by 1 MiB.
+#: Size of a segment's file. The batch that fills a segment may exceed WAL_SEGMENT_BYTES by 1 MiB.
 WAL_FILE_BYTES: Final = WAL_SEGMENT_BYTES + 2**20
 #: If a group's entries are in a segment older than the last N, the group must take a snapshot.
 WAL_SEGMENTS_MAX: Final = 8
-#: Unused segments that are kept to be written again ...
+#: Obsolete segments that are kept for reuse.
 WAL_RECYCLED_MAX: Final = 8
-#: ... as long as the file system has free space for this many more.
+#: Segments are kept for reuse only while the file system has free space for this many more.
 WAL_RECYCLE_FREE_SEGMENTS: Final = 64
 #: Highest number of a group in a node's log. A record has 24 bits for it.
 WAL_GROUP_MAX: Final = 2**24 - 1
@@ -231,7 +233,7 @@ FILE_LARGE_BYTES: Final = 2**22
 WAL_JOIN_BYTES_MAX: Final = 2**20
 #: Time in each turn for all replicas to apply entries, and to send and restore snapshots.
 REPLICAS_TURN_S: Final = 0.005
-#: What work that had to wait gets of it in a turn that has little else to do.
+#: The least time that deferred work of replicas gets in a turn that has little else to do.
 REPLICAS_WAITING_S_MIN: Final = 0.0003
 #: One slice of a backlog of committed entries. A single entry may be larger.
 APPLY_SLICE_BYTES: Final = 2**16
@@ -252,13 +254,13 @@ SHARD_BATCH_COMMANDS_MAX: Final = 4096
 #: Undecided slots of a shard's Multi-Paxos. A membership change takes effect this many slots later.
 #: Never change this number: all nodes, of all versions, must agree on it.
 PAXOS_WINDOW: Final = 1024
-#: Sent to one replica and not acknowledged. One that catches up gets this much in a single turn.
-#: Between datacenters it must also fill a long round trip.
+#: Bytes sent to one replica and not acknowledged. A replica that catches up gets this much in a
+#: single turn. Between datacenters, the window must also fill a long round trip.
 SHARD_INFLIGHT_BYTES_MAX: Final = 2**21
 SHARD_WAN_INFLIGHT_BYTES_MAX: Final = 2**23
 #: Proposed batches of a shard that are not yet applied.
 SHARD_BATCHES_MAX: Final = 256
-#: While one is pending, the next batch gathers commands for at most this time.
+#: While a batch is pending, the next batch gathers commands for at most this time.
 SHARD_GATHER_S: Final = 0.003
 #: Commands that wait for a batch. Further commands are refused.
 SHARD_QUEUE_COMMANDS_MAX: Final = 2**17
@@ -266,7 +268,7 @@ SHARD_QUEUE_COMMANDS_MAX: Final = 2**17
 #: store's bytes. So snapshots write about DIVISOR times the bytes of the log.
 SHARD_SNAPSHOT_BYTES_MIN: Final = 2**22
 SHARD_SNAPSHOT_DIVISOR: Final = 4
-#: For so long after a shard has moved, cluster clients are redirected.
+#: Time after a shard has moved during which Redis Cluster clients are redirected.
 MOVED_SECONDS: Final = 600.0
 #: Backups that a node serves at a time, and how long it keeps one that is not read.
 BACKUPS_MAX: Final = 4
@@ -283,8 +285,8 @@ SHARD_KEEP_BYTES: Final = 2**21
 #: Period in which a shard looks for expired keys, and a node announces the shards that it leads.
 POLL_PERIOD_S: Final = 0.1
 CLAIM_PERIOD_S: Final = 0.25
-#: A group rests after this many election timeouts without a write. At each heartbeat, a node looks
-#: at no more than REST_VISITS_MAX groups for that.
+#: A group quiesces after this many election timeouts without a write. At each heartbeat, a node
+#: checks at most QUIESCE_CHECKS_MAX groups for that.
 QUIESCE_TIMEOUTS: Final = 4
 QUIESCE_CHECKS_MAX: Final = 256
 #: If the disk finishes nothing for this time and for an election timeout, the node reports that the
@@ -304,14 +306,14 @@ DRAIN_SECONDS_MAX: Final = 3.0
 SHARD_READS_TURN_S: Final = 0.0005
 #: Reading one string of at most this size is never timed.
 SHARD_QUICK_READ_BYTES: Final = 2**14
-#: If a replica's question how far it lags gets no answer within this time, it asks again.
+#: If a replica asks the leader how far it lags and gets no answer within this time, it asks again.
 SHARD_PROBE_S: Final = 0.25
 #: Commands of a node's clients that wait for a leader. Further commands are refused.
 PENDING_COMMANDS_MAX: Final = 2**17
 #: Time for all of a node's long jobs in one turn, and the keys or values in one of their steps.
 SCHEDULER_TURN_SECONDS: Final = 0.004
 SCHEDULER_STEP_ITEMS: Final = 2**11
-#: Frames of requests, or of responses, that wait for their turn.
+#: Jobs in one serial queue of the scheduler, such as frames of requests or of responses.
 SCHEDULER_LANE_JOBS_MAX: Final = 2**8
 #: Arguments of one long command that are sent to shards before it waits for their replies.
 FAN_OUT_ARGS_MAX: Final = 2**13
@@ -321,15 +323,17 @@ STREAM_PIECE_BYTES: Final = 2**17
 STREAM_PULLS_AHEAD: Final = 16
 STREAM_PULL_STEPS: Final = 2**7
 STREAM_PULL_SECONDS: Final = 1
-#: Long replies that a node keeps for others, and for how long if nobody asks.
+#: Long replies that a node keeps for other nodes to read, and how long it keeps an unread one.
 STREAMS_SERVED_MAX: Final = 2**14
 STREAM_IDLE_SECONDS: Final = 10
-#: A longer value goes to another node in pieces, while those kept for that are below their limit.
+#: A longer value goes to another node as a stream, as long as the values kept for streams total
+#: less than STREAM_VALUES_BYTES_MAX.
 STREAM_VALUE_BYTES: Final = 2**20
 STREAM_VALUES_BYTES_MAX: Final = 2**26
 #: An array with more items than this, at all depths, travels to another node as a stream.
 STREAM_ARRAY_ITEMS: Final = 2**13
-#: A batch that may remove so many due keys runs alone; a shard gets so many before the next shard.
+#: A batch that may remove this many expired keys runs alone. One shard gets at most
+#: EXPIRY_BATCHES_IN_A_ROW such batches before the next shard gets any.
 EXPIRY_KEYS_MANY: Final = 2**7
 EXPIRY_BATCHES_IN_A_ROW: Final = 2**6
 #: SLOWLOG has the defaults of Redis.
@@ -344,7 +348,8 @@ WAITS_PERIOD_S: Final = 1.0
 #: Client connections of a node, unless its configuration sets another limit.
 CLIENTS_MAX: Final = 10_000
 #: Bytes buffered for all clients, unless the configuration sets another limit. Checked after every
-#: 1/16 of it that was sent or received, and every CLIENTS_CROWDED_SECONDS while it is exceeded.
+#: 1/16 of it that was sent or received, and every CLIENTS_OVER_LIMIT_CHECK_SECONDS while it is
+#: exceeded.
 CLIENTS_BYTES_MAX: Final = 2**30
 CLIENTS_OVER_LIMIT_CHECK_SECONDS: Final = 0.05
 #: Clients checked in one turn of the event loop, to find those that must be closed.
@@ -361,7 +366,7 @@ CLIENT_INLINE_BYTES_MAX: Final = 2**16
 #: Limits of a client that has not authenticated, as in Redis.
 CLIENT_PREAUTH_ARGUMENTS_MAX: Final = 10
 CLIENT_PREAUTH_BULK_BYTES_MAX: Final = 2**14
-#: Bytes read at a time from such a client.
+#: Bytes read at a time from a client that has not authenticated.
 CLIENT_PREAUTH_READ_BYTES: Final = 2**12
 #: Clients that have not authenticated. For a new one, the oldest is closed.
 CLIENT_UNAUTHENTICATED_MAX: Final = 2**10
@@ -369,11 +374,11 @@ CLIENT_UNAUTHENTICATED_MAX: Final = 2**10
 CLIENT_UNANSWERED_MAX: Final = 2**13
 CLIENT_UNANSWERED_BYTES_MAX: Final = 2**25
 #: Pending reads of one connection: at first, at most, at least. The limit grows by one with each
-#: short reply ...
+#: short reply.
 CLIENT_READS_FIRST: Final = 2**8
 CLIENT_READS_MAX: Final = 2**11
 CLIENT_READS_MIN: Final = 2**3
-#: ... and shrinks so that the replies to all pending reads stay below this.
+#: The limit of pending reads shrinks so that the replies to all of them stay below this size.
 CLIENT_READS_BYTES_TARGET: Final = 2**23
 #: Commands of one connection that are parsed and started at a time. Then other clients may get
 #: their turn.
@@ -395,9 +400,9 @@ CLIENTS_FRESH_SECONDS: Final = 0.002
 CLIENTS_UNTIMED_BYTES: Final = 2**14
 #: Bytes of replies that are encoded before they are written to the socket.
 CLIENT_OUTPUT_TURN_BYTES: Final = 2**20
-#: If this many bytes of replies wait for the socket, the connection's commands wait ...
+#: If this many bytes of replies wait for the socket, the connection's commands wait.
 CLIENT_OUTPUT_PAUSE_BYTES: Final = 2**20
-#: ... and a reply that is larger by this many is replaced by an error.
+#: A reply that exceeds CLIENT_OUTPUT_PAUSE_BYTES by this many bytes is replaced by an error.
 CLIENT_OUTPUT_BYTES_MAX: Final = 2**28
 #: Commands and bytes that a transaction may queue.
 TRANSACTION_COMMANDS_MAX: Final = 2**16
@@ -425,8 +430,8 @@ WEB_PAGE_WARNING_SECONDS: Final = 60
 #: Time that a client has for a TLS handshake.
 CLIENT_TLS_SECONDS: Final = 10
 #: TLS handshakes that begin in one turn of the event loop (each takes 1 ms or more), and handshakes
-#: that are unfinished. For a new one, those that have taken longer than TLS_PATIENCE_SECONDS are
-#: closed.
+#: that are unfinished. For a new one, those that have taken longer than TLS_HANDSHAKE_GRACE_SECONDS
+#: are closed.
 TLS_HANDSHAKES_TURN: Final = 2
 TLS_HANDSHAKES_MAX: Final = 64
 TLS_HANDSHAKE_GRACE_SECONDS: Final = 1.0
@@ -508,7 +513,7 @@ REASONS_MAX: Final = 64
 LOG_VALUE_CHARACTERS_MAX: Final = 2_000
 
 # --- the lock service -----------------------------------------------------------------------
-#: Its consensus group, above all shards.
+#: The number of the lock service's consensus group, which is above those of all shards.
 CELL_GROUP: Final = 2**16
 CELL_DATA_BYTES_MAX: Final = 2**20
 CELL_REQUEST_BYTES_MAX: Final = CELL_DATA_BYTES_MAX + 2**10
@@ -520,26 +525,27 @@ CELL_INFLIGHT_OPERATIONS: Final = 1_000
 #: One slice of long work, such as a snapshot.
 CELL_PIECE_ITEMS: Final = 256
 CELL_PIECE_BYTES: Final = 2**17
-#: In one multi: sequencers, and the bytes of its different ACLs.  Both take long to check.
+#: Sequencers in one multi, and the bytes of its different ACLs. Both take long to check.
 CELL_SEQUENCERS_MAX: Final = 8
 CELL_MULTI_ACL_BYTES_MAX: Final = 2**16
-#: The names in one directory: what a Java client reads in one reply.
+#: Bytes of the names of one znode's children. A Java client reads no more in one reply.
 CELL_LISTING_BYTES_MAX: Final = 1_000_000
-#: The reply to multiRead and getEphemerals.
+#: Bytes of the reply to multiRead and getEphemerals.
 CELL_REPLY_BYTES_MAX: Final = 2**21
-#: A setWatches request, and so the watched paths of a connection.
+#: Bytes of a setWatches request, and so of the watched paths of a connection.
 CELL_WATCH_BYTES_MAX: Final = 2**24
-#: All identities of a connection.  Each of its writes carries them.
+#: Bytes of all identities of a connection. Each of its writes carries them.
 CELL_IDENTITY_BYTES_MAX: Final = 2**11
-#: Levels of a path with a quota.  A write pays for each quota above it.
+#: Levels of a path with a quota. A write pays for each quota above it.
 CELL_QUOTA_DEPTH_MAX: Final = 8
 CELL_DELAY_MS_MAX: Final = 60_000
-#: How long an empty container stays.
+#: How long an empty container znode stays before it is deleted.
 CELL_CONTAINER_MS: Final = 60_000
-#: How long it stays once the cell, or a directory above it, has used this share of its room.
+#: How long an empty container stays once the cell, or a znode above the container, has used
+#: CELL_PRUNE_SHARE of its limit.
 CELL_PRUNE_MS: Final = 1_000
 CELL_PRUNE_SHARE: Final = 0.5
-#: The share for a container with a lock-delay, which is lost with it.
+#: The same share for a container with a lock-delay, because deleting it loses the delay.
 CELL_PRUNE_DELAY_SHARE: Final = 0.9
 #: Subtrees that a session caches, and paths in one invalidation.
 CELL_CACHES_MAX: Final = 256
@@ -549,30 +555,31 @@ CELL_INVALIDATED_MAX: Final = 64
 CELL_UNAUTHENTICATED_MAX: Final = 2_000
 CELL_HANDSHAKE_BYTES_MAX: Final = 2**13
 CELL_HANDSHAKE_S: Final = 10.0
-#: Once this share of `sessions_max` is taken, a new session has only so long to show the password.
+#: Once this share of `sessions_max` is taken, a new session has only CELL_LOGIN_S to authenticate.
 CELL_SESSIONS_SHARE: Final = 0.9
 CELL_LOGIN_S: Final = 1.0
-#: Unanswered requests of a connection.  Beyond these, it is not read.
+#: Unanswered requests of a connection. Beyond these, it is not read.
 CELL_PENDING_MAX: Final = 1_000
 CELL_PENDING_BYTES_MAX: Final = 2**21
-#: Reads between a connection's writes.  They are answered even if the client does not read.
+#: Reads between a connection's writes. They are answered even if the client does not read.
 CELL_STARTED_READS_MAX: Final = 16
 #: Unread replies at which a connection's requests wait, and at which it is closed.
 CELL_BACKLOG_BYTES: Final = 2**20
 CELL_OUTPUT_BYTES_MAX: Final = 2**26
-#: One turn takes so many requests of a connection, and starts none after this time.
+#: One turn takes this many requests of a connection, and starts none after CELL_TURN_S.
 CELL_TURN_REQUESTS: Final = 128
 CELL_TURN_S: Final = 0.005
 #: A setWatches up to this size is answered in one turn, and so from one state.
 CELL_TURN_WATCH_BYTES: Final = 2**12
-#: How often nodes send news, and the leader looks for what is due: at so many containers and TTL
-#: znodes, for about so many removals.
+#: How often nodes send session heartbeats, and the leader looks for what has expired. One sweep
+#: examines CELL_SWEEP_ZNODES containers and TTL znodes, and removes about CELL_REMOVALS_MAX at
+#: most.
 CELL_HEARTBEAT_S: Final = 0.1
 CELL_SWEEP_ZNODES: Final = 2_000
 CELL_REMOVALS_MAX: Final = 1_000
-#: One turn removes so many watches of closed connections.
+#: Watches of closed connections that one turn removes.
 CELL_SWEEP_WATCHES: Final = 4_000
-#: If a leader confirms no news for longer, that time does not count against sessions.
+#: If a leader confirms no session heartbeats for longer, that time does not count against sessions.
 CELL_STALL_S: Final = 0.5
 #: The level from which leaders record deadlines in the log; how often they do so while there are
 #: any; and how many deadlines one checkpoint adds or removes.
@@ -586,10 +593,10 @@ LINEARIZABILITY_STEPS_MAX: Final = 2**21
 
 # --- live rings -----------------------------------------------------------------------------
 # Followers with other values would disagree: these are part of the format.
-#: Of a member's entry, with the name of its znode or field.
+#: Bytes of a member's entry, including the name of its znode or field.
 LIVE_ENTRY_BYTES_MAX: Final = 4096
 LIVE_ENTRY_BRACKETS_MAX: Final = 32
-#: About 150 MB, or 26,000 members of 160 points.
+#: Points of a live ring: about 150 MB, or 26,000 members of 160 points.
 LIVE_POINTS_MAX: Final = 2**22
 
 # --- availability ---------------------------------------------------------------------------

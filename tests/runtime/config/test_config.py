@@ -302,7 +302,7 @@ KEYS = [
 
 @given(st.dictionaries(st.sampled_from(KEYS), JSON), st.dictionaries(st.text(max_size=8), JSON))
 @settings(max_examples=60, deadline=None)
-def test_anything_else_is_refused_in_words(
+def test_anything_else_is_refused_with_a_message(
     changes: dict[str, Any], in_node: dict[str, Any]
 ) -> None:
     given = cluster(**changes)

@@ -236,7 +236,7 @@ def founded(tmp_path: Path, names: str = "abc", **settings: bool) -> World:
     return world
 
 
-def test_founders_come_in_any_order(tmp_path: Path) -> None:
+def test_initial_members_come_in_any_order(tmp_path: Path) -> None:
     world = World(tmp_path, "abc")
     world.start("b")
     assert parts(world) == {"b": NEW}, "it could be one that lost its disk"
@@ -246,7 +246,7 @@ def test_founders_come_in_any_order(tmp_path: Path) -> None:
     assert set(parts(world).values()) == {MEMBER}
 
 
-def test_a_founder_that_stops_before_the_other_heard_of_it(tmp_path: Path) -> None:
+def test_an_initial_member_that_stops_before_the_other_heard_of_it(tmp_path: Path) -> None:
     world = World(tmp_path, "abc")
     world.start("a")
     world.start("b")
@@ -307,7 +307,7 @@ def test_who_comes_back_by_refetch_is_remembered(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("is_new", [False, True])
-def test_a_late_founder_needs_more_than_one_word(tmp_path: Path, is_new: bool) -> None:
+def test_a_late_initial_member_needs_several_confirmations(tmp_path: Path, is_new: bool) -> None:
     """Or c could never tell that b has had data."""
     world = World(tmp_path, "abc", is_new=is_new)
     world.start("a")
@@ -329,7 +329,7 @@ def test_a_late_founder_needs_more_than_one_word(tmp_path: Path, is_new: bool) -
     assert parts(world)["b"] in ((LOST, MEMBER) if is_new else (LOST,))
 
 
-def test_a_cluster_that_was_founded_once_more(tmp_path: Path) -> None:
+def test_a_cluster_that_was_bootstrapped_again(tmp_path: Path) -> None:
     """A majority of new directories is a new cluster; members of the old one are not mixed in."""
     world = World(tmp_path, "abc")
     world.start("a")

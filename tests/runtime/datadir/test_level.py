@@ -72,7 +72,7 @@ def test_data_of_a_later_release_are_refused(tmp_path: Path) -> None:
         CLUSTER.claim(tmp_path, "a")
 
 
-def test_what_cannot_be_recorded_is_not_in_force() -> None:
+def test_what_cannot_be_recorded_is_not_active() -> None:
     def fail(to: int) -> None:
         raise OSError("full")
 

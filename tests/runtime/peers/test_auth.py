@@ -266,7 +266,7 @@ def test_a_node_without_the_password_gets_no_hello(
     ids=["hello", "removed", "drain", "older", "no shares", "empty tag", "proof"],
 )
 @on_uvloop
-def test_a_stranger_at_the_address_of_a_peer_is_neither_told_nor_believed(
+def test_an_unauthenticated_node_at_the_address_of_a_peer_is_neither_told_nor_believed(
     run: Any, answer: bytes
 ) -> None:
     async def test() -> None:
@@ -412,7 +412,7 @@ def test_a_node_of_an_older_release_is_sent_no_challenge(run: Any) -> None:
 
 @pytest.mark.parametrize("level", [1, 4])
 @on_uvloop
-def test_a_new_directory_learns_from_a_peer_that_older_releases_take_part(
+def test_a_new_directory_learns_from_a_peer_that_older_releases_are_members(
     run: Any, level: int
 ) -> None:
     async def test() -> None:
@@ -442,7 +442,7 @@ def test_a_refetch_takes_older_releases_only_at_the_addresses_of_most_peers(
 
 
 @on_uvloop
-def test_both_sides_of_a_visit_between_peers_need_a_shared_secret(run: Any) -> None:
+def test_both_sides_of_an_rpc_between_peers_need_a_shared_secret(run: Any) -> None:
     async def test() -> None:
         async with cluster("eu-1") as made:
             node = await made.start("eu-1", **settings("right"))

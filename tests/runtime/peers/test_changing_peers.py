@@ -46,7 +46,7 @@ def only(config: Any, *names: str) -> Any:
 
 
 @on_uvloop
-def test_messages_keep_their_lives(run: Any) -> None:
+def test_messages_keep_their_replica_ids(run: Any) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1") as made:
             sent = [
@@ -64,7 +64,7 @@ def test_messages_keep_their_lives(run: Any) -> None:
     run(test)
 
 
-def test_the_bits_of_lives_are_frozen() -> None:
+def test_the_bits_of_replica_ids_are_frozen() -> None:
     assert replica_id_bits("a", "b") == 0
     assert replica_id_bits("a#3", "b#5") == 2**62 + 3 * 2**41 + 5 * 2**20
 
@@ -145,7 +145,7 @@ def open_office(node: Any) -> list[bytes]:
 
 
 @on_uvloop
-def test_a_visit_shows_nothing_and_cannot_be_repeated(run: Any, monkeypatch: Any) -> None:
+def test_an_rpc_shows_nothing_and_cannot_be_repeated(run: Any, monkeypatch: Any) -> None:
     wire: list[bytes] = []
     frame = c.frame
     monkeypatch.setattr(c, "frame", lambda *args: wire.append(frame(*args)) or wire[-1])
@@ -183,7 +183,7 @@ def test_a_node_without_the_key_is_not_believed(run: Any) -> None:
     run(test)
 
 
-def test_the_frames_of_a_visit_are_frozen(monkeypatch: Any) -> None:
+def test_the_frames_of_an_rpc_are_frozen(monkeypatch: Any) -> None:
     private = X25519PrivateKey.from_private_bytes(KEY)
     monkeypatch.setattr(X25519PrivateKey, "generate", lambda: private)
     seal = RpcCipher("admin", KEY)
@@ -195,7 +195,7 @@ def test_the_frames_of_a_visit_are_frozen(monkeypatch: Any) -> None:
     )
 
 
-def test_damaged_frames_of_a_visit_open_nothing() -> None:
+def test_damaged_frames_of_an_rpc_open_nothing() -> None:
     chance = random.Random(1)
 
     def damaged(data: bytes) -> bytes:

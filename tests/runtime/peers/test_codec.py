@@ -570,7 +570,7 @@ def test_a_frame_above_the_limit_is_refused_at_its_head() -> None:
     assert frames.next() is None
 
 
-def test_a_stranger_may_say_little() -> None:
+def test_an_unauthenticated_node_may_say_little() -> None:
     hello = c.Hello(1, "orders", "raft", "eu-1", "us-1", 5, 6, bytes(16))
     assert read(c.frame(c.HELLO, hello), introduced=False) == (c.HELLO, hello)
     frames = reader(introduced=False)

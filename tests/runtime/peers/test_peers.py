@@ -787,7 +787,7 @@ def test_calls_that_wait_are_bounded(
     run(test)
 
 
-def test_strangers_are_bounded(
+def test_unidentified_connections_are_bounded(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch, fast: None
 ) -> None:
     monkeypatch.setattr(dial_module, "PEER_UNAUTHENTICATED_MAX", 3)
@@ -1659,7 +1659,7 @@ def test_mutual_tls(run: Callable[[Test], None], certificates: Path) -> None:
     run(test)
 
 
-def test_strangers_before_their_handshake_are_bounded(
+def test_unidentified_connections_before_their_handshake_are_bounded(
     run: Callable[[Test], None], certificates: Path, logged: list[Any]
 ) -> None:
     async def test() -> None:

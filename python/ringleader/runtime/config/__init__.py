@@ -1,1 +1,1 @@
-"""The cluster file, and what a node knows of its cluster: its identity, its level, its shards."""
+"""The cluster file: its settings, its parser, and the initial placement of shards on nodes."""

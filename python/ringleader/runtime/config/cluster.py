@@ -1,4 +1,4 @@
-"""The settings of a cluster, and warnings about them.  `parse` reads them from the cluster file."""
+"""Holds the settings of a cluster, and warns of doubtful ones. `parse.py` reads them from TOML."""
 
 from __future__ import annotations
 
@@ -33,23 +33,23 @@ CELL_REPLICAS = 5
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Limits on what clients and peers can make a node do.
+    """The `[limits]` settings, which bound what clients and peers can make a node do.
 
     Attributes:
-        clients_max: client connections.  Further ones get an error and are closed.
-        clients_bytes_max: memory held for all clients together.  Above it, the clients that hold
+        clients_max: client connections. Further ones get an error and are closed.
+        clients_bytes_max: memory held for all clients together. Above it, the clients that hold
             most are not read from, or are closed.
-        client_output_bytes_max: size of one reply.  A larger one is replaced by an error.
+        client_output_bytes_max: size of one reply. A larger one is replaced by an error.
         client_idle_s_max: seconds without a command before a client is closed; 0: no limit.
-        client_pending_max: unanswered commands of one connection.  At the limit, the node stops
+        client_pending_max: unanswered commands of one connection. At the limit, the node stops
             reading from it.
         command_bytes_max: size of one command with all its arguments.
         command_args_max: arguments of one command.
         value_bytes_max: size of one value or other argument.
         patience_ms: how long a node tries to execute a command.
-        uncommitted_bytes_max: uncommitted commands of one shard.  Further ones are refused.
-        peer_queue_bytes_max: bytes queued for a slow peer.  Above it, messages to it are dropped.
-        memory_bytes_max: data of all shards.  Above it, writes that add data are refused; 0: no
+        uncommitted_bytes_max: uncommitted commands of one shard. Further ones are refused.
+        peer_queue_bytes_max: bytes queued for a slow peer. Above it, messages to it are dropped.
+        memory_bytes_max: data of all shards. Above it, writes that add data are refused; 0: no
             limit.
     """
 
@@ -87,17 +87,20 @@ class Tls:
 
 @dataclass(frozen=True, slots=True)
 class Locks:
-    """The settings of the lock service.
+    """The `[locks]` settings, which configure the ZooKeeper-compatible lock service.
 
     Attributes:
-        replicas: nodes of its cell; 0: five, or as many as are of use.
-        cache_ms: how long a dead cache delays a write.
-        words: "all": also answer the four-letter words that show sessions and paths.
-        super_file: has the password of the user "super", whom no ACL restricts.
+        replicas: the number of nodes that hold the service; 0 means five, or fewer in a small
+            cluster.
+        cache_ms: how long a caching client that does not answer can delay a write.
+        words: "few", or "all" to also answer the four-letter commands that show sessions and paths.
+        super_file: the file with the password of the user "super", whom no ACL restricts.
         timeout_ms_min, timeout_ms_max: a session's timeout is brought into this range.
-        znodes_max, bytes_max, sessions_max: of the cell.  Paths and ACLs count as bytes, too.
-        ephemerals_max, watches_max: of one session.  Its ephemerals all go in one turn.
-        clients_max: connections of one node.
+        znodes_max, bytes_max, sessions_max: limits for the whole service. Paths and ACLs count as
+            bytes, too.
+        ephemerals_max, watches_max: limits for one session. All its ephemeral znodes are deleted in
+            one turn of the event loop.
+        clients_max: the limit of connections to one node.
     """
 
     replicas: int = 0
@@ -116,7 +119,7 @@ class Locks:
 
 @dataclass(frozen=True, slots=True)
 class NodeConfig:
-    """One node of the cluster.
+    """The name, location, addresses and weight of one node of the cluster.
 
     Attributes:
         host: the address at which clients and other nodes reach it.
@@ -141,18 +144,18 @@ class NodeConfig:
 
     @property
     def listen(self) -> str:
-        """The address to listen on."""
+        """The address that the node listens on: `bind` if it is set, else `host`."""
         return self.bind or self.host
 
     @property
     def placed(self) -> Node:
-        """The node as `placement` takes it."""
+        """This node as a `placement.Node`, which the placement algorithms take."""
         return Node(self.name, self.weight, self.dc, self.zone, f"{self.host}:{self.port}")
 
 
 @dataclass(frozen=True, slots=True)
 class MapPlacement:
-    """Where a cluster map puts the groups, and the identity that the cluster began with."""
+    """The nodes of each group according to a cluster map, and the cluster's original identity."""
 
     layout: Layout
     cell: ShardLayout | None
@@ -161,7 +164,9 @@ class MapPlacement:
 
 @dataclass(frozen=True, kw_only=True)
 class ClusterConfig:
-    """A valid cluster file, or what a cluster map makes of one (`elastic.effective`).
+    """The validated settings of a cluster, from its file and, if it has one, its cluster map.
+
+    `runtime.membership.map.effective` applies a map to the settings of a file.
 
     Attributes:
         name: the cluster's name.
@@ -185,7 +190,8 @@ class ClusterConfig:
         auto: which timings were "auto".
         path: the file's path, for messages.
         epoch, moved, mapped: from the cluster map; without one, `epoch` is 0.
-        is_local: it is from no cluster file, and says nothing about nodes, shards and replicas.
+        is_local: whether the settings come from `node.toml`, which says nothing about nodes, shards
+            and replicas.
     """
 
     name: str
@@ -226,7 +232,7 @@ class ClusterConfig:
     # --- nodes ----------------------------------------------------------------------------------
 
     def node(self, name: str) -> NodeConfig:
-        """The node of this name.
+        """Return the settings of the node with this name.
 
         Raises:
             ClusterFileError: there is no such node.
@@ -241,12 +247,12 @@ class ClusterConfig:
 
     @cached_property
     def dcs(self) -> tuple[str, ...]:
-        """The datacenters, in the order of their first nodes."""
+        """The names of the datacenters, in the order of their first nodes."""
         return tuple(dict.fromkeys(node.dc for node in self.nodes))
 
     @cached_property
     def layout(self) -> Layout:
-        """Which nodes hold which shards."""
+        """The placement of all shards on nodes: from the cluster map, or computed from the file."""
         if self.mapped:
             return self.mapped.layout
         placed = [node.placed for node in self.nodes]
@@ -254,7 +260,7 @@ class ClusterConfig:
 
     @cached_property
     def cell(self) -> ShardLayout | None:
-        """Which nodes hold the lock service."""
+        """The placement of the lock service's group on nodes; None if there is no lock service."""
         if self.mapped:
             return self.mapped.cell
         if self.locks is None:
@@ -267,22 +273,24 @@ class ClusterConfig:
         return replace(group, number=CELL_GROUP, slots=range(0))
 
     def groups_of(self, name: str) -> tuple[ShardLayout, ...]:
-        """A node's shards, and the cell if it has a replica of it."""
+        """Return the groups with a replica on this node: its shards, and perhaps the lock
+        service.
+        """
         cell = (self.cell,) if self.cell and name in self.cell.replicas else ()
         return self.layout.of(name) + cell
 
     @property
     def port_kinds(self) -> tuple[str, ...]:
-        """The fields of `NodeConfig` that are ports in use."""
+        """The names of the port fields of `NodeConfig` that this cluster uses."""
         second = ("second_port",) if any(node.second_port for node in self.nodes) else ()
         return ("port", "peer_port", "http_port", *(("locks_port",) if self.locks else ()), *second)
 
     def directory(self, name: str) -> Path:
-        """The data directory of a node."""
+        """Return the path of a node's data directory."""
         return Path(self.data_dir) / name
 
     def identity(self) -> Identity:
-        """The settings that must not change while the cluster has data."""
+        """Return the settings that must not change while the cluster has data."""
         return self.mapped.identity if self.mapped else self._identity
 
     @cached_property
@@ -295,10 +303,11 @@ class ClusterConfig:
         )
 
     def check_identity(self, directory: str | os.PathLike[str], name: str) -> None:
-        """Check that this directory belongs to the node.  An empty one is claimed for it.
+        """Check that a data directory belongs to the named node, or initialise an empty one for it.
 
         Raises:
-            IdentityError: as `Identity.claim`.
+            IdentityError: the directory belongs to another node, or to a cluster with other
+                settings.
         """
         self.identity().claim(directory, self.node(name).name)
 
@@ -306,22 +315,22 @@ class ClusterConfig:
 
     @property
     def election_ticks(self) -> int:
-        """`election_ms` in ticks."""
+        """The election timeout, in ticks."""
         return self.election_ms // self.tick_ms
 
     @property
     def heartbeat_ticks(self) -> int:
-        """`heartbeat_ms` in ticks."""
+        """The interval between heartbeats, in ticks."""
         return self.heartbeat_ms // self.tick_ms
 
     @property
     def priority_ticks(self) -> int:
-        """`settle_ms` in ticks."""
+        """How long a preferred node must be up to date before it takes over as leader, in ticks."""
         return self.settle_ms // self.tick_ms
 
     @property
     def patience_ticks(self) -> int:
-        """`limits.patience_ms` in ticks."""
+        """How long the node tries to execute a command (`limits.patience_ms`), in ticks."""
         return max(1, self.limits.patience_ms // self.tick_ms)
 
     @property
@@ -330,10 +339,11 @@ class ClusterConfig:
         return lease_ms(self.election_ms, self.tick_ms)
 
     def quorum_round_trip_ms(self, node: str, round_trips: Mapping[str, float]) -> float:
-        """The longest that `node`, as a leader of any of its shards, waits for a quorum.
+        """Return the longest time that `node` would wait for a quorum as leader of any of its
+        groups.
 
         Args:
-            round_trips: from `node` to other nodes by name, in ms.  Nodes not listed are ignored.
+            round_trips: from `node` to other nodes by name, in ms. Nodes not listed are ignored.
         """
         longest = 0.0
         for shard in self.groups_of(node):
@@ -346,8 +356,10 @@ class ClusterConfig:
         return longest
 
     def advisable_election_ms(self, node: str, round_trips: Mapping[str, float]) -> int:
-        """The shortest election timeout in ms that these measured round trips allow (see
-        `quorum_round_trip_ms`).  It has no minimum and less slack than an "auto" timeout."""
+        """Return the shortest election timeout in ms that a node's measured round trips allow.
+
+        Unlike an "auto" timeout, the result has no minimum, and it has less slack.
+        """
         return self._needed_election_ms(self.quorum_round_trip_ms(node, round_trips))
 
     def _needed_election_ms(self, quorum_round_trip_ms: float) -> int:
@@ -355,7 +367,9 @@ class ClusterConfig:
         return in_ticks(asked, self.tick_ms)
 
     def timing_warning(self, node: str, round_trips: Mapping[str, float]) -> str | None:
-        """A warning if the election timeout is too short for these round trips, else None."""
+        """Return a warning if the election timeout is too short for these round trips, else
+        None.
+        """
         longest = self.quorum_round_trip_ms(node, round_trips)
         return self._timing_warning(longest, f"{node} measures")
 
@@ -381,7 +395,7 @@ class ClusterConfig:
     # --- advice ---------------------------------------------------------------------------------
 
     def warnings(self) -> list[str]:
-        """Settings that are valid, but probably a mistake."""
+        """Return a warning for each setting that is valid, but probably a mistake."""
         found: list[str] = []
         replicas = self.replicas if isinstance(self.replicas, int) else sum(self.replicas.values())
         if replicas == 1:
@@ -407,9 +421,9 @@ class ClusterConfig:
         open_hosts = [n.name for n in self.nodes if not _is_loopback(n.listen)]
         if open_hosts and not self.password and self.protected_mode:
             found.append(
-                "password: none: set password_file.  Without it, a new cluster serves only clients "
+                "password: none: set password_file. Without it, a new cluster serves only clients "
                 "on a node's own machine, and a cluster made by an older release serves everybody "
-                "who reaches a node's port.  To serve everybody, set protected_mode = false"
+                "who reaches a node's port. To serve everybody, set protected_mode = false"
             )
         if open_hosts and not self.tls.peers:
             found.append(
@@ -423,7 +437,7 @@ class ClusterConfig:
             )
         if self.tls.clients and not self.tls.ca:
             found.append(
-                "tls.ca: none: name your certificate authority.  Without it, `ringleader bench` "
+                "tls.ca: none: name your certificate authority. Without it, `ringleader bench` "
                 "and `up` send the password only to nodes with a certificate that this system "
                 "trusts"
             )
@@ -441,12 +455,12 @@ class ClusterConfig:
         return self.node(name).dc
 
     def _expected_ms(self) -> float:
-        """The longest wait for a quorum, by the round trips in the file."""
+        """Return the longest wait for a quorum that the round trips in the cluster file predict."""
         dc = {node.name: node.dc for node in self.nodes}
         return expected_quorum_ms(dc, self.layout, self.round_trips or self.wan)
 
     def _lost_places(self, kind: str, place_of: Callable[[NodeConfig], str]) -> list[str]:
-        """The datacenters, or zones, whose loss stops writes."""
+        """Return a warning for each datacenter or zone whose loss would stop writes."""
         place = {node.name: place_of(node) for node in self.nodes}
         places = sorted(set(place.values()))
         found = []
@@ -468,7 +482,7 @@ class ClusterConfig:
 
 
 def _others_may_read(path: Path) -> bool:
-    """Whether the file exists and is readable for its group or for everybody."""
+    """Return whether the file exists and is readable for its group or for everybody."""
     try:
         return os.name == "posix" and bool(path.stat().st_mode & 0o044)
     except OSError:

@@ -1,7 +1,7 @@
-"""The nodes of each shard, and their order of preference as leaders: *shard layout v1*.
+"""Computes the nodes of each shard, and their order of preference as leaders: *shard layout v1*.
 
-The layout is a pure function of the nodes, the number of shards and the policy.  Every node
-computes the same layout from the same cluster file, without any agreement.
+The layout is a pure function of the nodes, the number of shards and the policy. Every node computes
+the same layout from the same cluster file, without any agreement.
 
     slots      shard i of n has the slots  16384*i // n  ...  16384*(i+1) // n - 1
     replicas   distributed level by level: to datacenters, then to their zones, then to their nodes
@@ -9,10 +9,10 @@ computes the same layout from the same cluster file, without any agreement.
                other replicas in that datacenter, then those in the next datacenter, ...
 
 At each level, a shard's replicas are spread as evenly over the children as their room allows: a
-datacenter or zone gets a second replica of a shard only when all others with room have one.  The
+datacenter or zone gets a second replica of a shard only when all others with room have one. The
 remaining replicas go to the children in the order in which `HashRing` finds them for this shard,
-until each child has its quota.  Quotas follow weights, in whole replicas.  With a few dozen shards,
-a ring alone would be off by tens of percent.
+until each child has its quota. Quotas follow weights, in whole replicas. With a few dozen shards, a
+ring alone would be off by tens of percent.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ from ringleader.errors import PolicyError
 from ringleader.placement import HashRing, Node, Replicas
 from ringleader.runtime.config.slots import shard_ranges, shard_table
 
-#: The number of replicas of each shard, by shard.
+#: A number of replicas for each shard, indexed by the shard's number.
 Needs = list[int]
 
 
 @dataclass(frozen=True, slots=True)
 class ShardLayout:
-    """The placement of one shard.
+    """The placement of one shard: its hash slots, its nodes and its preferred leaders.
 
     Attributes:
         number: 0 ... shards - 1; also the number of its consensus group.
@@ -53,7 +53,7 @@ class ShardLayout:
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """The placement of all shards.
+    """The placement of all shards on nodes, with a table from hash slots to shards.
 
     Attributes:
         shards: by number.
@@ -71,12 +71,12 @@ class Layout:
         replicas: int | Mapping[str, int],
         leaders: Sequence[str] = (),
     ) -> Layout:
-        """The layout of `shards` shards on these nodes.
+        """Compute the placement of `shards` shards on these nodes.
 
         Args:
             nodes: with datacenters, zones and weights; a node of weight 0 holds no shards.
             replicas: of each shard, in total or by datacenter.
-            leaders: datacenters, most preferred first.  All others come last, with equal rank.
+            leaders: datacenters, most preferred first. All others come last, with equal rank.
 
         Raises:
             PolicyError: the nodes cannot hold this many replicas, or `shards` is out of range.
@@ -104,18 +104,18 @@ class Layout:
 
     @classmethod
     def of_shards(cls, shards: Sequence[ShardLayout]) -> Layout:
-        """The layout with these shards, which go by number and have all slots."""
+        """Build a layout from shards that are ordered by number and together cover all slots."""
         table: list[int] = []
         for shard in sorted(shards, key=lambda each: each.slots.start):
             table += [shard.number] * len(shard.slots)
         return cls(tuple(shards), table)
 
     def of(self, node: str) -> tuple[ShardLayout, ...]:
-        """The shards of which this node has a replica."""
+        """Return the shards that have a replica on this node."""
         return tuple(shard for shard in self.shards if node in shard.priorities)
 
     def sets(self) -> list[list[str]]:
-        """The nodes of each shard, sorted by name.  They must not change while there is data."""
+        """Return the sorted names of each shard's nodes, from which the cluster id is derived."""
         return [sorted(shard.replicas) for shard in self.shards]
 
 
@@ -134,7 +134,7 @@ class _Child:
 def _placed(
     nodes: Sequence[Node], shards: int, replicas: int | Mapping[str, int]
 ) -> list[list[str]]:
-    """The names of each shard's nodes."""
+    """Choose the nodes of each shard, by datacenter, then by zone, then by node."""
     held: list[list[str]] = [[] for _ in range(shards)]
     by_dc = _grouped(nodes, lambda node: node.dc)
     if isinstance(replicas, Mapping):
@@ -159,6 +159,7 @@ def _grouped(nodes: Sequence[Node], key: Callable[[Node], str]) -> dict[str, lis
 
 
 def _children(groups: Mapping[str, Sequence[Node]]) -> list[_Child]:
+    """Return each group of nodes as a `_Child` with their total weight, sorted by name."""
     return [
         _Child(name, math.fsum(node.weight for node in groups[name]), len(groups[name]))
         for name in sorted(groups)
@@ -166,7 +167,7 @@ def _children(groups: Mapping[str, Sequence[Node]]) -> list[_Child]:
 
 
 def _dealt(children: Sequence[_Child], needs: Needs, where: str) -> dict[str, Needs]:
-    """The replicas of each shard for every child: even within a shard, by weight over all shards.
+    """Divide each shard's replicas among the children: evenly within a shard, by weight overall.
 
     Args:
         needs: replicas of each shard; at most the room of all children together.
@@ -181,7 +182,7 @@ def _dealt(children: Sequence[_Child], needs: Needs, where: str) -> dict[str, Ne
         for child in children:
             dealt[child.name][shard] = min(child.room, level)
         extra[shard] = left
-    # Shards with a remainder.  Only children with room left take part in it.
+    # Shards with a remainder. Only children with room left receive any of it.
     remaining = [shard for shard, left in enumerate(extra) if left]
     if not remaining:
         return dealt
@@ -212,7 +213,7 @@ def _quotas(
     extras: int,
     total: int,
 ) -> dict[str, int]:
-    """How many of the extras each child takes, so that its total is in proportion to its weight.
+    """Return how many leftover replicas each child takes, so that its total follows its weight.
 
     If a child has no room for its share, the others take the rest, by their weights.
     """
@@ -256,7 +257,7 @@ def _quotas(
 def _by_preference(
     nodes: Sequence[Node], held: Sequence[Sequence[str]], leaders: Sequence[str]
 ) -> list[list[str]]:
-    """Each shard's nodes, preferred leaders first."""
+    """Return each shard's nodes in their order of preference as leader."""
     weights = {node.name: node.weight for node in nodes}
     dcs = {node.name: node.dc for node in nodes}
     rank = {dc: at for at, dc in enumerate(leaders)}
@@ -285,11 +286,12 @@ def _by_preference(
 def _designated(
     candidates: Sequence[Sequence[str]], weights: Mapping[str, float]
 ) -> list[str | None]:
-    """One candidate for each shard, with loads in proportion to weights: the minimum of the sum of
-    load**2 / weight.
+    """Choose one leader among each shard's candidates, so that leaderships follow the weights.
 
-    Start with the least loaded candidates.  Then move shards along the shortest chain of nodes that
-    reduces the sum, until there is no such chain.  This ends: rounding preserves order, so a sum
+    The choice minimises the sum of load**2 / weight over all nodes.
+
+    Start with the least loaded candidates. Then move shards along the shortest chain of nodes that
+    reduces the sum, until there is no such chain. This ends: rounding preserves order, so a sum
     that is smaller as a float is really smaller.
     """
     load = dict.fromkeys(weights, 0)

@@ -1,4 +1,4 @@
-"""The valid names, hosts and weights of nodes: in a cluster file, and in commands."""
+"""Defines the valid names, hosts and weights of nodes, for the cluster file and for commands."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ WEIGHT_MAX = 10**6
 
 
 def is_host(name: str) -> bool:
-    """Whether this can be a host name."""
+    """Return whether the text can be encoded as a DNS name, as the resolver requires."""
     try:
         name.encode("idna")
     except UnicodeError:

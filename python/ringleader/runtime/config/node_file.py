@@ -1,6 +1,6 @@
-"""`node.toml`: the settings of a node that runs without a cluster file.
+"""Reads and writes `node.toml`, the settings of a node that runs without a cluster file.
 
-It has the keys of a cluster file but for those that the cluster map holds, and `bind`.
+The file has the keys of a cluster file, except those that the cluster map holds, and also `bind`.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from ringleader.storage import durable
 FILE_NAME: Final = "node.toml"
 
 _HEAD = (
-    "# This node's settings for `ringleader serve --dir`.  The keys are a cluster file's.",
-    "# `serve --config` writes this file anew.  [timing] must be the same on all nodes.",
+    "# This node's settings for `ringleader serve --dir`. The keys are a cluster file's.",
+    "# `serve --config` overwrites this file. [timing] must be the same on all nodes.",
 )
 _NOT_HERE = {
     "name": "it never changes",
@@ -33,28 +33,37 @@ _NOT_HERE = {
 
 
 def text(config: ClusterConfig, bind: str = "") -> str:
-    """The file for these settings.  Timings are numbers: "auto" would change with the nodes."""
+    """Return the content of `node.toml` for these settings.
+
+    Timings are written as numbers, because "auto" would change when nodes are added.
+    """
     locks = config.locks and replace(config.locks, replicas=0)
     lines = settings_lines(replace(config, auto=frozenset(), locks=locks))
     return "\n".join([*_HEAD, *([f"bind = {toml(bind)}"] if bind else []), *lines]) + "\n"
 
 
 def write(directory: Path, config: ClusterConfig, bind: str) -> None:
-    """Write the file, unless it has this content.  Raises OSError."""
+    """Write `node.toml` in a data directory, unless it is up to date. May raise OSError."""
     path, content = directory / FILE_NAME, text(config, bind).encode()
     if not path.exists() or path.read_bytes() != content:
         durable.replace(path, content)
 
 
 def with_password_files(config: ClusterConfig, clients: str, locks: str) -> ClusterConfig:
-    """With other paths for the password files that it has."""
+    """Return the settings with new paths for the clients' and the lock service's password files.
+
+    A password file that is not set stays unset.
+    """
     if config.locks and config.locks.super_file:
         config = replace(config, locks=replace(config.locks, super_file=locks))
     return replace(config, password_file=config.password_file and clients)
 
 
 def copy(directory: Path, config: ClusterConfig, name: str) -> None:
-    """Write the file from a cluster file, whose password files stay in use.  Raises OSError."""
+    """Write a node's `node.toml` from a cluster file, with absolute paths to its password files.
+
+    Raises OSError if the file cannot be written.
+    """
     folder = Path(config.path).absolute().parent
     files = (
         folder / config.password_file,
@@ -66,11 +75,17 @@ def copy(directory: Path, config: ClusterConfig, name: str) -> None:
 def parse(
     given: Mapping[str, Any], path: Path, identity: Mapping[str, Any], *, secrets: bool = True
 ) -> ClusterConfig:
-    """The settings of the node with these fields of `identity.json`.  Its nodes and shards stand
-    in for those of the map.
+    """Validate the content of a `node.toml`, and return it as the settings of a cluster.
+
+    The result has one placeholder node and shard, until the cluster map replaces them.
+
+    Args:
+        given: the decoded TOML.
+        identity: the fields of the node's `identity.json`.
+        secrets: whether to read the passwords and check the TLS files too.
 
     Raises:
-        ClusterFileError: as `parse.load_config`.
+        ClusterFileError: the settings are invalid. The message lists all errors.
     """
     errors = ConfigErrors(str(path))
     for key, advice in _NOT_HERE.items():

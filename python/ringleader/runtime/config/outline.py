@@ -1,6 +1,7 @@
-"""Nodes and shards as they are now, for tools whose cluster file is older than the cluster map.
+"""Describes a cluster's current nodes and shards, for tools whose cluster file is out of date.
 
-It is JSON without secrets.  A node gives it at GET /layout, and to CLUSTER BACKUP LAYOUT.
+The description is JSON without secrets. A node serves it at GET /layout, and as the reply to
+CLUSTER BACKUP LAYOUT.
 """
 
 from __future__ import annotations
@@ -17,19 +18,24 @@ from ringleader.runtime.config.slots import covers_all_slots
 
 
 class GroupOutline(msgspec.Struct, frozen=True):
-    """Of one group; the fields are those of `ShardLayout`."""
+    """The nodes, the range of hash slots and the split generation of one consensus group."""
 
     replicas: tuple[str, ...]
     slots: tuple[int, int] = (0, 0)
     generation: int = 0
 
     def spec(self, number: int) -> ShardLayout:
+        """Return this placement as the `ShardLayout` of the group with this number."""
         ranks = {name: len(self.replicas) - at for at, name in enumerate(self.replicas)}
         return ShardLayout(number, range(*self.slots), self.replicas, ranks, self.generation)
 
 
 class Outline(msgspec.Struct, frozen=True):
-    """`shards` go by number.  `epoch` is 0 without a map."""
+    """A cluster's current nodes and the placement of its groups, as a node reports them to tools.
+
+    `shards` is indexed by number, and `cell` is the lock service. `epoch` is the version of the
+    cluster map, or 0 if there is no map.
+    """
 
     name: str
     cluster_id: bytes
@@ -39,15 +45,15 @@ class Outline(msgspec.Struct, frozen=True):
     cell: GroupOutline | None
 
     def is_newer(self, config: ClusterConfig) -> bool:
-        """Whether it describes this cluster at a later epoch."""
+        """Return whether this outline describes the cluster of `config` at a later map version."""
         return self.name == config.name and self.epoch > config.epoch
 
     def apply_to(self, config: ClusterConfig) -> ClusterConfig:
-        """These settings, with the nodes and shards of the outline."""
+        """Return a copy of `config` with the nodes and shards of this outline."""
         shards = tuple(it.spec(number) for number, it in enumerate(self.shards))
         cell = self.cell.spec(CELL_GROUP) if self.cell else None
         if not cell and config.cell and {*config.cell.replicas} <= {it.name for it in self.nodes}:
-            cell = config.cell  # a map has it only some time after it has begun
+            cell = config.cell  # a new map lists the lock service only after a while
         mapped = MapPlacement(Layout.of_shards(shards), cell, config.identity())
         return replace(
             config, epoch=self.epoch, nodes=self.nodes, shards=len(shards), mapped=mapped
@@ -55,6 +61,7 @@ class Outline(msgspec.Struct, frozen=True):
 
 
 def encode(config: ClusterConfig) -> bytes:
+    """Encode the nodes and the placement of the groups in these settings as JSON."""
     shards = tuple(
         GroupOutline(it.replicas, (it.slots.start, it.slots.stop), it.generation)
         for it in config.layout.shards
@@ -67,7 +74,7 @@ def encode(config: ClusterConfig) -> bytes:
 
 
 def decode(data: bytes) -> Outline:
-    """Raises `FormatError`."""
+    """Decode and validate the JSON outline of a cluster. Raises FormatError if it is invalid."""
     try:
         found = msgspec.json.decode(data, type=Outline)
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:

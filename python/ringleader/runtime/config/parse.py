@@ -25,7 +25,7 @@
     port = 6379
 
 The whole file is checked before anything starts: unknown keys, types, ranges, contradictions and
-missing files.  Paths are relative to the file.
+missing files. Paths are relative to the file.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ HTTP_PORT_OFFSET = 20_000
 
 _ENV = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
-#: Commands that wait for a leader are retried at each tick.
+#: Commands that wait for a leader are retried at each tick, so their timeout needs several ticks.
 _TIMEOUT_TICKS_MIN = 5
 #: Lowest and highest value of each limit.
 _LIMIT_RANGES: dict[str, tuple[int, int]] = {
@@ -116,14 +116,14 @@ def load_config(path: str | os.PathLike[str], *, secrets: bool = True) -> Cluste
         secrets: also read the password and check the TLS files, which only nodes need.
 
     Raises:
-        ClusterFileError: the file is missing, is not TOML, or describes no usable cluster.  The
+        ClusterFileError: the file is missing, is not TOML, or describes no usable cluster. The
             message lists all errors.
     """
     return parse_config(read_toml(path), path=os.fspath(path), secrets=secrets)
 
 
 def read_toml(path: str | os.PathLike[str]) -> dict[str, Any]:
-    """The content of a cluster file.  Raises ClusterFileError."""
+    """Read and decode a TOML file of bounded size. Raises ClusterFileError if that fails."""
     where = os.fspath(path)
     try:
         with open(where, "rb") as file:
@@ -153,10 +153,15 @@ def parse_config(
     secrets: bool = True,
     is_local: bool = False,
 ) -> ClusterConfig:
-    """Check the content of a cluster file.  `is_local`: as in `ClusterConfig`.
+    """Validate the decoded TOML of a cluster file, and return the cluster's settings.
+
+    Args:
+        path: the file's path. Messages name it, and other paths are relative to it.
+        secrets: whether to read the passwords and check the TLS files too.
+        is_local: whether the content comes from a `node.toml`, so that datacenters are not checked.
 
     Raises:
-        ClusterFileError: as `load_config`.
+        ClusterFileError: the content describes no usable cluster. The message lists all errors.
     """
     errors = ConfigErrors(path)
     made = _parsed(given, errors, path, secrets, is_local)
@@ -166,7 +171,7 @@ def parse_config(
 
 
 def to_toml(config: ClusterConfig) -> str:
-    """An equivalent cluster file.  The password itself is never written."""
+    """Return the text of a cluster file with these settings. Passwords are never written."""
     lines = [
         f"name = {toml(config.name)}",
         f"consensus = {toml(config.consensus)}",
@@ -187,7 +192,7 @@ def to_toml(config: ClusterConfig) -> str:
 
 
 def settings_lines(config: ClusterConfig) -> list[str]:
-    """The lines of `to_toml` that say nothing about nodes and shards."""
+    """Return the TOML lines for all settings that do not concern nodes and shards."""
     lines = []
     for key in ("password_file", "password_env"):
         if value := getattr(config, key):
@@ -224,6 +229,7 @@ def settings_lines(config: ClusterConfig) -> list[str]:
 def _parsed(
     given: Mapping[str, Any], errors: ConfigErrors, path: str, secrets: bool, is_local: bool
 ) -> ClusterConfig | None:
+    """Read all settings, and add each problem to `errors`. Return None if there is no layout."""
     folder = Path(path).absolute().parent
     top = TomlTable(given, "", errors)
     name = top.text(
@@ -291,6 +297,7 @@ def _parsed(
 
 
 def _nodes(given: Any, errors: ConfigErrors) -> tuple[NodeConfig, ...]:
+    """Read the `[[nodes]]` tables."""
     if given is None:
         return ()
     if not isinstance(given, list) or not given:
@@ -336,6 +343,7 @@ def _nodes(given: Any, errors: ConfigErrors) -> tuple[NodeConfig, ...]:
 
 
 def _check_distinct(nodes: Iterable[NodeConfig], errors: ConfigErrors, *, has_locks: bool) -> None:
+    """Report nodes that share a name, or a port on one host."""
     names: set[str] = set()
     folded: dict[str, str] = {}
     ports: dict[tuple[str, int], str] = {}
@@ -360,6 +368,7 @@ def _check_distinct(nodes: Iterable[NodeConfig], errors: ConfigErrors, *, has_lo
 
 
 def _replicas(top: TomlTable, dcs: list[str]) -> int | Mapping[str, int]:
+    """Read `replicas`, which is one number or a number for each datacenter."""
     value = top.take("replicas", needed="set it, for example to 3 or { eu = 2, us = 2, ap = 1 }")
     if value is None:
         return 1
@@ -386,6 +395,7 @@ def _replicas(top: TomlTable, dcs: list[str]) -> int | Mapping[str, int]:
 
 
 def _leaders(top: TomlTable, dcs: list[str]) -> tuple[str, ...]:
+    """Read `leaders`, the list of the datacenters that are preferred for leaders."""
     value = top.take("leaders", [])
     if not isinstance(value, list) or not all(isinstance(dc, str) for dc in value):
         top.error("leaders", 'must be a list of datacenters, such as ["eu", "us"]')
@@ -401,7 +411,7 @@ def _leaders(top: TomlTable, dcs: list[str]) -> tuple[str, ...]:
 def _pairs(
     given: Any, where: str, dcs: list[str], errors: ConfigErrors
 ) -> Mapping[frozenset[str], float]:
-    """`eu.us = 80` as {frozenset({"eu", "us"}): 80.0}: each pair of datacenters once."""
+    """Read a table of round trips: `eu.us = 80` becomes {frozenset({"eu", "us"}): 80.0}."""
     table = TomlTable(given, where, errors)
     pairs: dict[frozenset[str], float] = {}
     for one in list(given) if isinstance(given, Mapping) else []:
@@ -429,6 +439,7 @@ def _pairs(
 
 
 def _tls(table: TomlTable, folder: Path, secrets: bool) -> Tls:
+    """Read the `[tls]` table. If `secrets` is set, check that its files are readable."""
     files = {key: table.text(key) for key in ("cert", "key", "ca")}
     clients = table.flag("clients", False)
     peers = table.flag("peers", False)
@@ -448,7 +459,7 @@ def _tls(table: TomlTable, folder: Path, secrets: bool) -> Tls:
 
 
 def _check_readable(table: TomlTable, key: str, path: str) -> bytes:
-    """The first bytes of a small file; reports an error if it cannot be read."""
+    """Return the first bytes of a small file, or report an error if it cannot be read."""
     try:
         with open(path, "rb") as file:
             return file.read(limits.CLUSTER_FILE_BYTES_MAX)
@@ -458,6 +469,7 @@ def _check_readable(table: TomlTable, key: str, path: str) -> bytes:
 
 
 def _limits(table: TomlTable) -> Limits:
+    """Read the `[limits]` table, and check that its limits fit together."""
     default = Limits()
     made = Limits(
         **{
@@ -483,6 +495,7 @@ def _limits(table: TomlTable) -> Limits:
 
 
 def _locks(table: TomlTable, nodes: tuple[NodeConfig, ...]) -> Locks:
+    """Read the `[locks]` table, and check it against the number of nodes."""
     default = Locks()
     made = Locks(
         words=table.text("words", default.words, among=("few", "all")),
@@ -502,6 +515,7 @@ def _locks(table: TomlTable, nodes: tuple[NodeConfig, ...]) -> Locks:
 
 
 def _passwords(top: TomlTable, folder: Path, file: str, env: str) -> tuple[str, str]:
+    """Return the clients' first and second password, from a file or from the environment."""
     if file and env:
         top.error("password_env", "cannot be combined with password_file: remove one of them")
     elif env:
@@ -514,6 +528,7 @@ def _passwords(top: TomlTable, folder: Path, file: str, env: str) -> tuple[str, 
 
 
 def _passwords_in(table: TomlTable, key: str, path: Path) -> tuple[str, str]:
+    """Return the first and second password in a file, or report why it is unusable."""
     found = _check_readable(table, key, str(path))
     if not table.errors:
         try:
@@ -524,7 +539,7 @@ def _passwords_in(table: TomlTable, key: str, path: Path) -> tuple[str, str]:
 
 
 def _checked_passwords(top: TomlTable, key: str, given: str) -> tuple[str, str]:
-    """The passwords on the first line and on the second, which may be missing."""
+    """Return the passwords on the first and the optional second line, and report invalid ones."""
     first, _, second = plain_text(given).partition("\n")
     both = plain_text(first), plain_text(second)
     # A stray line of blanks must not become a password.
@@ -546,6 +561,7 @@ def _layout(
     leaders: tuple[str, ...],
     errors: ConfigErrors,
 ) -> Layout | None:
+    """Place the shards on the nodes. Return None if that fails, or if there are errors already."""
     if errors:
         return None
     try:
@@ -559,7 +575,7 @@ def _layout(
 
 
 def _timing(table: TomlTable) -> tuple[dict[str, int], frozenset[str]]:
-    """The times in the table, and the keys that are "auto"."""
+    """Read the `[timing]` table. Return the times that it sets, and the keys that are "auto"."""
     times = {}
     auto = set()
     for key, low, high in (
@@ -585,7 +601,7 @@ def _settled(
     between: Mapping[frozenset[str], float],
     errors: ConfigErrors,
 ) -> tuple[int, int, int]:
-    """Tick, heartbeat and election timeout in ms, with "auto" replaced by its value."""
+    """Return the tick, heartbeat and election timeout in ms, with "auto" replaced by its value."""
     tick = times.get("tick_ms", TICK_MS)
     expected = expected_quorum_ms({node.name: node.dc for node in nodes}, layout, between)
     given = in_ticks(times["heartbeat_ms"], tick) if "heartbeat_ms" in times else None
@@ -611,4 +627,5 @@ def _settled(
 
 
 def _there(dcs: Collection[str]) -> str:
+    """Return the end of an error message, which lists the valid datacenters."""
     return f"the datacenters are {listed(dcs)}"

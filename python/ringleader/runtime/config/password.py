@@ -1,4 +1,4 @@
-"""The clients' password, without the bytes that editors and shells add to it."""
+"""Strips the bytes that editors and shells add to a password."""
 
 from __future__ import annotations
 
@@ -6,11 +6,17 @@ import codecs
 
 
 def plain(given: bytes) -> bytes:
-    """The password without a leading byte order mark and without trailing line ends.  Apply this to
-    both sides of a comparison, so that clients which send these extra bytes are accepted."""
+    """Return the password without a leading byte order mark and without trailing line ends.
+
+    Apply this to both sides of a comparison, so that clients which send these extra bytes are
+    accepted.
+    """
     return given.removeprefix(codecs.BOM_UTF8).rstrip(b"\r\n")
 
 
 def plain_text(given: str) -> str:
-    """`plain` for a string.  Bytes that are not valid UTF-8 are preserved."""
+    """Return a password string without a leading byte order mark and trailing line ends.
+
+    Bytes that are not valid UTF-8 are preserved.
+    """
     return plain(given.encode(errors="surrogateescape")).decode(errors="surrogateescape")

@@ -1,7 +1,7 @@
-"""The slot of a key, and the shard of a slot.
+"""Maps keys to hash slots, and hash slots to shards.
 
-slot(key)     CRC-16/XMODEM of the key's hash tag, modulo 16384, as in Redis Cluster
-shard(slot)   a table lookup: each shard has one range of slots
+The slot of a key is the CRC-16/XMODEM of its hash tag, modulo 16384, as in Redis Cluster. Each
+shard has one range of slots, so the shard of a slot is a table lookup.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from ringleader.limits import SHARDS_MAX
 
 SLOTS: Final = 16384
 
-#: The slot of a key (bytes).  Takes about 40 ns.
+#: The slot of a key (bytes). Takes about 40 ns.
 slot_of = hashing.redis_slot
 
 
 def shard_ranges(shard_count: int) -> list[tuple[int, int]]:
-    """The first and last slot of each shard.  The sizes differ by at most one.
+    """Return the first and last hash slot of each shard. The sizes differ by at most one.
 
     Raises:
         SettingError: `shard_count` is not between 1 and `SHARDS_MAX`.
@@ -33,17 +33,17 @@ def shard_ranges(shard_count: int) -> list[tuple[int, int]]:
 
 
 def covers_all_slots(ranges: Iterable[range]) -> bool:
-    """Whether each slot is in exactly one of these ranges."""
+    """Return whether each of the 16384 hash slots is in exactly one of these ranges."""
     ends = sorted([(each.start, each.stop) for each in ranges])
     is_joined = [start for start, _ in ends] + [SLOTS] == [0] + [stop for _, stop in ends]
     return is_joined and all(start < stop for start, stop in ends)
 
 
 def shard_table(shard_count: int) -> list[int]:
-    """The shard of every slot.
+    """Return a list that gives the shard's number for each of the 16384 hash slots.
 
     Raises:
-        SettingError: as `shard_ranges`.
+        SettingError: `shard_count` is not between 1 and `SHARDS_MAX`.
     """
     return [
         shard

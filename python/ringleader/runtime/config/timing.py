@@ -1,4 +1,4 @@
-"""Election timeouts, heartbeats and leases, derived from round trips.  All times are in ms."""
+"""Derives election timeouts, heartbeats and leases from round trips. All times are in ms."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ CLOCK_DRIFT = 0.1
 def advisable_election_ms(
     quorum_round_trip_ms: float, tick_ms: int = TICK_MS, heartbeat_ms: int | None = None
 ) -> int:
-    """The shortest advisable election timeout in ms for this round trip to a quorum.
+    """Return the shortest advisable election timeout in ms for this round trip to a quorum.
 
     It covers the two round trips of an election plus a heartbeat, but at least `ELECTION_SLACK_MS`.
     It is also long enough for a lease, which is shorter, to outlast a round trip and a heartbeat.
@@ -41,7 +41,7 @@ def advisable_election_ms(
 def with_lease_ms(
     election_ms: float, quorum_round_trip_ms: float, heartbeat_ms: int | None, tick_ms: int
 ) -> int:
-    """The shortest election timeout >= `election_ms` with which leaders can hold a lease."""
+    """Return the shortest election timeout of at least `election_ms` that allows a leader lease."""
     election = in_ticks(election_ms, tick_ms)
     while True:
         heartbeat = heartbeat_ms or auto_heartbeat_ms(election, tick_ms)
@@ -51,14 +51,14 @@ def with_lease_ms(
 
 
 def auto_heartbeat_ms(election_ms: int, tick_ms: int) -> int:
-    """The "auto" heartbeat for this election timeout."""
+    """Return the heartbeat interval in ms that "auto" stands for with this election timeout."""
     return in_ticks(FAR_HEARTBEAT_MS if election_ms > 3 * ELECTION_MS else HEARTBEAT_MS, tick_ms)
 
 
 def expected_quorum_ms(
     dc: Mapping[str, str], layout: Layout, between: Mapping[frozenset[str], float]
 ) -> float:
-    """The longest time that any replica would wait for a quorum if it were the leader.
+    """Return the longest time that any replica would wait for a quorum if it were the leader.
 
     Args:
         dc: the datacenter of each node.
@@ -75,10 +75,13 @@ def expected_quorum_ms(
 
 
 def in_ticks(time_ms: float, tick_ms: int) -> int:
-    """`time_ms`, rounded up to whole ticks."""
+    """Round a time in ms up to a whole number of ticks, and return it in ms."""
     return math.ceil(time_ms / tick_ms - 1e-9) * tick_ms
 
 
 def lease_ms(election_ms: int, tick_ms: int) -> int:
-    """`consensus.config.CoreConfig.lease_ticks` in ms."""
+    """Return the duration in ms of a leader's lease with this election timeout.
+
+    The formula is that of `consensus.config.CoreConfig.lease_ticks`.
+    """
     return (int((election_ms // tick_ms - 1) / (1.0 + CLOCK_DRIFT) ** 2) - 1) * tick_ms

@@ -1,4 +1,4 @@
-"""A node's description of itself for its peers: the map at the end of its HELLO."""
+"""Defines the state that a node reports to its peers in the last field of its HELLO frame."""
 
 from __future__ import annotations
 
@@ -13,33 +13,35 @@ _Level = Annotated[int, Meta(ge=1, le=LEVEL_MAX)]
 
 
 class About(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A map to which releases can add fields.
+    """The state that a node reports to a peer when they connect: feature level, disk id and more.
 
-    Unknown fields are ignored.  Missing fields have their defaults, which describe a node of the
-    first release: such a node sends no map.
+    The struct is encoded as a map, so releases can add fields. Unknown fields are ignored. Missing
+    fields have their defaults, which describe a node of the first release: such a node sends no
+    map.
 
     Attributes:
-        level: the level in force at the sender (`runtime.datadir.level`).
-        knows: the highest level that the sender knows.
-        made_at: the highest level known to the release that made its directory.
-        old: whether it knows that the cluster was created by a release without levels.
-        no_room: whether its disk is nearly full, or has failed.
-        disk: the id of its disk, or b"" (`runtime.datadir.disks`).
-        part: its part in its shards; see `runtime.datadir.disks`.
-        refetched: whether its directory was restored by --refetch.
-        yours: the disk id that it recorded for the receiver's name, or b"".
-        together: whether both nodes had empty directories at that time.
-        founders: the ids of the disks with which it founded the cluster.
-        cell: identifies the lock service's nodes in its file, or b""
-        (`services.locks.hosting.membership`).
-        has_cell: whether it has recorded these nodes.
-        ahead_ms: how far its system's clock is ahead of the cluster's time, if it knows that
-            (`runtime.base.clock`).
-        restored: marks the restore that its cluster began with, or b"" (`node.backup.restore`).
-            None: it waits to refetch, and takes the mark of the first peer that it meets.
-        second_port: its port for cluster clients, or 0 (`services.store.redis.commands.cluster`).
-        map: the label of its cluster map's admin key, or b"".  Two clusters that were founded from
-            one file differ in it.
+        level: the sender's active feature level (`runtime.datadir.level`).
+        knows: the highest feature level that the sender supports.
+        made_at: the highest level known to the release that created the sender's directory.
+        old: whether the sender knows that a release without levels created the cluster.
+        disk: the id of the sender's disk, or b"" (`runtime.datadir.disks`).
+        state: the sender's admission state: "new", "member", "lost" or "refetching".
+        refetched: whether the sender's directory was rebuilt by --refetch.
+        your_disk: the disk id that the sender has recorded for the receiver's name, or b"".
+        new_together: whether both nodes had empty directories when that id was recorded.
+        initial_disks: the disk ids of the members with which the sender bootstrapped the cluster.
+        cell: a hash of the lock service's nodes in the sender's cluster file, or b""
+            (`services.locks.hosting.membership`).
+        has_cell: whether the sender has recorded those nodes durably.
+        no_room: whether the sender's disk is nearly full, or has failed.
+        ahead_ms: how far the sender's system clock is ahead of the cluster's time; None if that is
+            unknown (`runtime.base.clock`).
+        restored: identifies the restore that the sender's cluster began with, or b""
+            (`node.backup.restore`). None means that the sender waits to refetch, and adopts the
+            value of the first peer that it meets.
+        second_port: the sender's port for Redis Cluster clients, or 0.
+        map: the label of the admin key in the sender's cluster map, or b"". Two clusters that were
+            bootstrapped from one file have different labels.
     """
 
     level: _Level = 1
@@ -64,7 +66,9 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def __post_init__(self) -> None:
         if self.level > self.knows:
-            raise ValueError(f"level {self.level} in force, but the sender knows only {self.knows}")
+            raise ValueError(
+                f"level {self.level} is active, but the sender knows only {self.knows}"
+            )
         if {len(self.disk), len(self.your_disk), *map(len, self.initial_disks)} - {
             0,
             DISK_ID_BYTES,

@@ -1,7 +1,7 @@
-"""`addresses.json` in a node's directory: where the node last ran, and addresses given by hand.
+"""Reads and writes `addresses.json`, which records where a node last ran, and address overrides.
 
-A copy of a directory is identical to its original.  What differs is the place where it is started,
-so the directory records that place.  Releases that do not know the file ignore it.
+A copy of a directory is identical to its original. What differs is the place where it is started,
+so the directory records that place. Releases that do not know the file ignore it.
 """
 
 from __future__ import annotations
@@ -16,22 +16,23 @@ from ringleader.runtime.datadir import checksummed
 
 FILE_NAME: Final = "addresses.json"
 MOVED_OR_COPIED: Final = (
-    "If the node has moved, start it first.  If this is a copy, run `ringleader fork`"
+    "If the node has moved, start it first. If this is a copy, run `ringleader fork`"
 )
 
 #: A host and a peer port.
 Address: TypeAlias = tuple[str, int]
-#: By node and by field of its address: the value in the cluster map, and the one that replaces it.
+#: Maps a node's name and a field of its address to the value in the cluster map and the value that
+#: replaces it.
 Overrides: TypeAlias = dict[str, dict[str, tuple[str | int, str | int]]]
 
 
 class AddressRecord(msgspec.Struct, frozen=True):
-    """The content of the file.
+    """The content of a node's `addresses.json`: the addresses at its last start, and overrides.
 
     Attributes:
         used: the address of each node, as of this node's last start.
         overrides: the addresses from `ringleader readdress` that the cluster map lacks so far.
-        inode: the directory's inode number at that start; 0: unknown.
+        inode: the directory's inode number at that start, or 0 if it is unknown.
         is_waiting: whether the node has since had to wait at another address.
     """
 
@@ -43,7 +44,7 @@ class AddressRecord(msgspec.Struct, frozen=True):
 
 
 def read(directory: Path) -> AddressRecord:
-    """Return the directory's record, which is empty if there is no file.
+    """Return the address record of a data directory, which is empty if there is no file.
 
     Raises:
         IdentityError: the file is damaged.
@@ -56,20 +57,25 @@ def read(directory: Path) -> AddressRecord:
         return AddressRecord()
     except msgspec.ValidationError:
         raise IdentityError(
-            f"{path}: damaged: delete the file.  If you have just run `ringleader readdress`, run "
+            f"{path}: damaged: delete the file. If you have just run `ringleader readdress`, run "
             "it again"
         ) from None
 
 
 def update(directory: Path, **changes: object) -> None:
-    """Change fields of the record durably.  Raises as `read`."""
+    """Change fields of a data directory's address record, durably.
+
+    Raises:
+        IdentityError: the file is damaged.
+        OSError: the file cannot be read or written.
+    """
     before = read(directory)
     if (after := msgspec.structs.replace(before, **changes)) != before:
         checksummed.write(directory / FILE_NAME, msgspec.structs.asdict(after))
 
 
 def check_in_place(*directories: Path) -> None:
-    """Check that a command may follow the addresses in these directories of one cluster.
+    """Check that these data directories are not copies, so that a command may use their addresses.
 
     Raises:
         RefusedError: all were copied or moved, and none of their nodes has run since.
@@ -77,11 +83,12 @@ def check_in_place(*directories: Path) -> None:
     if directories and not any(map(_is_in_place, directories)):
         raise RefusedError(
             f"{directories[0]} was copied or moved since its node last ran, so this command could "
-            f"reach the original cluster.  {MOVED_OR_COPIED}.  To manage the original cluster from "
+            f"reach the original cluster. {MOVED_OR_COPIED}. To manage the original cluster from "
             "here, copy only admin.key into an empty directory, and give that as --dir"
         )
 
 
 def _is_in_place(directory: Path) -> bool:
+    """Return whether the directory is the one in which its node last ran, and not a copy of it."""
     record = read(directory)
     return not record.is_waiting and (not record.inode or record.inode == directory.stat().st_ino)

@@ -1,4 +1,4 @@
-"""Small files in a node's directory: durable JSON with a checksum."""
+"""Reads and writes the small JSON files of a data directory, each with a SHA-256 checksum."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ _CHECK = "check"
 
 
 def canonical(fields: dict[str, Any]) -> bytes:
-    """Canonical JSON: equal fields always give equal bytes."""
+    """Encode the fields as canonical JSON, so that equal fields always give equal bytes."""
     return json.dumps(fields, sort_keys=True, separators=(",", ":")).encode()
 
 
 def write(path: Path, fields: dict[str, Any]) -> None:
-    """Write the file atomically and durably.
+    """Write the fields and their checksum to a JSON file, atomically and durably.
 
     Raises:
         OSError: the file could not be written.
@@ -28,7 +28,7 @@ def write(path: Path, fields: dict[str, Any]) -> None:
 
 
 def read(path: Path) -> dict[str, Any] | None:
-    """The fields of the file, or None if it is damaged.
+    """Return the fields of a checksummed JSON file, or None if the file is damaged.
 
     Raises:
         FileNotFoundError: there is no such file.

@@ -1,33 +1,35 @@
 """Recognises nodes that lost their disk: such a node has forgotten its votes, and must not vote.
 
-The directory of each node has a random *disk id*, which the node sends in its HELLO.  Each peer
+The directory of each node has a random *disk id*, which the node sends in its HELLO. Each peer
 records the first id that it sees for each name, durably, before it accepts a message from that
-node.  If a node's disk was lost, replaced or not mounted, the node has an unexpected id, and its
-peers tell it so.  A node has one of these *parts* in its shards:
+node. If a node's disk was lost, replaced or not mounted, the node has an unexpected id, and its
+peers tell it so. A node is in one of these *admission states*:
 
-    new          Its directory was empty at the first start.  It neither votes nor leads, and waits
+    new          Its directory was empty at the first start. It neither votes nor leads, and waits
                  until its peers confirm that its name never held data.
-    member       It takes part normally.
-    lost         A peer recorded another disk for its name.  It waits until that disk is mounted, or
+    member       It votes and leads normally.
+    lost         A peer recorded another disk for its name. It waits until that disk is mounted, or
                  until it is started with --refetch.
     refetching   It returns as a new member of its groups (`runtime.groups.rejoin`).
 
-A peer confirms a new node by reporting that it recorded this disk as the first one of that name.  A
+A peer confirms a new node by reporting that it recorded this disk as the first one of that name. A
 peer cannot confirm if its own records are incomplete: if its directory is older than disk ids, or
-was restored by --refetch.  In each shard, a new node needs confirmation by either
+was rebuilt by --refetch. In each shard, a new node needs confirmation by either
 
-    more than half of the other replicas, all of them members, or
-    enough replicas to form a majority with this node, all of which had empty directories: the
-    founders.  In this case, every connected replica has to confirm.
+  - more than half of the other replicas, all of them members, or
+  - enough replicas to form a majority with this node, all of which had empty directories: the
+    initial members. In this case, every connected replica has to confirm.
 
 So every member was recorded by at least half of the other replicas, and any two such sets overlap.
 Therefore a lost disk is mistaken for a new one only if the directories of a majority are empty at
-the same time, which is indistinguishable from a new cluster.  A founder that starts late needs the
-members that are up, but not the founders that are down.  If too few nodes are left to confirm, the
-operator can assert that the name is new (`--new`); then the nodes that are up have to agree.
+the same time, which is indistinguishable from a new cluster. An initial member that starts late
+needs the members that are up, but not the initial members that are down. If too few nodes are left
+to confirm, the operator can assert that the name is new (`--new`); then the nodes that are up have
+to agree.
 
-If a cluster is founded again while members of the first one are down, these are refused when they
-return: founders list the disks with which they began, and any two lists of one cluster overlap.
+If a cluster is bootstrapped again while members of the first one are down, those members are
+refused when they return: each initial member lists the disks with which it began, and any two lists
+of one cluster overlap.
 """
 
 from __future__ import annotations
@@ -52,17 +54,19 @@ REFETCHING: Final = "refetching"
 
 #: Stands for the disk of a node whose release has no disk ids.
 UNKNOWN: Final = bytes(DISK_ID_BYTES)
-OF_ANOTHER_CLUSTER: Final = "belongs to another cluster of the same name, founded with other disks"
+OF_ANOTHER_CLUSTER: Final = (
+    "belongs to another cluster of the same name, which was bootstrapped with other disks"
+)
 
 
 @dataclass(frozen=True, slots=True)
 class _Report:
-    """A peer's statement about this node.
+    """What a peer's HELLO said about this node's disk.
 
     Attributes:
-        disk: the peer's own disk.  If that changes, the statement is void.
-        yours: the disk that the peer recorded for this node's name.
-        together: whether the peer was new at that time.
+        disk: the peer's own disk id. If that changes, the report no longer counts.
+        your_disk: the disk id that the peer has recorded for this node's name.
+        together: whether the peer's own directory was new when it recorded that id.
     """
 
     disk: bytes
@@ -71,17 +75,17 @@ class _Report:
 
 
 class Disks:
-    """One node's knowledge of its own disk and of its peers' disks.
+    """Tracks the disk ids of a node and its peers, and decides whether the node may vote.
 
     Args:
-        directory: the node's directory, which contains its identity.
+        directory: the node's data directory, which contains `identity.json`.
         name: the node's name.
         shards: for each shard of the node, the names of its replicas.
         refetch: the progress of fetching shards from other replicas.
         cell: the nodes of the lock service.
-        has_all_records: whether its records of other disks go back to its first start.
-        is_new: the operator asserts that this name never held data.
-        on_word: called after a statement of a peer that may change this node's part.
+        has_all_records: whether the node's records of other disks go back to its first start.
+        is_new: whether the operator asserts (`--new`) that this name never held data.
+        on_report: is called after each HELLO of a peer, which may change this node's state.
 
     Raises:
         IdentityError: the directory's identity is damaged.
@@ -103,7 +107,8 @@ class Disks:
         self.directory = directory
         self.name = name
         self.shards = shards
-        #: All that it votes in.  Founders are only those of shards: the cell may be added later.
+        #: The members of all groups in which this node votes. Only shards determine the initial
+        #: members, because the lock service may be added later.
         self.groups = [*shards, cell] if name in cell else shards
         self.refetch = refetch
         self.has_all_records = has_all_records
@@ -113,40 +118,41 @@ class Disks:
         if identity.DISK not in fields:
             fields = identity.update(directory, {identity.DISK: os.urandom(DISK_ID_BYTES).hex()})
         self.id = bytes.fromhex(fields[identity.DISK])
-        #: See `About.restored`.
+        #: Identifies the restore that the cluster began with; b"" if it began empty.
         self.restored = bytes.fromhex(fields.get(identity.RESTORED, ""))
         self._state: str = fields.get(identity.STATE, MEMBER)
         #: The disk recorded for each peer's name.
         self.seen = {peer: bytes.fromhex(id) for peer, id in fields.get(identity.PEERS, {}).items()}
         #: Peers that were new at the same time as this node.
         self._together = set(fields.get(identity.NEW_TOGETHER, ()))
-        #: The disks with which this node founded the cluster, including its own.
+        #: The disk ids with which this node bootstrapped the cluster, including its own.
         self._initial_disks = tuple(
             bytes.fromhex(id) for id in fields.get(identity.INITIAL_DISKS, ())
         )
         self._reports: dict[str, _Report] = {}
         #: Peers whose disk differs from the recorded one.
         self.mismatched: set[str] = set()
-        #: The disks of the peers by the cluster map.
+        #: The disk id of each peer according to the cluster map.
         self._mapped: Mapping[str, bytes] = {}
-        #: The nodes that by the map never get another disk.
+        #: The nodes whose disk the cluster map fixes, so that --refetch cannot change it.
         self.pinned: set[str] = set()
-        #: The others that share no shard and no cell with another.
+        #: The nodes, other than pinned ones, that share no group with any other node.
         self.unrelated: set[str] = set()
-        #: A lost node that shares no group acts as a member.  `admit` makes that durable.
+        #: Whether this node, lost but sharing no group, acts as a member. `admit` makes that
+        #: durable.
         self.is_resuming = False
 
     @property
     def state(self) -> str:
-        """This node's part in its shards; see the module docstring."""
+        """This node's admission state: "new", "member", "lost" or "refetching"."""
         if self.refetch.shards:
             return REFETCHING
         return MEMBER if self.refetch.incarnation or self.is_resuming else self._state
 
-    # --- statements of peers ----------------------------------------------------------------------
+    # --- reports of peers -------------------------------------------------------------------------
 
     def use_map(self, mapped: Mapping[str, bytes]) -> None:
-        """Take the peers and their disks from the cluster map; b"": it does not know the disk.
+        """Take the peers and their disk ids from the cluster map, where b"" is an unknown disk.
 
         Nodes that have left are forgotten, so that their names can be used again.
         """
@@ -157,7 +163,7 @@ class Disks:
         self._mapped = mapped
 
     def record_hello(self, peer: str, about: About) -> str:
-        """Record a peer's `About`.  Returns the reason to refuse the peer, or "".
+        """Record the disk ids in a peer's HELLO. Return the reason to refuse the peer, or "".
 
         Raises:
             IdentityError, OSError: the record could not be made durable.
@@ -189,6 +195,7 @@ class Disks:
         return ""
 
     def _is_of_another_cluster(self, peer: str, about: About) -> bool:
+        """Return whether the peer and this node bootstrapped with no disk in common."""
         if about.disk and about.disk == self._mapped.get(peer):
             return False
         mine = self.initial_disks
@@ -198,13 +205,13 @@ class Disks:
         )
 
     def _shares(self, peer: str) -> bool:
-        """Whether the peer has a replica of one of this node's groups, or may get one."""
+        """Return whether the peer has a replica of one of this node's groups, or may get one."""
         if peer in self._mapped:
             return peer not in self.unrelated
         return any(peer in replicas for replicas in self.groups)
 
     def _see(self, peer: str, disk: bytes, about: About, is_voting: bool) -> None:
-        """Record the peer's disk, unless another one is recorded."""
+        """Record the peer's disk id durably, or note a mismatch if another id is recorded."""
         known = self.seen.get(peer)
         self.mismatched.discard(peer)
         if disk == UNKNOWN and known is not None:
@@ -213,7 +220,7 @@ class Disks:
         if known != disk and not is_free and (peer in self.pinned or not about.refetched):
             self.mismatched.add(peer)
             if is_voting and not self._shares(peer):
-                # They share no shard, so accept the new disk.  Report it until the next start.
+                # They share no shard, so accept the new disk. Report it until the next start.
                 self._record({**self.seen, peer: disk}, self._together)
             return
         if known is None and not is_voting and not (about.state == NEW and self.has_all_records):
@@ -229,14 +236,17 @@ class Disks:
             self.seen, self._together = seen, together
 
     def _record(self, seen: Mapping[str, bytes], together: set[str]) -> None:
+        """Write the peers' disk ids, and which peers were new with this node, to
+        `identity.json`.
+        """
         peers = {name: id.hex() for name, id in seen.items()}
         changes = {identity.PEERS: peers, identity.NEW_TOGETHER: sorted(together) or None}
         identity.update(self.directory, changes)
 
-    # --- statements of this node ------------------------------------------------------------------
+    # --- reports of this node ---------------------------------------------------------------------
 
     def about(self, peer: str) -> dict[str, Any]:
-        """The fields of `About` for this peer that concern disks."""
+        """Return the disk-related fields of the HELLO that this node sends to `peer`."""
         return {
             "disk": self.id,
             "state": self.state,
@@ -248,24 +258,27 @@ class Disks:
 
     @property
     def initial_disks(self) -> tuple[bytes, ...]:
-        """The disks with which this node founded the cluster; () if it joined or returned later."""
+        """The disk ids with which this node bootstrapped the cluster; () if it joined or
+        refetched.
+        """
         return () if self.refetch.incarnation else self._initial_disks
 
     @property
     def disputing_peers(self) -> list[str]:
-        """Peers that recorded another disk for this node's name."""
+        """The names of the peers that have recorded another disk id for this node's name."""
         return sorted(name for name, report in self._reports.items() if report.your_disk != self.id)
 
-    # --- taking part ------------------------------------------------------------------------------
+    # --- admission --------------------------------------------------------------------------------
 
     def vote_blockers(
         self, peers: Mapping[str, About | None], tried: Callable[[str], bool]
     ) -> list[str]:
-        """The reasons why a new node cannot take part yet; [] if it can.
+        """Return the reasons why this node, which has a new directory, may not vote yet; [] if
+        none.
 
         Args:
             peers: the `About` of every other node; None for nodes that are not connected.
-            tried: whether a connection to a node was tried.
+            tried: returns whether this node has tried to connect to the named node.
         """
         others = dict.fromkeys(
             name for replicas in self.groups for name in replicas if name != self.name
@@ -276,7 +289,7 @@ class Disks:
             about, report = peers.get(name), self._reports.get(name)
             if about is None:
                 if not tried(name):
-                    vote_blockers.append(f"{name} was not reached yet")
+                    vote_blockers.append(f"{name} has not been reached yet")
             elif about.state in (LOST, REFETCHING):
                 continue  # it knows no more than a node that is down
             elif report is None or report.your_disk != self.id:
@@ -299,15 +312,15 @@ class Disks:
             vote_blockers = [f"{name} cannot tell" for name in others if name in silent]
             away = [name for name in others if name not in members | initial | silent]
             vote_blockers += [f"{name} cannot be asked" for name in away]
-            return vote_blockers or ["too few of its peers had data at its first start"]
+            return vote_blockers or ["too few of its peers had data when this node first started"]
         return vote_blockers
 
     def explain(self, vote_blockers: Sequence[str], remedy: str) -> str:
-        """Why this node does not take part in all its shards, and what to do.
+        """Return a message for the operator: why this node does not vote, and the remedy.
 
         Args:
-            doubts: the result of `vote_blockers()`.
-            cure: what to do if the disk is lost for good.
+            vote_blockers: the result of `vote_blockers()`.
+            remedy: what to do if the disk is lost for good.
         """
         remedy = remedy[:1].lower() + remedy[1:]
         if self.state == REFETCHING:
@@ -317,19 +330,18 @@ class Disks:
         if self.state == LOST:
             who = " and ".join(self.disputing_peers) or "a peer"
             return (
-                f"it lost its data: {who} saw another disk under the name {self.name}.  Mount that "
-                f"disk.  Only if the disk is lost for good: {remedy}"
+                f"it lost its data: {who} saw another disk under the name {self.name}. Mount that "
+                f"disk. Only if the disk is lost for good: {remedy}"
             )
         return (
             f"its directory is new, and its peers have not confirmed that {self.name} never held "
-            f"data: {', '.join(vote_blockers)}.  If it held data, mount its disk.  "
-            "Only if the disk is "
-            f"lost for good: {remedy}.  If it never held data, and those peers cannot be started: "
-            "start it with --new"
+            f"data: {', '.join(vote_blockers)}. If it held data, mount its disk. "
+            f"Only if the disk is lost for good: {remedy}. If it never held data, and those peers "
+            "cannot be started: start it with --new"
         )
 
     def admit(self) -> None:
-        """Make this node a member.
+        """Record durably that this node is a voting member, and with which disks it bootstrapped.
 
         Raises:
             IdentityError, OSError: this could not be made durable; nothing has changed.

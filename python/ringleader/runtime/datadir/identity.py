@@ -1,14 +1,14 @@
-"""The settings that must not change while a node has data, stored in its directory.
+"""Reads and writes `identity.json`: the settings that must not change while a node has data.
 
 If a node started on another node's data, or with another number of shards, it would store keys
-where no other node looks for them.  So the settings are compared before any data is opened.
+where no other node looks for them. So the settings are compared before any data is opened.
 
-The file also records that the node's log has begun.  From then on, an empty log means that the log
-was lost.  Without this record, the node would take the log for a new one, forget its votes, and
+The file also records that the node's log has begun. From then on, an empty log means that the log
+was lost. Without this record, the node would take the log for a new one, forget its votes, and
 could vote twice in one term.
 
-The file also holds the ids of the node's disk and of its peers' disks, and the level in force.
-Above the first level, the file has format 2, which releases without levels refuse.
+The file also holds the ids of the node's disk and of its peers' disks, and the active feature
+level. Above the first level, the file has format 2, which releases without levels refuse.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _LEVEL = "level"
 _MADE_AT = "made_at"
 #: Set if the directory is newer than its cluster, and a release without levels created the cluster.
 _OLD = "old"
-#: The fields of `runtime.datadir.disks`.
+#: The keys under which `runtime.datadir.disks` stores its state.
 DISK = "disk"
 STATE = "part"
 PEERS = "peers"
@@ -53,9 +53,9 @@ RESTORED = "restored"
 MAPPED = "mapped"
 #: The label of the secret with which the node joined (`runtime.membership.standalone`).
 JOINED = "joined"
-#: A sign that the cluster is older than this founder's directory (`runtime.datadir.prior_cluster`).
+#: Evidence that the cluster existed before this directory (`runtime.datadir.prior_cluster`).
 PRIOR_CLUSTER = "earlier"
-#: The part of a node whose directory was empty at its first start.
+#: The admission state of a node whose directory was empty at its first start.
 NEW = "new"
 #: The incarnation of the newest log; missing until the first log has begun.
 _LOG = "log"
@@ -81,12 +81,16 @@ class Identity:
 
     @cached_property
     def digest(self) -> str:
-        """64 hexadecimal digits that identify the cluster: the same on all its nodes."""
+        """The 64 hexadecimal digits that identify the cluster. They are the same on all its
+        nodes.
+        """
         return hashlib.sha256(checksummed.canonical(self._fields())).hexdigest()
 
     @cached_property
     def cluster_id(self) -> bytes:
-        """The first 16 bytes of the digest, which peers compare."""
+        """The cluster's id, which peers compare when they connect: the first 16 bytes of
+        `digest`.
+        """
         return bytes.fromhex(self.digest)[:16]
 
     def _fields(self) -> dict[str, Any]:
@@ -100,13 +104,13 @@ class Identity:
         }
 
     def claim(self, directory: str | os.PathLike[str], node: str) -> None:
-        """Check that this directory belongs to the node.  An empty one is claimed for it.
+        """Check that a data directory belongs to this node and cluster, or initialise an empty one.
 
-        A missing directory is created.  All writes are durable on return.
+        A missing directory is created. All writes are durable on return.
 
         Raises:
             IdentityError: the directory belongs to another node, or to a cluster with other
-                settings.  The message lists the differences.
+                settings. The message lists the differences.
             OSError: the directory cannot be read or written.
         """
         folder = Path(directory)
@@ -125,56 +129,74 @@ class Identity:
         if changes := _changes(stored, mine):
             first = "" if MAPPED in stored else ", after `ringleader cluster upgrade --finish`"
             raise IdentityError(
-                f"{folder}: the data does not match the cluster file: {'; '.join(changes)}.  "
-                "Restore the cluster file, or start this node on its own directory.  Nodes, "
+                f"{folder}: the data does not match the cluster file: {'; '.join(changes)}. "
+                "Restore the cluster file, or start this node on its own directory. Nodes, "
                 "replicas and shards change by `ringleader cluster add`, `remove`, `set` and "
                 f"`split`{first}"
             )
 
     def claim_restored(self, folder: Path, node: str, mark: bytes, cell: Sequence[str]) -> None:
-        """Give a directory whose log was made from a backup to the node, durably."""
+        """Write `identity.json` for a data directory whose log was restored from a backup.
+
+        Args:
+            mark: identifies the restore. All nodes of the restored cluster have the same one.
+            cell: the names of the lock service's nodes; empty if there is no lock service.
+        """
         fields = {**self._fields(), "node": node, **_new_disk(), RESTORED: mark.hex(), _LOG: 0}
         # The level keeps out releases that would ignore the mark.
         fields |= {"format": LEVEL_FORMAT, _LEVEL: NEWEST}
         checksummed.write(folder / FILE_NAME, {**fields, CELL: sorted(cell)} if cell else fields)
 
     def log_identity(self, node: str, incarnation: int) -> LogIdentity:
-        """The owner that a node's log names."""
+        """Return the header that ties a write-ahead log to this cluster, node and incarnation."""
         words = f"{self.consensus}, {self.shards} shards, {self.digest}"
         return LogIdentity(self.cluster, node, incarnation=incarnation, layout=words)
 
 
 def _new_disk() -> dict[str, Any]:
+    """Return the fields of a new data directory, with a random disk id."""
     return {_MADE_AT: NEWEST, DISK: os.urandom(DISK_ID_BYTES).hex(), STATE: NEW}
 
 
 def read_cluster(directory: Path) -> Identity:
-    """The identity that the directory's cluster began with.  Raises as `read`."""
+    """Return the settings with which a data directory's cluster was created.
+
+    Raises the same errors as `read`.
+    """
     fields = read(directory)
     sets = tuple(tuple(names) for names in fields["sets"])
     return Identity(fields["cluster"], fields["consensus"], fields["shards"], sets)
 
 
 def shared_fields(directory: Path) -> dict[str, Any]:
-    """The fields that a node that joins takes over from this one.  Raises as `read`."""
+    """Return the fields of `identity.json` that a joining node copies from this node.
+
+    Raises the same errors as `read`.
+    """
     shared = ("format", "layout", "cluster", "consensus", "shards", "sets", _LEVEL, RESTORED)
     fields = {key: value for key, value in read(directory).items() if key in shared}
     return fields | {_OLD: True} if level(directory).is_old else fields
 
 
 def write_joined(directory: Path, fields: dict[str, Any]) -> None:
-    """Give a directory to a node that has joined, durably.  Raises OSError."""
+    """Write `identity.json`, durably, for a node that has just joined a cluster.
+
+    Raises OSError if the file cannot be written.
+    """
     checksummed.write(directory / FILE_NAME, {**fields, _MADE_AT: NEWEST})
 
 
 def contents(directory: Path) -> list[str]:
-    """The names that keep a directory from counting as empty."""
+    """Return the names of the files that keep a directory from counting as empty."""
     return sorted(each.name for each in directory.iterdir() if each.name not in _IGNORED_NAMES)
 
 
 def restored(directory: Path) -> bytes | None:
-    """The mark of the restore that the node's cluster began with; b"" if it began empty; None if
-    the directory belongs to no cluster yet.  Raises as `read`."""
+    """Return the id of the restore from a backup with which a data directory's cluster began.
+
+    The result is b"" if the cluster began empty, and None if the directory belongs to no cluster
+    yet. Raises the same errors as `read`.
+    """
     fields = read(directory)
     if STATE in fields and not fields.get(_LOG) and RESTORED not in fields:
         return None
@@ -182,7 +204,7 @@ def restored(directory: Path) -> bytes | None:
 
 
 def log_incarnation(directory: Path) -> int | None:
-    """The incarnation of the newest log in a node's directory; None if no log has begun.
+    """Return the incarnation of a data directory's newest log, or None if no log has begun.
 
     Raises:
         IdentityError: the file is damaged.
@@ -193,7 +215,7 @@ def log_incarnation(directory: Path) -> int | None:
 
 
 def record_log(directory: Path, incarnation: int) -> None:
-    """Record durably that a log of this incarnation has begun.
+    """Record durably that a write-ahead log of this incarnation has begun in the directory.
 
     Raises:
         IdentityError: the file is damaged.
@@ -203,7 +225,8 @@ def record_log(directory: Path, incarnation: int) -> None:
 
 
 def level(directory: Path) -> Level:
-    """The level stored in a node's directory.  When the level rises, it is stored there.
+    """Load the feature level of a data directory, as an object that saves each later increase
+    there.
 
     Raises:
         IdentityError: the file is damaged.
@@ -220,7 +243,7 @@ def level(directory: Path) -> Level:
 
 
 def record_old_cluster(directory: Path) -> None:
-    """Put on record, durably, that the cluster began with a release that knows no levels.
+    """Record durably that the cluster was created by a release that has no feature levels.
 
     Raises:
         IdentityError: the file is damaged.
@@ -230,7 +253,7 @@ def record_old_cluster(directory: Path) -> None:
 
 
 def update(directory: Path, changes: dict[str, Any]) -> dict[str, Any]:
-    """Change fields of a node's identity durably; None removes a field.  Returns all fields.
+    """Change fields of `identity.json` durably, and return all fields. None removes a field.
 
     Raises:
         IdentityError: the file is damaged.
@@ -244,7 +267,7 @@ def update(directory: Path, changes: dict[str, Any]) -> dict[str, Any]:
 
 
 def read(directory: Path) -> dict[str, Any]:
-    """The fields of a node's identity.
+    """Return the fields of a data directory's `identity.json`.
 
     Raises:
         IdentityError: the file is damaged.
@@ -261,7 +284,7 @@ def read(directory: Path) -> dict[str, Any]:
 
 
 def _changes(stored: dict[str, Any], now: dict[str, Any]) -> list[str]:
-    """The differences, in words."""
+    """Describe each difference between the stored settings and those of the cluster file."""
     if stored.get("format") not in (FORMAT, LEVEL_FORMAT):
         known = f"{FORMAT} and {LEVEL_FORMAT}"
         return [f"it has format {stored.get('format')}, and this release knows {known}"]
@@ -287,6 +310,7 @@ def _changes(stored: dict[str, Any], now: dict[str, Any]) -> list[str]:
 
 
 def _moved(before: Sequence[Sequence[str]], after: Sequence[Sequence[str]]) -> str:
+    """Describe how many shards a changed cluster file would put on other nodes, and why."""
     moved = [n for n, (old, new) in enumerate(zip(before, after, strict=True)) if old != new]
     old_names = {name for names in before for name in names}
     new_names = {name for names in after for name in names}

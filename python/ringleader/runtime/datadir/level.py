@@ -1,23 +1,23 @@
-"""The level: one number for the whole cluster, which decides what its nodes may write.
+"""Tracks the feature level (in etcd, the cluster version), which decides what nodes may write.
 
-A release knows all levels up to `NEWEST`.  Everything that an older release cannot read or execute
-(log records, snapshots, messages, replicated commands) belongs to a level.  Nodes write and send it
-only if that level is in force:
+A release knows all levels up to `NEWEST`. Everything that an older release cannot read or execute
+(log records, snapshots, messages, replicated commands) belongs to a level. Nodes write and send it
+only if that level is active:
 
     if level.active >= 3: ...
 
-docs/formats/log.md, "Levels", lists the content of each level.  The level in force never falls.  It
-can rise only while all nodes of the cluster are connected and know the next level.  Then it rises
+docs/formats/log.md, "Levels", lists the content of each level. The active level never falls. It can
+rise only while all nodes of the cluster are connected and know the next level. Then it rises
 
   - when the operator runs `ringleader cluster upgrade --finish`, or
   - automatically in a new cluster: every directory was made by a release that knows the level.
 
-Each node stores the level in force in its `identity.json` and sends it in its HELLO.  A node that
-receives a higher level makes it durable before it reads anything else on that connection.  So the
+Each node stores the active level in its `identity.json` and sends it in its HELLO. A node that
+receives a higher level makes it durable before it reads anything else on that connection. So the
 level always arrives before anything that is written at that level.
 
-A release that does not know the level in force refuses to use such a directory, and its peers
-refuse its connections.
+A release that does not know the active level refuses to use such a directory, and its peers refuse
+its connections.
 """
 
 from __future__ import annotations
@@ -32,15 +32,15 @@ if TYPE_CHECKING:
 FIRST: Final = 1
 #: The highest level that this release knows.
 NEWEST: Final = 5
-#: From this level on, a cluster has a map (`node.elastic`).
+#: From this level on, a cluster has a map (`runtime.membership`).
 MAPPED: Final = 4
 
 
 class Level:
-    """The level of one node.
+    """The feature level (cluster version) that is active on one node. It only rises.
 
     Args:
-        in_force: the level stored in the node's directory.
+        active: the level stored in the node's directory.
         made_at: the highest level known to the release that made the directory.
         save: makes a higher level durable; raises if that fails.
         is_old: whether the cluster is known to have been created by a release without levels.
@@ -65,7 +65,7 @@ class Level:
         return f"Level({self.active})"
 
     def raise_to(self, to: int) -> bool:
-        """Make a higher level durable and put it in force.  Returns False if it was in force.
+        """Save a higher feature level and make it active. Return False if it is not higher.
 
         Raises:
             RingleaderError, OSError: the level could not be made durable; nothing has changed.
@@ -78,7 +78,7 @@ class Level:
 
 
 def blockers(to: int, peers: Mapping[str, About | None]) -> list[str]:
-    """The reasons why this level cannot be put in force yet; [] if it can.
+    """Return the reasons why the cluster cannot activate feature level `to` yet; [] if it can.
 
     Args:
         peers: the `About` of every other node in the cluster; None for nodes not connected.
@@ -94,11 +94,12 @@ def blockers(to: int, peers: Mapping[str, About | None]) -> list[str]:
 
 
 def is_new_cluster(own: Level, peers: Mapping[str, About | None]) -> bool:
-    """Whether the cluster was created by a release that knows levels, as far as is known now.
+    """Return whether, as far as is known now, a release with feature levels created the cluster.
 
     Args:
-        peers: as in `blockers`.  The directory of a node that came back by --refetch is newer than
-            the cluster, so such a node knows the answer only from others, or not at all.
+        peers: the `About` of every other node; None for nodes not connected. The directory of a
+            node that came back by --refetch is newer than the cluster, so such a node knows the
+            answer only from others, or not at all.
     """
     return not own.is_old and not any(
         about is not None and (about.old or (about.made_at == FIRST and not about.refetched))
@@ -107,6 +108,9 @@ def is_new_cluster(own: Level, peers: Mapping[str, About | None]) -> bool:
 
 
 def bootstrap_level(own: Level, peers: Mapping[str, About | None]) -> int:
-    """The level that needs no operator: the highest one known to all the releases that made the
-    cluster's directories."""
+    """Return the feature level that a cluster activates without an operator.
+
+    That is the highest level known to all the releases that created the nodes' directories. A peer
+    that is not connected counts as the first release.
+    """
     return min([own.made_at, *(FIRST if each is None else each.made_at for each in peers.values())])

@@ -1,14 +1,16 @@
-"""Keeps a founder with an empty disk from founding a second cluster beside the one that has grown.
+"""Keeps an initial member with an empty disk from bootstrapping a second cluster.
 
-`disks` asks the replicas that the cluster file names.  After growth they may all be gone, and a
-file with one replica names none.  So a founder also heeds these signs of an earlier cluster:
+`disks` asks the replicas that the cluster file names. After the cluster has grown they may all be
+gone, and a file with one replica names none. So an initial member also looks for this evidence of a
+prior cluster:
 
-  - A mark *beside* its directory, which it leaves when the cluster outgrows the file.
+  - A marker file *beside* its directory, which it writes when the cluster outgrows the file.
   - A node with a cluster map that knows another disk under its name, or says that it was removed.
-    A founder that needs no peer first listens for one.
+    An initial member that needs no peer first listens for such a node.
 
-A sign is kept in `identity.json`.  A new node then takes no part.  One that has begun alone stops.
-Only `--new` overrules that.  If the mark is lost too and no node calls, nothing can tell.
+The evidence is kept in `identity.json`. A new node then does not vote, and a node that has already
+begun alone stops. Only `--new` overrides that. If the marker is lost too and no node connects, the
+prior cluster cannot be detected.
 """
 
 from __future__ import annotations
@@ -20,11 +22,12 @@ from ringleader.limits import PEER_RETRY_SECONDS_MAX
 from ringleader.runtime.datadir import identity
 from ringleader.storage import durable
 
-#: In this time, every node that is up dials again.
+#: How long a node listens before it bootstraps alone. Every running peer dials within this time.
 LISTEN_S: Final = 1.5 * PEER_RETRY_SECONDS_MAX
 
 
 def _mark(directory: Path) -> Path:
+    """Return the path of the marker file, which is beside the data directory."""
     return Path(f"{directory.absolute()}.grown")
 
 
@@ -33,7 +36,11 @@ def _content(cluster_id: bytes) -> bytes:
 
 
 def write_marker(directory: Path, cluster_id: bytes) -> None:
-    """Raises OSError."""
+    """Write a file beside the data directory to record that the cluster has outgrown its cluster
+    file.
+
+    The file survives the loss of the directory. Raises OSError if it cannot be written.
+    """
     if not _is_marked(directory, cluster_id):
         durable.replace(_mark(directory), _content(cluster_id))
 
@@ -47,20 +54,23 @@ def _is_marked(directory: Path, cluster_id: bytes) -> bool:
 
 
 def evidence(directory: Path, cluster_id: bytes) -> str:
-    """What is known of an earlier cluster at a start, in words, or "".  Raises as `read`."""
+    """Describe the stored evidence that this node's cluster exists already, or return "".
+
+    Raises the same errors as `identity.read`.
+    """
     fields = identity.read(directory)
     is_empty = identity.STATE in fields and identity.RESTORED not in fields
     if is_empty and _is_marked(directory, cluster_id):
-        return f"{_mark(directory)} says that it has grown"
+        return f"{_mark(directory)} records that the cluster has outgrown its cluster file"
     return str(fields.get(identity.PRIOR_CLUSTER, ""))
 
 
 def explain(name: str, evidence: str) -> str:
-    """With what to do."""
+    """Return a message for the operator: why this node refuses to bootstrap, and the remedy."""
     return (
-        f"{name} began with an empty directory, but its cluster exists already: {evidence}.  "
-        "Mount its "
-        "disk.  If that is lost for good, start it on an empty directory while the others run; if "
-        "it still says this, run `ringleader cluster replace` on another node.  To begin a new "
-        "cluster instead, stop all nodes of the old one, and start with --new once"
+        f"{name} began with an empty directory, but its cluster exists already: {evidence}. "
+        "Mount its disk. If the disk is lost for good, start the node on an empty directory while "
+        "the others run; if this message appears again, run `ringleader cluster replace` on "
+        "another node. To begin a new cluster instead, stop all nodes of the old one, and start "
+        "this node once with --new"
     )

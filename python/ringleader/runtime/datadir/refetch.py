@@ -1,4 +1,6 @@
-"""The file in a node's directory that records which shards it is fetching from other replicas."""
+"""Keeps `refetch.json`, which records the shards that a node must fetch again from other
+replicas.
+"""
 
 from __future__ import annotations
 
@@ -18,13 +20,14 @@ FORMAT: Final = 1
 
 
 class Refetch:
-    """The shards that a node is fetching, recorded in its directory.
+    """The durable record of the shards that a node must fetch again after it lost its data.
 
     Args:
         directory: the node's directory, which contains its identity.
-        anew: the caller will call `begin()` next, so a damaged record is ignored.
+        starts_over: whether the caller will call `begin()` next, so that a damaged record is
+            ignored.
 
-    `incarnation` counts how often the node has started over with an empty log.  The log's identity
+    `incarnation` counts how often the node has started over with an empty log. The log's identity
     contains this number, so an older log is never mistaken for the current one.
 
     Raises:
@@ -53,6 +56,7 @@ class Refetch:
         self.incarnation = max(self.incarnation, begun)
 
     def _read(self) -> bool:
+        """Load the record from its file. Return False if the file is damaged."""
         fields = checksummed.read(self.path)
         if fields is None:
             return False
@@ -66,8 +70,10 @@ class Refetch:
         return True
 
     def begin(self, shards: Iterable[int]) -> None:
-        """Record that all `shards` must be fetched.  This is durable before the log is touched, so
-        a crash in between cannot make this node vote as before.
+        """Record that the node starts over with an empty log, and must fetch all `shards`.
+
+        The record is durable before the log is touched, so a crash in between cannot make this node
+        vote as before.
 
         Raises:
             StorageError: another process uses the log, or the record cannot be written.
@@ -81,7 +87,7 @@ class Refetch:
         self._write()
 
     def move_log_aside(self) -> Path | None:
-        """Move the old log aside, if that is still to be done.  Returns its new path, or None.
+        """Rename the old log's directory, if `begin` asked for it. Return the new path, or None.
 
         Raises:
             StorageError: another process uses the log, or the disk fails.
@@ -109,12 +115,12 @@ class Refetch:
         return kept
 
     def add(self, number: int) -> None:
-        """Record that one more group must be fetched.  Raises as `end`."""
+        """Record durably that one more group must be fetched. Raises StorageError if that fails."""
         self.shards.add(number)
         self._write()
 
     def end(self, number: int) -> None:
-        """Record that a shard has been fetched.
+        """Record durably that the shard with this number has been fetched.
 
         Raises:
             StorageError: the record cannot be written.

@@ -1,1 +1,1 @@
-"""Listeners and TLS."""
+"""The TLS contexts, handshakes and listener that a node's ports share."""

@@ -1,7 +1,7 @@
-"""TLS handshakes that fail with a reason on both sides.
+"""Makes failed TLS handshakes report their reason to both sides.
 
-If a handshake fails, asyncio and uvloop close the connection before the TLS alert is sent.  The
-other side then does not learn that its certificate was refused.  With a `TlsContext`, the alert is
+If a handshake fails, asyncio and uvloop close the connection before the TLS alert is sent. The
+other side then does not learn that its certificate was refused. With a `TlsContext`, the alert is
 sent first, and `original_tls_errors` raises the original error instead of a later one.
 """
 
@@ -13,15 +13,18 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any
 
-#: Where the handshake of this task puts its failure.
+#: The list to which the current task's handshake appends its error.
 _failures: ContextVar[list[ssl.SSLError] | None] = ContextVar("failures", default=None)
 
 
 class _Object(ssl.SSLObject):
+    """A TLS connection that records why its handshake failed, and sends the alert first."""
+
     outgoing: ssl.MemoryBIO
     failures: list[ssl.SSLError] | None
 
     def do_handshake(self) -> None:
+        """Continue the TLS handshake, and postpone its first error until the alert is sent."""
         try:
             super().do_handshake()
         except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
@@ -37,16 +40,17 @@ class _Object(ssl.SSLObject):
 
 
 class TlsContext(ssl.SSLContext):
-    """An `SSLContext` for `original_tls_errors` handshakes."""
+    """An `SSLContext` that sends the alert of a failed handshake, and can be replaced on reload."""
 
     sslobject_class = _Object
-    #: Makes new connections in its place.  A context cannot forget an authority, and a failed
-    #: `load_cert_chain` leaves it unusable, so it is never changed.
+    #: The context that makes new connections in place of this one. A context cannot forget an
+    #: authority, and a failed `load_cert_chain` leaves it unusable, so a context is never changed.
     successor: TlsContext | None = None
 
     def wrap_bio(
         self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *args: Any, **named: Any
     ) -> ssl.SSLObject:
+        """Create the TLS state of a new connection, with the newest certificates."""
         if self.successor is not None:
             return self.successor.wrap_bio(incoming, outgoing, *args, **named)
         made = super().wrap_bio(incoming, outgoing, *args, **named)
@@ -57,7 +61,7 @@ class TlsContext(ssl.SSLContext):
 
 @contextmanager
 def original_tls_errors() -> Iterator[None]:
-    """Wrap the call that makes a connection and waits for its handshake.
+    """Make the enclosed attempt to connect raise the real error of a failed TLS handshake.
 
     Raises:
         ssl.SSLError: the original error of the handshake, instead of a later one.
@@ -75,8 +79,11 @@ def original_tls_errors() -> Iterator[None]:
 
 
 def describe_failure(error: BaseException | None) -> tuple[str, str]:
-    """Why a TLS handshake was refused: a reason as in `Peers`, and a sentence about the other side.
-    If the connection ended for another reason, both are empty."""
+    """Explain a failed TLS handshake: return a short reason, and a sentence about the other side.
+
+    The reason is a label of the metric of refused connections. If the connection ended for a cause
+    other than TLS, both are empty.
+    """
     if isinstance(error, ssl.SSLCertVerificationError):
         return "certificate", f"its certificate is not accepted: {error.verify_message}"
     if not isinstance(error, ssl.SSLError) or isinstance(
@@ -97,8 +104,11 @@ def describe_failure(error: BaseException | None) -> tuple[str, str]:
 
 
 def certificate_names(certificate: Any) -> set[str]:
-    """The names in a certificate from `SSLObject.getpeercert`.  The common name counts only if
-    there is no subjectAltName, because many authorities do not check the common name."""
+    """Return the DNS names in a certificate from `SSLObject.getpeercert`.
+
+    The common name counts only if there is no subjectAltName, because many authorities do not check
+    the common name.
+    """
     if not certificate:
         return set()
     if "subjectAltName" in certificate:

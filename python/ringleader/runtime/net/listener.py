@@ -1,10 +1,10 @@
 """A TLS listener that counts connections from the moment they are accepted.
 
-asyncio's own server calls the protocol only after the handshake.  Until then silent connections
+asyncio's own server calls the protocol only after the handshake. Until then silent connections
 would not be counted, and could use up the file descriptors of the process.
 
-A handshake costs a millisecond or more, and a client may start many at once.  So a handshake begins
-only when the client's hello is complete, and only a few begin in each turn of the event loop.  Idle
+A handshake costs a millisecond or more, and a client may start many at once. So a handshake begins
+only when the client's hello is complete, and only a few begin in each turn of the event loop. Idle
 connections cannot keep others out: at the limit, the oldest silent one is closed.
 """
 
@@ -35,14 +35,14 @@ _RECORD_BYTES = _HEAD_BYTES + 2**14
 
 
 class TlsListener:
-    """Listens, and creates a protocol for each connection whose handshake succeeds.
+    """A TLS server that bounds unfinished handshakes, and creates a protocol for each finished one.
 
     Args:
         factory: makes the protocols.
         context: the server's TLS context.
         seconds: timeout for a client's hello, and again for the handshake.
-        admits: whether to accept another connection, given the number of unfinished handshakes.  It
-            counts its refusals.  A refused connection is closed silently: TLS has no message for
+        admits: whether to accept another connection, given the number of unfinished handshakes. It
+            counts its refusals. A refused connection is closed silently: TLS has no message for
             that.
         failed: called with the address and the error of each failed handshake.
 
@@ -73,14 +73,14 @@ class TlsListener:
         self._begins = False
         #: Handshakes in progress, and when they began.
         self._handshakes: dict[asyncio.Task[None], float] = {}
-        #: Sockets whose task has not run yet.  If it is cancelled, `_end` must close them.
+        #: Sockets whose task has not run yet. If it is cancelled, `_end` must close them.
         self._fresh: set[socket.socket] = set()
 
     async def listen(self, host: str, port: int, backlog: int) -> None:
-        """Listen on all addresses of `host`.
+        """Start to accept connections on this port, on all addresses of `host`.
 
         Raises:
-            OSError: an address is not available.  No socket stays open.
+            OSError: an address is not available. No socket stays open.
         """
         found = await self._loop.getaddrinfo(
             host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
@@ -97,12 +97,13 @@ class TlsListener:
             self.listen_on(each)
 
     def listen_on(self, listener: socket.socket) -> None:
-        """Accept on a socket that is already listening.  `close` closes it."""
+        """Start to accept connections on a socket that is listening already. `close` closes it."""
         listener.setblocking(False)
         self.sockets.append(listener)
         self._loop.add_reader(listener, self._accept, listener)
 
     def _accept(self, listener: socket.socket) -> None:
+        """Accept one connection if there is room, and wait for its TLS client hello."""
         try:
             sock, address = listener.accept()
         except (BlockingIOError, InterruptedError, ConnectionError):  # gone already
@@ -121,21 +122,21 @@ class TlsListener:
         self._loop.call_later(self._seconds, self._drop, sock)
 
     def _make_room(self) -> bool:
-        """Close the connection that has been silent for the longest time."""
+        """Close the connection that has been silent for longest. Return False if there is none."""
         for sock in self._silent:
             self._drop(sock)
             return True
         return False
 
     def _drop(self, sock: socket.socket) -> None:
-        """Close a connection whose hello has not come."""
+        """Close a connection if its TLS client hello has still not arrived."""
         if sock in self._silent:
             del self._silent[sock]
             self._loop.remove_reader(sock)
             sock.close()
 
     def _peek(self, sock: socket.socket) -> None:
-        """Peek at the received bytes.  If the hello is complete, queue the handshake."""
+        """Peek at the received bytes. If the TLS client hello is complete, queue the handshake."""
         try:
             data = sock.recv(_RECORD_BYTES, socket.MSG_PEEK)
         except (BlockingIOError, InterruptedError):
@@ -162,7 +163,9 @@ class TlsListener:
             self._loop.call_soon(self._begin)
 
     def _begin(self) -> None:
-        """Begin some handshakes.  At the limit, cancel the oldest, unless it has just begun."""
+        """Begin a few queued handshakes. At the limit, cancel the oldest, unless it has just
+        begun.
+        """
         self._begins = False
         now_s = self._loop.time()
         for _ in range(min(TLS_HANDSHAKES_TURN, len(self._ready))):
@@ -182,6 +185,7 @@ class TlsListener:
             self._begin_soon()
 
     def _end(self, sock: socket.socket, task: asyncio.Task[None]) -> None:
+        """Forget a finished handshake, and close its socket if its task never ran."""
         self._handshakes.pop(task, None)
         if sock in self._fresh:
             self._fresh.discard(sock)
@@ -192,6 +196,7 @@ class TlsListener:
             self._loop.add_reader(listener, self._accept, listener)
 
     async def _shake_hands(self, sock: socket.socket, address: object) -> None:
+        """Run the TLS handshake of an accepted socket, and report a failure to `failed`."""
         self._fresh.discard(sock)
         try:
             with original_tls_errors():
@@ -202,7 +207,7 @@ class TlsListener:
             self._failed(address, error)
 
     def close(self) -> None:
-        """Stop accepting, and cancel handshakes.  Established connections stay open."""
+        """Stop accepting, and cancel unfinished handshakes. Established connections stay open."""
         for listener in self.sockets:
             self._loop.remove_reader(listener)
             listener.close()
@@ -216,30 +221,33 @@ class TlsListener:
             task.cancel()
 
     async def wait_closed(self) -> None:
-        """Wait until the cancelled handshakes have ended."""
+        """Wait until the TLS handshakes that `close` cancelled have ended."""
         await asyncio.gather(*self._handshakes, return_exceptions=True)
 
 
 def host_of(name: object) -> str:
-    """The address without its port, and without the prefix of an IPv4-mapped address."""
+    """Return the IP address in a socket address, without the prefix of an IPv4-mapped address."""
     return str(name[0]).removeprefix("::ffff:") if isinstance(name, tuple) else ""
 
 
 def is_local_connection(peer: object, local: object) -> bool:
-    """Whether a connection between these addresses comes from this machine."""
+    """Return whether a connection between these socket addresses comes from this machine."""
     host = host_of(peer)  # "" when it is gone already, though it may have sent something
     return host.startswith("127.") or host == "::1" or host == host_of(local) != ""
 
 
 def _is_whole(data: bytes) -> bool:
-    """Whether the data is a complete client hello, or not a hello at all."""
+    """Return whether the data is a complete TLS client hello, or no client hello at all."""
     if data[0] != _HANDSHAKE or len(data) == _RECORD_BYTES:
         return True
     return len(data) >= _HEAD_BYTES + int.from_bytes(data[3:_HEAD_BYTES])
 
 
 def keep_alive(listener: Any) -> None:
-    """Turn on TCP keepalive to detect dead clients.  Accepted connections inherit it."""
+    """Turn on TCP keepalive on a listening socket, so that dead clients are detected.
+
+    Accepted connections inherit the setting.
+    """
     interval_s = CLIENT_KEEPALIVE_SECONDS // 3
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in (

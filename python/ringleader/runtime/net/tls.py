@@ -1,4 +1,4 @@
-"""The TLS contexts of a node's ports, from `[tls]` in the cluster file."""
+"""Builds the TLS contexts of a node's ports from `[tls]` in the cluster file."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ from ringleader.runtime.net.handshake import TlsContext
 
 
 class TlsContexts(NamedTuple):
-    """All contexts of a node; None: no TLS there."""
+    """The TLS contexts of a node's three ports and of its outgoing connections to peers.
+
+    A field is None where TLS is off.
+    """
 
     clients: TlsContext | None
     locks: TlsContext | None
@@ -20,18 +23,20 @@ class TlsContexts(NamedTuple):
 
     @classmethod
     def of(cls, tls: Tls) -> TlsContexts:
-        """Read the files.  Raises as `peer_port`."""
+        """Load the certificates and build all contexts. Raises ClusterFileError for unusable
+        files.
+        """
         return cls(client_port(tls), locks_port(tls), peer_port(tls), peer_dial(tls))
 
     def renew(self, newer: TlsContexts) -> None:
-        """Use `newer` for new connections.  Open ones stay."""
+        """Use the contexts in `newer` for new connections. Open connections are not affected."""
         for context, successor in zip(self, newer, strict=True):
             if context is not None:
                 context.successor = successor
 
 
 def client_port(tls: Tls) -> TlsContext | None:
-    """The context of the port for clients; None: no TLS.
+    """Return the TLS context of the port for Redis clients, or None if TLS is off there.
 
     Raises:
         ClusterFileError: the certificate or its key cannot be used.
@@ -40,7 +45,11 @@ def client_port(tls: Tls) -> TlsContext | None:
 
 
 def locks_port(tls: Tls) -> TlsContext | None:
-    """As `client_port`, but a client may show a certificate of the cluster's authority."""
+    """Return the TLS context of the port for ZooKeeper clients, or None if TLS is off there.
+
+    A client may present a certificate of the cluster's authority. Raises ClusterFileError if a file
+    cannot be used.
+    """
     context = client_port(tls)
     if context is not None and tls.ca:
         _trust(context, tls)
@@ -49,7 +58,7 @@ def locks_port(tls: Tls) -> TlsContext | None:
 
 
 def peer_port(tls: Tls) -> TlsContext | None:
-    """The context of the port for other nodes, which must show a certificate; None: no TLS.
+    """Return the TLS context of the peer port, which demands a certificate; None if TLS is off.
 
     Raises:
         ClusterFileError: the certificate, its key or the authority cannot be used.
@@ -63,10 +72,10 @@ def peer_port(tls: Tls) -> TlsContext | None:
 
 
 def peer_dial(tls: Tls) -> TlsContext | None:
-    """The context of connections to other nodes; None: no TLS.
+    """Return the TLS context for outgoing connections to other nodes, or None if TLS is off.
 
     Raises:
-        ClusterFileError: as `peer_port`.
+        ClusterFileError: the certificate, its key or the authority cannot be used.
     """
     if not tls.peers:
         return None
@@ -79,10 +88,10 @@ def peer_dial(tls: Tls) -> TlsContext | None:
 
 
 def any_port(tls: Tls) -> TlsContext:
-    """The context of a port that shows the node's certificate, and asks clients for none.
+    """Return a TLS server context that presents the node's certificate, and asks clients for none.
 
     Raises:
-        ClusterFileError: as `client_port`.
+        ClusterFileError: the certificate or its key cannot be used.
     """
     context = TlsContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
@@ -91,6 +100,7 @@ def any_port(tls: Tls) -> TlsContext:
 
 
 def _own(context: ssl.SSLContext, tls: Tls) -> None:
+    """Load the node's own certificate and private key into the context."""
     try:
         context.load_cert_chain(tls.cert, tls.key or None)
     except (OSError, ssl.SSLError) as error:
@@ -100,6 +110,7 @@ def _own(context: ssl.SSLContext, tls: Tls) -> None:
 
 
 def _trust(context: ssl.SSLContext, tls: Tls) -> None:
+    """Make the context trust the cluster's certificate authority."""
     try:
         context.load_verify_locations(tls.ca)
     except (OSError, ssl.SSLError) as error:

@@ -1,7 +1,7 @@
-"""`admin.key`, and the call with which its holder administers a cluster.
+"""Keeps the file `admin.key`, and sends admin requests to a cluster with the key in that file.
 
-The file has all that a call needs: the key, the nodes' addresses, and the paths of the TLS files.
-A running node rewrites it when the key changes.  A copy elsewhere is out of date from then on.
+The file has all that a call needs: the key, the nodes' addresses, and the paths of the TLS files. A
+running node rewrites it when the key changes. A copy elsewhere is out of date from then on.
 """
 
 from __future__ import annotations
@@ -25,8 +25,9 @@ from ringleader.runtime.peers.rpc import rpc_call
 from ringleader.storage import durable
 
 FILE_NAME: Final = "admin.key"
+#: The purpose of an RPC that carries an admin request.
 PURPOSE: Final = "admin"
-#: A visit that only gets the status.  A key that has just been replaced is still good for it.
+#: The purpose of an RPC that only reads the status. A key that was just replaced is valid for it.
 WATCH: Final = "watch"
 #: A node refuses a former key a moment before it has written the new one.
 _REWRITE_S: Final = 2.0
@@ -34,19 +35,21 @@ _POLL_S: Final = 0.05
 
 
 class _File(msgspec.Struct):
+    """The content of `admin.key`: the admin key, the nodes' peer addresses and the TLS settings."""
+
     key: bytes
     nodes: Annotated[list[tuple[str, Annotated[int, Meta(ge=1, le=65_535)]]], Meta(min_length=1)]
     tls: Tls
 
 
 def write_key(directory: Path, key: bytes, addresses: Iterable[tuple[str, int]], tls: Tls) -> None:
-    """Write the file, for its owner alone, unless it has this content.
+    """Write `admin.key` in a directory, readable only by its owner, unless it is up to date.
 
     Args:
         addresses: host and peer port of the nodes, in the order in which to ask them.
 
     Raises:
-        OSError: it cannot be written.
+        OSError: the file cannot be written.
     """
     path = directory / FILE_NAME
     text = msgspec.json.encode(_File(key, list(addresses), tls)) + b"\n"
@@ -55,12 +58,13 @@ def write_key(directory: Path, key: bytes, addresses: Iterable[tuple[str, int]],
 
 
 def _read(path: Path) -> _File:
+    """Read an `admin.key` file. Raises RefusedError if it is missing or damaged."""
     try:
         with open(path, "rb") as file:
             return msgspec.json.decode(file.read(CLUSTER_FILE_BYTES_MAX), type=_File)
     except FileNotFoundError:
         raise RefusedError(
-            f"{path}: not found: give a node's directory.  A new cluster has the file once all its "
+            f"{path}: not found: give a node's directory. A new cluster has the file once all its "
             "nodes have met, an older one after `ringleader cluster upgrade --finish`"
         ) from None
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -68,12 +72,12 @@ def _read(path: Path) -> _File:
 
 
 def is_copy(directory: Path) -> bool:
-    """Return whether the file in this directory is a copy, which no node keeps up to date."""
+    """Return whether `admin.key` in this directory is a copy, which no node keeps up to date."""
     return not (directory / identity.FILE_NAME).exists()
 
 
 def replace_key(directory: Path, key: bytes) -> None:
-    """Put a new key into a copy of the file.  Raises RefusedError or OSError."""
+    """Store a new admin key in a copy of `admin.key`. Raises RefusedError or OSError on failure."""
     file = _read(directory / FILE_NAME)
     write_key(directory, key, file.nodes, file.tls)
 
@@ -86,13 +90,15 @@ def ask(
     new_key: bytes = b"",
     purposes: Sequence[str] = (PURPOSE,),
 ) -> bytes:
-    """The reply of the first node that answers.  Several nodes may get the request.
+    """Send an admin request to the nodes in turn, and return the reply of the first that answers.
+
+    Several nodes may receive the request.
 
     Args:
-        directory: has the file.
+        directory: the directory that contains `admin.key`.
         seconds: how long to wait for each node.
         new_key: is tried if the file's key is refused, because the caller is rotating the key.
-        purposes: are tried in this order.  Add `WATCH` to follow work that changes the key.
+        purposes: are tried in this order. Add `WATCH` to follow work that changes the key.
 
     Raises:
         RefusedError: the file is missing or damaged, or all nodes that answer refuse it.
@@ -123,6 +129,7 @@ def _rewritten_key(directory: Path, refused: bytes) -> bytes:
 
 
 def _ask(file: _File, purpose: str, key: bytes, request: bytes, seconds: float) -> bytes:
+    """Send the request to each node in the file with one key and purpose, until one answers."""
     context = peer_dial(file.tls)
     refusals, failures = [], []
     for address in file.nodes:

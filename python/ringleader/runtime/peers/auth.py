@@ -1,8 +1,8 @@
-"""Mutual authentication of two nodes without TLS.  It does no I/O.
+"""Authenticates two nodes to each other without TLS. This module does no I/O.
 
-A node has up to three secrets: the admin key in its cluster map, and one or two passwords.  Two
-nodes authenticate each other if they share any one of them.  The password admits a node that has an
-empty directory, or that was down while the key changed.  The key keeps nodes together while their
+A node has up to three secrets: the admin key in its cluster map, and one or two passwords. Two
+nodes authenticate each other if they share any one of them. The password admits a node that has an
+empty directory, or that was down while the key changed. The key keeps nodes together while their
 passwords are added, changed or dropped one node at a time.
 
     dialler                                       acceptor
@@ -11,10 +11,10 @@ passwords are added, changed or dropped one node at a time.
     PROOF      the tag of a pair that matched  >
 
 Each pair of shares is one run of CPace (`cpace.py`), so no frame allows an offline guess of a
-password.  The cluster's name and the acceptor's name enter every tag without being sent.  So a
-stranger at the address of a stopped node cannot pass the challenge on to a node that runs.
+password. The cluster's name and the acceptor's name enter every tag without being sent. So an
+attacker at the address of a stopped node cannot pass the challenge on to a node that runs.
 
-The frames after the handshake are neither encrypted nor signed.  Only TLS protects them from
+The frames after the handshake are neither encrypted nor signed. Only TLS protects them from
 somebody who can read or change the traffic.
 """
 
@@ -34,7 +34,8 @@ from ringleader.runtime.peers import cpace
 #: From this level on, a node that has a password refuses peers that do not authenticate.
 LEVEL: Final = 5
 
-#: The texts of refusals.  Strangers receive them, so they say nothing about the cluster.
+#: The texts of refusals. Unauthenticated callers receive them, so they say nothing about the
+#: cluster.
 NOT_OFFERED: Final = (
     "the cluster has a password, and the connecting node did not prove it: give that node the "
     "cluster's password_file, and a release that authenticates peers"
@@ -50,13 +51,13 @@ OLDER_RELEASE: Final = (
 
 
 class Credentials:
-    """The secrets with which one node authenticates.  With TLS, a node needs and has none.
+    """The admin key and passwords with which a node authenticates to peers. TLS needs none.
 
     Args:
         cluster: the cluster's name.
-        is_unused: certificates authenticate the peers, so all secrets are ignored.
-        is_new: a release that authenticates peers has made the node's directory.
-        refetches: the node was started with --refetch.
+        is_unused: whether certificates authenticate the peers, so all secrets are ignored.
+        is_new: whether a release that authenticates peers has created the node's directory.
+        refetches: whether the node was started with --refetch.
     """
 
     def __init__(
@@ -77,14 +78,17 @@ class Credentials:
 
     @classmethod
     def of(cls, config: ClusterConfig, directory: Path, *, refetches: bool) -> Credentials:
-        """Return a node's credentials, without the admin key.  Raises as `identity.read`."""
+        """Build a node's credentials from its settings and data directory, without the admin key.
+
+        Raises the same errors as `identity.read`.
+        """
         is_new = identity.level(directory).made_at >= LEVEL
         made = cls(config.name, is_unused=config.tls.peers, is_new=is_new, refetches=refetches)
         made.set_passwords(config.password, config.second_password)
         return made
 
     def set_passwords(self, *passwords: str) -> None:
-        """Use these passwords for new connections.  Empty ones are skipped."""
+        """Use these passwords for new connections. Empty ones are skipped."""
         encoded = [each.encode(errors="surrogateescape") for each in passwords]
         self._of_passwords = self._generators(b"password ", encoded)
 
@@ -94,6 +98,7 @@ class Credentials:
             self._key, self._of_key = key, self._generators(b"key ", [key])
 
     def _generators(self, kind: bytes, secrets: Sequence[bytes]) -> list[bytes]:
+        """Derive a CPace generator from each secret that is not empty."""
         if self._is_unused:
             return []
         return [cpace.generator(secret, kind + self._channel) for secret in secrets if secret]
@@ -105,12 +110,12 @@ class Credentials:
 
     @property
     def generators(self) -> list[bytes]:
-        """One CPace generator for each secret."""
+        """The CPace generator of each secret: first that of the admin key, then the passwords'."""
         return self._of_key + self._of_passwords
 
 
 class Handshake:
-    """One side of the handshake on one connection.
+    """One side of the exchange in which two nodes prove that they share a password or admin key.
 
     Args:
         acceptor: the name of the node that was dialled.
@@ -118,7 +123,8 @@ class Handshake:
     Attributes:
         is_over: whether the other side's last frame has arrived.
         is_proven: whether the other side has proved a shared secret.
-        lacks_password: this side has dialled and has a password, but only the key has matched.
+        lacks_password: whether this side has dialled and has a password, but only the key has
+            matched.
     """
 
     def __init__(self, credentials: Credentials, acceptor: str) -> None:
@@ -128,16 +134,19 @@ class Handshake:
         self._acceptor = acceptor
         self._is_dialler = False
         self._parties: list[cpace.Party] = []
-        #: The acceptor takes these proofs.  It is None until the acceptor has answered.
+        #: The acceptor takes these proofs. It is None until the acceptor has answered.
         self._proofs: list[bytes] | None = None
 
     def challenge(self) -> bytes:
-        """Make this side the dialler, and return its first frame."""
+        """Begin the authentication as the side that dialled, and return the CHALLENGE frame to
+        send.
+        """
         self._is_dialler = True
         return c.frame(c.CHALLENGE, c.Challenge(self._make_shares()))
 
     def receive(self, kind: int, value: Any) -> bytes:
-        """Take the other side's next frame.  Returns the frame to send back, or b"".
+        """Process the other side's next authentication frame. Return the frame to send back, or
+        b"".
 
         Raises:
             FormatError: the frame is not the one that is due, or has an impossible share.
@@ -151,12 +160,16 @@ class Handshake:
         return self._prove(value) if self._is_dialler else self._answer(value)
 
     def _answer(self, challenge: c.Challenge) -> bytes:
+        """Return the acceptor's CHALLENGE frame, with its shares and a tag for each pair of
+        shares.
+        """
         shares = self._make_shares()
         pairs = [self._tags(own, other) for other in challenge.shares for own in self._parties]
         self._proofs = [of_dialler for of_dialler, _ in pairs]
         return c.frame(c.CHALLENGE, c.Challenge(shares, [of_acceptor for _, of_acceptor in pairs]))
 
     def _prove(self, answer: c.Challenge) -> bytes:
+        """Check the acceptor's tags, and return the dialler's PROOF frame."""
         if len(answer.tags) != len(self._parties) * len(answer.shares):
             raise FormatError("a challenge is not answered with one tag for each pair of shares")
         pairs = [self._tags(own, other) for own in self._parties for other in answer.shares]

@@ -19,13 +19,13 @@ from ringleader.runtime.peers.rpc import PeerCheck
 #: A release that cannot authenticate answers a challenge with this.
 _OF_OLDER_RELEASE: Final = c.Bye("format", f"unknown frame kind {c.CHALLENGE}")
 _OTHER_PASSWORD: Final = (
-    "give it this node's password.  Until then, it admits strangers if it has none, and it cannot "
-    "return if the admin key changes while it is down"
+    "give the peer this node's password. Until then, a peer without a password accepts "
+    "unauthenticated nodes, and the peer cannot return if the admin key changes while it is down"
 )
 
 
 class Authenticator:
-    """See the module's docstring.
+    """Authenticates a node's peer connections by password or admin key, where that is required.
 
     Args:
         name: this node's name.
@@ -54,16 +54,16 @@ class Authenticator:
         self._challenges: deque[tuple[Link[Peer], c.Challenge]] = deque()
         #: Peers whose address was last answered by a release that cannot authenticate.
         self._older: set[str] = set()
-        #: Peers that have refused this node for want of a proof.
+        #: Peers that have refused this node because it did not authenticate.
         self._insisting: set[str] = set()
 
     @property
     def needs_proof(self) -> bool:
-        """Whether this node refuses everybody who has not authenticated.
+        """True if this node refuses every connection that has not authenticated.
 
-        Below `auth.LEVEL`, its peers may run a release that cannot authenticate.  But a node with a
-        new directory does not take a stranger's word for that.  It must hear it from a peer that
-        has authenticated or, with --refetch, at the addresses of most of its peers.
+        Below `auth.LEVEL`, its peers may run a release that cannot authenticate. But a node with a
+        new directory does not believe that of an unauthenticated caller. It must learn it from a
+        peer that has authenticated or, with --refetch, at the addresses of most of its peers.
         """
         credentials, level = self.credentials, self._level
         if not credentials.passwords_count:
@@ -78,26 +78,32 @@ class Authenticator:
         return not any(it.old or (it.made_at < auth.LEVEL and not it.refetched) for it in heard)
 
     def _begins_with_challenge(self, name: str) -> bool:
-        """A node without a password proves its key too, because its peer may have a password.
+        """Return whether a connection to the named peer must authenticate before its HELLO.
+
+        A node without a password proves its key too, because its peer may have a password.
 
         A node that has missed the rise of the level learns of it only on a connection that it has
-        dialled, because it calls every caller back.  So it also proves itself on demand.
+        dialled, because it dials every caller back. So it also proves itself on demand.
         """
         is_expected = self._level.active >= auth.LEVEL or name in self._insisting
         return (is_expected and bool(self.credentials.generators)) or self.needs_proof
 
     def trusts(self, link: Link[Peer]) -> bool:
-        """Return whether the other end may be told and believed anything."""
+        """Return whether a connection has authenticated, or does not need to."""
         return link.is_authenticated or not self.needs_proof
 
     def peer_check(self, name: str) -> PeerCheck:
-        """Return the check with which a visit to this peer begins."""
+        """Return the check of the named peer's identity with which an RPC to that peer begins."""
         challenges = self._begins_with_challenge(name)
         handshake = auth.Handshake(self.credentials, name) if challenges else None
         return PeerCheck(name, handshake, self.needs_proof)
 
     def level_blockers(self, level: int) -> list[str]:
-        """Name the connected peers that this level would shut out, with the remedy."""
+        """Return a message for each connected peer that activating this feature level would shut
+        out.
+
+        These are the peers that have not authenticated. Each message names the remedy.
+        """
         if level < auth.LEVEL or not self.credentials.passwords_count:
             return []
         return [
@@ -107,20 +113,28 @@ class Authenticator:
         ]
 
     def on_dialled(self, peer: Peer, link: Link[Peer]) -> None:
-        """Send the first frame of a connection that this node has dialled."""
+        """Send the first frame, a CHALLENGE or a HELLO, on a connection that this node has
+        dialled.
+        """
         if self._begins_with_challenge(peer.name):
             self._challenge(peer, link)
         else:
             self._send_hello(peer, link)
 
     def on_ready(self, peer: Peer, link: Link[Peer]) -> None:
-        """Authenticate a dialled link after the HELLOs, so that it stays when the level rises."""
+        """Authenticate an outgoing connection after the HELLOs, if that has not happened before.
+
+        The connection then stays open when a higher feature level makes authentication mandatory.
+        """
         can_answer = peer.about.knows >= auth.LEVEL
         if link.handshake is None and can_answer and self.credentials.generators:
             self._challenge(peer, link)
 
     def on_bye(self, link: Link[Peer], bye: c.Bye) -> c.Bye:
-        """Note whether a peer needs a challenge, or knows none.  Returns the BYE to report."""
+        """Learn from a peer's BYE frame whether it demands authentication or does not support it.
+
+        Returns the BYE to report, with a clearer text if the peer runs an older release.
+        """
         if bye.reason == "password" and link.peer is not None:
             self._insisting.add(link.peer.name)
         if bye != _OF_OLDER_RELEASE or link.peer is None:
@@ -130,7 +144,7 @@ class Authenticator:
         return c.Bye("password", auth.OLDER_RELEASE)
 
     def on_frame(self, link: Link[Peer], kind: int, value: Any) -> None:
-        """Handle a CHALLENGE or a PROOF, on a link that may be ready already."""
+        """Handle an authentication frame (CHALLENGE or PROOF), before or after the HELLOs."""
         is_opening = kind == c.CHALLENGE and not link.dialled
         if link.handshake is not None and not is_opening:
             self._continue(link, kind, value)
@@ -143,11 +157,14 @@ class Authenticator:
             self._refuse(link, "format", f"a frame of kind {kind} is not due")
 
     def _challenge(self, peer: Peer, link: Link[Peer]) -> None:
+        """Begin to authenticate on a connection that this node has dialled."""
         link.handshake = auth.Handshake(self.credentials, peer.name)
         link.write([link.handshake.challenge()], peer.delay_seconds)
 
     def _answer_next(self) -> None:
-        """Answer one challenge in each turn, so that many strangers cannot stall the node."""
+        """Answer one queued challenge per turn of the loop, so that a flood cannot stall the
+        node.
+        """
         while self._challenges:
             link, challenge = self._challenges.popleft()
             if not link.is_closing:
@@ -157,6 +174,7 @@ class Authenticator:
                 return
 
     def _continue(self, link: Link[Peer], kind: int, value: Any) -> None:
+        """Pass a frame to the link's handshake. At its end, refuse the link or send the HELLO."""
         handshake, peer = link.handshake, link.peer
         assert handshake is not None
         try:

@@ -1,4 +1,4 @@
-"""Encodes and decodes the frames between nodes, without any I/O.
+"""Defines the frames that nodes exchange, and encodes them. This module does no I/O.
 
 A connection carries a sequence of frames (docs/formats/wire.md, "Frame between nodes"):
 
@@ -11,13 +11,14 @@ A connection carries a sequence of frames (docs/formats/wire.md, "Frame between 
     REQUESTS, RESPONSES    commands forwarded to a shard's leader, and their outcomes
     PING, PONG             round trip times and clock skew
     BYE                    why the sender closes
-    KNOCK, SEALED          in place of all these: an encrypted request and its reply (`visit.py`)
+    KNOCK, SEALED          in place of all these: an encrypted request and its reply (`rpc.py`)
     CHALLENGE, PROOF       before all these: the two nodes authenticate each other (`auth.py`)
 
 Every byte is covered by exactly one checksum: the frame's, a block's own (`Block` checks it), or
 the one in the control part for each other byte string.
 
-`messages.py` encodes and decodes the content of MESSAGES, and `reader.py` cuts a stream into frames.
+`messages.py` encodes and decodes the content of MESSAGES, and `reader.py` decodes a stream of
+frames.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ from ringleader.runtime.datadir.about import About
 
 #: Version of the frame format.
 VERSION: Final = 1
-#: Version of the frames' meaning.  Nodes with different ones refuse each other.
+#: Version of the frames' meaning. Nodes with different ones refuse each other.
 PROTOCOL: Final = 1
 
 HELLO: Final = 1
@@ -76,7 +77,9 @@ _Natural = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 
 
 class Hello(msgspec.Struct, array_like=True, frozen=True):
-    """The first frame of each side of a connection.  Sent again when `about` changes.
+    """The first frame of each side of a peer connection, which identifies the node and its cluster.
+
+    A node sends it again when `about` changes.
 
     Attributes:
         protocol: the sender's `PROTOCOL`.
@@ -88,7 +91,7 @@ class Hello(msgspec.Struct, array_like=True, frozen=True):
         wall_ms: the sender's clock, in milliseconds since 1970.
         cluster_id: `Identity.cluster_id`: 16 bytes that identify the shards and their nodes in the
             sender's cluster file.
-        about: more facts about the sender.
+        about: the sender's feature level, disk id and other state.
     """
 
     protocol: _Natural
@@ -103,33 +106,45 @@ class Hello(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Ping(msgspec.Struct, array_like=True, frozen=True):
-    """Asks for a `Pong` of the same number at once.  `draining`: the sender is being stopped."""
+    """A liveness probe, which the peer answers at once with a `Pong` of the same number.
+
+    `draining` says that the sender is shutting down.
+    """
 
     number: _Natural
     draining: bool = False
 
 
 class Pong(msgspec.Struct, array_like=True, frozen=True):
-    """`wall_ms`: the sender's clock, in milliseconds since 1970."""
+    """The answer to a `Ping`, with the sender's clock in milliseconds since 1970."""
 
     number: _Natural
     wall_ms: Int64
 
 
 class Bye(msgspec.Struct, array_like=True, frozen=True):
-    """The sender closes the connection after this.  `reason` is one word, `text` says more."""
+    """The last frame on a connection, which says why the sender closes it.
+
+    `reason` is one word for programs and metrics, and `text` is a sentence for the operator.
+    """
 
     reason: Annotated[str, Meta(max_length=32)]
     text: Annotated[str, Meta(max_length=1000)] = ""
 
 
 def printable(text: str) -> str:
-    """A peer's text, made printable and cut to 300 characters."""
+    """Return a peer's text with unprintable characters replaced, cut to 300 characters."""
     return "".join(letter if letter.isprintable() else "?" for letter in text)[:300]
 
 
 class Knock(msgspec.Struct, array_like=True, frozen=True):
-    """The first frame of each side of a visit; see `seal.py`."""
+    """The frame with which each side opens an encrypted RPC.
+
+    Attributes:
+        purpose: selects the handler of the RPC.
+        label: identifies the shared key without revealing it (`seal.label`).
+        public: the sender's X25519 public key for this RPC alone.
+    """
 
     purpose: Annotated[str, Meta(max_length=32)]
     label: bytes
@@ -141,23 +156,28 @@ Tag = Annotated[bytes, Meta(max_length=64)]
 
 
 class Challenge(msgspec.Struct, array_like=True, frozen=True):
-    """The first frame of each side of an authentication; see `auth.py`."""
+    """The first frame of each side when two nodes authenticate by a shared secret (`auth.py`).
+
+    Attributes:
+        shares: one CPace share for each of the sender's secrets.
+        tags: from the acceptor only, its proof for each pair of shares.
+    """
 
     shares: Annotated[list[_Share], Meta(max_length=PEER_SECRETS_MAX)]
     tags: Annotated[list[Tag], Meta(max_length=PEER_SECRETS_MAX**2)] = []
 
 
 class PeerRequest(msgspec.Struct, array_like=True, gc=False):
-    """A command for the leader of a shard.
+    """A client's command that one node forwards to the leader of a shard.
 
     Attributes:
         id: the caller's number for it; `Peers.call` sets it.
         shard: the shard's number.
         mode: "write"; "read": linearizable; "ordered": a read that goes through the log.
         args: the command and its arguments.
-        budget_ms: how long the caller waits, in milliseconds.  A node that was stalled for longer
+        budget_ms: how long the caller waits, in milliseconds. A node that was stalled for longer
             refuses the request.
-        epoch: the caller's epoch for this shard.  A new one begins after each refusal.
+        epoch: the caller's epoch for this shard. A new one begins after each refusal.
     """
 
     id: _Natural
@@ -169,12 +189,12 @@ class PeerRequest(msgspec.Struct, array_like=True, gc=False):
 
 
 class PeerResponse(msgspec.Struct, array_like=True, gc=False):
-    """The outcome of a request.
+    """The outcome of a command that was forwarded to another node.
 
     Attributes:
         id: the request's id.
         status: "done": `reply` is the answer; "refused": certainly not executed; "unknown": it may
-            have been, or still may be.  Only from the caller's own node: "unsent": never sent;
+            have been, or still may be. Only from the caller's own node: "unsent": never sent;
             "lost": possibly executed, but no response will come.
         reply: packed by `replies.pack`.
         leader: the node to ask instead, or "".
@@ -190,6 +210,10 @@ _encoder = msgspec.msgpack.Encoder()
 
 
 def encode_head(kind: int, control: bytes, tail_bytes: int) -> bytes:
+    """Return the 20-byte header of a frame, with the checksum of header and control part.
+
+    Raises FormatError if the frame would be too large.
+    """
     total = HEAD_BYTES + len(control) + tail_bytes
     if total > PEER_FRAME_BYTES_MAX:
         raise FormatError(f"a frame of {total} bytes: at most {PEER_FRAME_BYTES_MAX}")
@@ -208,7 +232,7 @@ def frame(
     | bytes
     | Sequence[PeerRequest | PeerResponse],
 ) -> bytes:
-    """One frame of any kind but MESSAGES.
+    """Encode a value as one frame of any kind except MESSAGES.
 
     Raises:
         FormatError: the frame is too large, or msgpack cannot encode a field.
@@ -223,8 +247,11 @@ def frame(
 
 
 def frames(kind: int, values: Sequence[Any]) -> tuple[list[bytes], list[Any]]:
-    """Encode REQUESTS or RESPONSES in frames of about `limits.PEER_FRAME_BYTES`.  Returns the
-    pieces to send, and the values that are too large for any frame.  O(bytes)."""
+    """Encode requests or responses as frames of about `limits.PEER_FRAME_BYTES` each.
+
+    Returns the pieces to send, and the values that are too large for any frame. The cost is
+    O(bytes).
+    """
     made: list[bytes] = []
     too_large: list[Any] = []
     start = size = 0
@@ -243,6 +270,7 @@ def frames(kind: int, values: Sequence[Any]) -> tuple[list[bytes], list[Any]]:
 
 
 def _put_frame(kind: int, values: Sequence[Any], made: list[bytes], too_large: list[Any]) -> None:
+    """Append one frame with these values to `made`, or the values to `too_large`."""
     control = _encoder.encode(values)
     if HEAD_BYTES + len(control) > PEER_FRAME_BYTES_MAX:
         too_large += values

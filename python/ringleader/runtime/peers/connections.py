@@ -4,8 +4,8 @@ A node that has a password and no TLS first authenticates the other side (`authe
 
 Both sides then send a `codec.Hello`. A peer is refused if it has another cluster name, protocol,
 consensus or shard layout, is not in the cluster, claims this node's name, is a second process under
-a connected name, does not know the active feature level, or has a certificate for another name.
-A caller must also answer at the address of its node (`dial_back.py`).
+a connected name, does not know the active feature level, or has a certificate for another name. A
+caller must also answer at the address of its node (`dial_back.py`).
 
 With a cluster map, `Connections.use` changes the peers. Two nodes whose maps differ may refuse each
 other, or know no address of each other. `on_map_mismatch` reports that, so that the nodes can
@@ -49,9 +49,9 @@ _MAP_REASONS = frozenset({"disk", "removed", "unknown"})
 
 
 class Connections(Dialer):
-    """Keeps a checked connection to and from every other node.
+    """Keeps a connection to and from every other node, and verifies each by its HELLO frame.
 
-    Its subclass `Peers` handles the traffic on them, and documents the arguments.
+    The subclass `Peers` handles the traffic on them, and documents the arguments.
     """
 
     def __init__(
@@ -83,24 +83,23 @@ class Connections(Dialer):
         self.disks = disks
         secrets, peers = credentials or auth.Credentials(config.name), lambda: self._peers.values()
         self.auth = Authenticator(name, secrets, self.level, peers, self._refuse, self._send_hello)
-        #: See `About.restored`.
+        #: Identifies the restore that the cluster began with, as in `About.restored`.
         self.restored: bytes | None = disks.restored if disks is not None else b""
         #: The node sets it before `start`.
         self.clock: NodeClock | None = None
         #: Returns the fields that the node's services add to its `About`.
         self.service_fields: Callable[[], dict[str, Any]] = dict
         self.incarnation = wall_ms() if incarnation is None else incarnation
-        #: For `About`.  Call `announce` after a change.
+        #: Whether this node's disk is nearly full or has failed. Call `announce` after a change.
         self.no_room = False
-        #: Who serves visits, by purpose.
+        #: The handlers of RPCs, by purpose.
         self.rpc_handlers: dict[str, RpcHandler] = {}
-        #: Called, again and again, with a node that listens but may have another map.
+        #: Is called, repeatedly, with a node that is reachable but may have another cluster map.
         self.on_map_mismatch: Callable[[PeerNode], None] = lambda node: None
-        #: Called with a sign of an earlier cluster (`runtime.datadir.prior_cluster`), and whether a
-        #: peer
-        #: gave it.  True: this node stops, so it must not connect.
+        #: Is called with evidence of a prior cluster (`runtime.datadir.prior_cluster`), and with
+        #: whether a peer gave it. It returns True if this node stops, and so must not connect.
         self.on_prior_cluster: Callable[[str, bool], bool] = lambda evidence, is_peer: False
-        #: Whether a caller must answer at the address of its node.  Set it before `start`.
+        #: Whether a caller must answer at the address of its node. Set it before `start`.
         self.dials_back = False
         self._map_label = b""
         self._removed: Collection[str] = ()
@@ -111,11 +110,11 @@ class Connections(Dialer):
 
     @abstractmethod
     def _on_incarnation(self, peer: Peer) -> None:
-        """A new process has connected under the name of this peer."""
+        """Handle a new process that has connected under the name of this peer."""
 
     @abstractmethod
     def _on_connect(self, peer: Peer, link: Link[Peer]) -> None:
-        """`link` is ready, and has become `peer.out`."""
+        """Handle a verified outgoing connection, which has become `peer.out`."""
 
     # --- changes of membership -------------------------------------------------------------------
 
@@ -128,16 +127,18 @@ class Connections(Dialer):
         removed: Collection[str] = (),
         admin_key: bytes = b"",
     ) -> None:
-        """Follow a cluster map.  Calls to nodes that have left it end as "lost" or "unsent".
+        """Replace the set of peers with the nodes of a new cluster map.
 
-        A connection that works stays if its node gets another address: the node has yet to hear
-        of that.  This node's own port changes at its next start.
+        Pending calls to nodes that have left end as "lost" or "unsent".
 
-        A removed node may have clients, whose commands it answers before it stops.  So the
+        A connection that works stays if its node gets another address: the node may not have moved
+        yet. This node's own port changes at its next start.
+
+        A removed node may have clients, whose commands it answers before it stops. So the
         connection that it has dialled stays for a while, but only for requests.
 
         Args:
-            config: has the map's nodes.  If this node is not among them, it has no peers.
+            config: has the map's nodes. If this node is not among them, it has no peers.
             disks: the disk of each node, as far as the map knows.
             removed: nodes that are told so when they dial.
             admin_key: peers whose map has another one are refused.
@@ -163,7 +164,7 @@ class Connections(Dialer):
         self._dial_all()
 
     def _non_member_refusal(self, name: str) -> tuple[str, str]:
-        """Why this node is no peer, like `_check_hello`."""
+        """Return the reason and text with which to refuse a node that is not in the cluster."""
         if name in self._removed:
             return "removed", f"{name!r} was removed from the cluster"
         source = f"map of epoch {self.epoch}" if self.epoch else "file"
@@ -182,7 +183,7 @@ class Connections(Dialer):
     # --- HELLO and BYE --------------------------------------------------------------------------
 
     def _about(self, peer: Peer) -> About:
-        """This node's `About` for a peer."""
+        """Return the state that this node reports to `peer` in its HELLO."""
         level, disks = self.level, self.disks
         more = {} if disks is None else disks.about(peer.name)
         more |= {"no_room": self.no_room, "second_port": self._own.second_port}
@@ -195,6 +196,7 @@ class Connections(Dialer):
         )
 
     def _send_hello(self, peer: Peer, link: Link[Peer]) -> None:
+        """Send this node's HELLO on a connection, and remember which state it reported."""
         link.told = self._about(peer)
         hello = c.Hello(
             protocol=c.PROTOCOL,
@@ -210,8 +212,11 @@ class Connections(Dialer):
         link.write([c.frame(c.HELLO, hello)], peer.delay_seconds)
 
     def announce(self) -> None:
-        """If this node's `About` has changed, send it to all connected peers before anything else.
-        Releases without levels are skipped: they refuse a second HELLO."""
+        """Send a new HELLO to each connected peer that has not seen this node's current state.
+
+        The HELLO precedes all messages that are still queued. Releases without feature levels are
+        skipped, because they refuse a second HELLO.
+        """
         for peer in self._peers.values():
             if peer.about.knows == FIRST:
                 continue
@@ -220,6 +225,7 @@ class Connections(Dialer):
                     self._send_hello(peer, link)
 
     def _on_first_frame(self, link: Link[Peer], kind: int, value: Any) -> None:
+        """Handle a frame on a connection that is not verified yet: RPC, authentication or HELLO."""
         if link in self._rpc_calls or (kind == c.KNOCK and not link.dialled):
             try:
                 self._on_rpc_frame(link, kind, value)
@@ -239,7 +245,10 @@ class Connections(Dialer):
             self._refuse(link, "format", f"the first frame is of kind {kind}, not a HELLO")
 
     def _on_rpc_frame(self, link: Link[Peer], kind: int, value: Any) -> None:
-        """A visitor counts as a stranger to the end, so their number is bounded."""
+        """Open or continue an RPC, or refuse a client that has no valid key.
+
+        The connection counts as unidentified until it closes, which bounds the number of RPCs.
+        """
         if link in self._rpc_calls:
             self._rpc_calls[link].receive(kind, value)
         elif (handler := self.rpc_handlers.get(value.purpose)) is None:
@@ -252,6 +261,9 @@ class Connections(Dialer):
             self._rpc_calls[link] = RpcCall(link, value, handler, key)
 
     def _on_hello(self, link: Link[Peer], hello: c.Hello) -> None:
+        """Check a connection's first HELLO, and then refuse the connection or attach it to its
+        peer.
+        """
         peer = self._peers.get(hello.name)
         reason, text = self._check_hello(link, hello, peer)
         if reason in ("", "unknown") and self._finds_prior_cluster(link, hello):
@@ -298,7 +310,7 @@ class Connections(Dialer):
             peer.wake.set()
 
     def _on_later_hello(self, link: Link[Peer], peer: Peer, hello: c.Hello) -> None:
-        """Handles a further HELLO on a ready link."""
+        """Check and record a further HELLO, with which a connected peer reports a changed state."""
         reason, text = self._check_hello(link, hello, peer)
         if not reason and hello.incarnation != peer.incarnation:
             reason, text = "format", "a second HELLO, from another process"
@@ -312,7 +324,9 @@ class Connections(Dialer):
             self.announce()
 
     def _finds_prior_cluster(self, link: Link[Peer], hello: c.Hello) -> bool:
-        """Whether this node stops, because the sender's map has another disk under its name."""
+        """Return whether this node stops because the sender's map has another disk under its
+        name.
+        """
         about = hello.about
         if self.disks is None or hello.to != self.name or about.map in (b"", self._map_label):
             return False
@@ -328,14 +342,17 @@ class Connections(Dialer):
         return self.on_prior_cluster(evidence, is_peer)
 
     def _record_about(self, peer: Peer, about: About) -> tuple[str, str]:
-        """Record a peer's `About` durably, before anything else is read from it.  Returns a reason
-        for refusal, like `_check_hello`."""
+        """Record the state in a peer's HELLO durably, before anything else is read from the peer.
+
+        Returns the reason and text of a refusal, or two empty strings.
+        """
         if self.restored is None:
             self.restored = about.restored
         if about.restored not in (None, self.restored):
             return "cluster", (
                 f"{peer.name!r} and {self.name!r} are not of the same restore: restore all nodes "
-                "from one backup with one token, or --refetch the odd one into an empty directory"
+                "from one backup with one token, or start the node that differs with --refetch "
+                "on an empty directory"
             )
         if self._map_label and about.map not in (b"", self._map_label):
             return "disk", f"{peer.name!r} {OF_ANOTHER_CLUSTER}"
@@ -351,15 +368,17 @@ class Connections(Dialer):
         return "", ""
 
     def raise_level(self, to: int) -> None:
-        """Raise the level here, and tell all connected peers before anything else is sent to them.
+        """Activate a higher feature level, and tell all connected peers before anything else is
+        sent.
+
         From now on, peers that do not know this level are refused.
 
         Raises:
-            RingleaderError, OSError: it could not be made durable; nothing has changed.
+            RingleaderError, OSError: the level could not be made durable; nothing has changed.
         """
         if not self.level.raise_to(to):
             return
-        self._log.info("a higher level is in force", in_force=to)
+        self._log.info("a higher feature level is active", active=to)
         for peer in self._peers.values():
             for link in (peer.out, peer.incoming):
                 if link is not None and peer.about.knows < to:
@@ -369,11 +388,12 @@ class Connections(Dialer):
         self.announce()
 
     def _outdated_text(self, name: str, about: About) -> str:
+        """Return the refusal for a peer that does not know the active feature level."""
         level = self.level.active
-        return f"{name!r} knows levels up to {about.knows}, and {level} is in force: upgrade it"
+        return f"{name!r} knows levels up to {about.knows}, and {level} is active: upgrade it"
 
     def _check_hello(self, link: Link[Peer], hello: c.Hello, peer: Peer | None) -> tuple[str, str]:
-        """Why to refuse this connection: a word and a sentence.  Both are empty if it is fine."""
+        """Return the reason and text with which to refuse this HELLO, or two empty strings."""
         config = self.config
         if hello.protocol != c.PROTOCOL:
             return "version", f"speaks protocol {hello.protocol}, not {c.PROTOCOL}"
@@ -403,10 +423,13 @@ class Connections(Dialer):
             return "version", self._outdated_text(hello.name, hello.about)
         if hello.about.level > NEWEST:
             known = f"this node knows levels up to {NEWEST}: upgrade it"
-            return "version", f"level {hello.about.level} is in force, and {known}"
+            return "version", f"level {hello.about.level} is active, and {known}"
         return "", ""
 
     def _on_bye(self, link: Link[Peer], bye: c.Bye) -> None:
+        """Close a connection whose other end has sent a BYE, and act on the reason that it
+        gives.
+        """
         bye = self.auth.on_bye(link, bye)
         reason, text = c.printable(bye.reason), c.printable(bye.text)
         peer = link.peer

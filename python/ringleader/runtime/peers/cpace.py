@@ -1,11 +1,11 @@
-"""CPace, the password-authenticated key exchange of the IRTF's CFRG, with X25519 and SHA-512.
+"""Implements CPace, the CFRG's password-authenticated key exchange, with X25519 and SHA-512.
 
-It is a Diffie-Hellman exchange whose generator is derived from the password.  Two parties get the
-same key only if they have the same password.  An eavesdropper learns nothing about the password,
-and an active party can test one guess for each share that it sends.  An HMAC of the password would
+It is a Diffie-Hellman exchange whose generator is derived from the password. Two parties get the
+same key only if they have the same password. An eavesdropper learns nothing about the password, and
+an active party can test one guess for each share that it sends. An HMAC of the password would
 instead let whoever receives it test guesses offline.
 
-This follows draft-irtf-cfrg-cpace, in its initiator-responder setting.  It does no I/O.
+This follows draft-irtf-cfrg-cpace, in its initiator-responder setting. It does no I/O.
 """
 
 from __future__ import annotations
@@ -26,14 +26,16 @@ _A: Final = 486_662
 
 
 class Message(NamedTuple):
-    """One party's share, and the associated data that both parties must agree on."""
+    """One party's public share in a CPace key exchange, and data that both parties must agree
+    on.
+    """
 
     share: bytes
     associated: bytes
 
 
 def _with_lengths(*fields: bytes) -> bytes:
-    """Join the fields, each after its length in LEB128.  The draft calls this `lv_cat`."""
+    """Join the fields, each after its length in LEB128. The draft calls this `lv_cat`."""
     joined = bytearray()
     for field in fields:
         length = len(field)
@@ -46,9 +48,9 @@ def _with_lengths(*fields: bytes) -> bytes:
 
 
 def generator(password: bytes, channel: bytes, session: bytes = b"") -> bytes:
-    """Map a password to a point of the curve, by Elligator 2.
+    """Map a password to the Curve25519 point that CPace uses as its generator, by Elligator 2.
 
-    Python's integers do not compute in constant time.  So call this when a password is set, and
+    Python's integers do not compute in constant time. So call this when a password is set, and
     never in answer to a message.
     """
     padding = bytes(max(0, _HASH_BLOCK_BYTES - 1 - len(_with_lengths(_DOMAIN, password))))
@@ -60,7 +62,7 @@ def generator(password: bytes, channel: bytes, session: bytes = b"") -> bytes:
 
 
 class Party:
-    """One side of one exchange.  It sends `share` to the other side.
+    """One side of one CPace key exchange, which sends its public `share` to the other side.
 
     Args:
         point: the result of `generator`.
@@ -72,13 +74,15 @@ class Party:
         self.share = self._multiply(point)
 
     def _multiply(self, point: bytes) -> bytes:
+        """Multiply a point of the curve by this party's secret scalar."""
         try:
             return self._scalar.exchange(X25519PublicKey.from_public_bytes(point))
         except ValueError as error:  # a point of low order would give everybody the same key
             raise FormatError("a share is not a usable point of the curve") from error
 
     def key(self, initiator: Message, responder: Message, session: bytes = b"") -> bytes:
-        """Return the session key.  One of the two messages is this party's own.
+        """Derive the CPace session key from both parties' messages, one of which is this party's
+        own.
 
         Raises:
             FormatError: the other party's share is impossible.

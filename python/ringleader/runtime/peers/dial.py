@@ -56,7 +56,7 @@ _STOP_SECONDS = 1.0
 _TOO_MANY_UNIDENTIFIED = "too many connections without a HELLO"
 #: Turns of the event loop until an accepted connection has become a link.
 _ACCEPT_TURNS = 5
-#: Reasons for refusal that an immediate retry would meet again.
+#: The reasons for a refusal that an immediate retry would meet again.
 LASTING_REASONS = frozenset(
     {
         "address",
@@ -69,17 +69,26 @@ _REPEAT_SECONDS = 60.0
 
 
 class PeerConfig(Protocol):
-    """The part of `config.ClusterConfig` that connections need."""
+    """The settings of a cluster that connections need. `config.cluster.ClusterConfig` has them."""
 
     @property
-    def name(self) -> str: ...
+    def name(self) -> str:
+        """The cluster's name."""
+
     @property
-    def consensus(self) -> str: ...
+    def consensus(self) -> str:
+        """The consensus algorithm: "raft" or "paxos"."""
+
     @property
-    def nodes(self) -> Sequence[PeerNode]: ...
+    def nodes(self) -> Sequence[PeerNode]:
+        """All nodes of the cluster, including this one."""
+
     @property
-    def wan(self) -> Mapping[frozenset[str], float]: ...
-    def identity(self) -> Identity: ...
+    def wan(self) -> Mapping[frozenset[str], float]:
+        """The simulated round trip in ms between each pair of datacenters."""
+
+    def identity(self) -> Identity:
+        """Return the settings that all nodes must share, which determine the cluster id."""
 
 
 class Dialer(ABC):
@@ -111,9 +120,10 @@ class Dialer(ABC):
         self.loop = loop
         #: Connections refused, by reason.
         self.refused: Counter[str] = Counter()
-        #: The epoch of the cluster map in use; 0: the cluster file rules.
+        #: The version of the cluster map in use; 0 while the cluster file defines the peers.
         self.epoch = 0
-        #: Whether this node dials a peer only to call it back.  Set it before `start`.
+        #: Whether this node dials a peer only to verify that peer's own call. Set it before
+        #: `start`.
         self.only_dials_back = False
         self._dial_back = DialBack(lambda link, text: self._refuse(link, "address", text))
         self._own = own
@@ -142,16 +152,16 @@ class Dialer(ABC):
 
     @abstractmethod
     def on_frame(self, link: Link[Peer], kind: int, value: Any) -> None:
-        """A frame has arrived.  Unless the link is ready, pass it to `_on_first_frame`."""
+        """Handle a decoded frame that has arrived on a connection, identified or not."""
 
     @abstractmethod
     def _on_disconnect(self, peer: Peer) -> None:
-        """`peer.out` has ended, and is None now."""
+        """Handle the loss of the outgoing connection to a peer. `peer.out` is None already."""
 
     # --- start and stop --------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Listens, and begins to dial the others; does not wait for them.
+        """Listen on the peer port, and begin to dial the other nodes without waiting for them.
 
         Raises:
             OSError: the address cannot be listened on.
@@ -177,7 +187,7 @@ class Dialer(ABC):
         self._dial_all()
 
     async def stop(self) -> None:
-        """Stops listening and dialling, and closes all links with a BYE."""
+        """Stop listening and dialling, and close all peer connections with a BYE frame."""
         self._is_stopping = True
         if self._server is not None:
             self._server.close()
@@ -203,6 +213,9 @@ class Dialer(ABC):
     # --- peers come and go -----------------------------------------------------------------------
 
     def _add_peers(self, nodes: Collection[PeerNode]) -> None:
+        """Create a `Peer` for each new node, and update the addresses and latencies of the
+        others.
+        """
         dc = self._own.dc
         for node in nodes:
             if node.name == self.name:
@@ -217,15 +230,17 @@ class Dialer(ABC):
             peer.delay_seconds = round_trip_ms / 2000 if node.dc != dc else 0.0
 
     def _drop(self, peer: Peer, bye: c.Bye, but: Link[Peer] | None = None) -> None:
+        """Stop dialling a former peer, and close all its connections except `but`."""
         if (task := self._dialling.pop(peer, None)) is not None:
             task.cancel()
         for link in [link for link in self._links if link.peer is peer and link is not but]:
             link.close(c.frame(c.BYE, bye))
-            self._end(link, "is no peer any more")
+            self._end(link, "is no longer in the cluster")
 
     # --- dialling -------------------------------------------------------------------------------
 
     def _dial_all(self) -> None:
+        """Start a dialling task for each peer that has none, if this node is listening."""
         if self._server is None or self._is_stopping:
             return
         for peer in self._peers.values():
@@ -235,7 +250,9 @@ class Dialer(ABC):
                 self._dialling[peer] = task
 
     async def _dial(self, peer: Peer) -> None:
-        """Keeps one connection to `peer` open, until cancelled."""
+        """Keep one connection to `peer` open, with a growing pause between attempts, until
+        cancelled.
+        """
         wait_seconds = PEER_RETRY_SECONDS_MIN
         while True:
             if self.only_dials_back:
@@ -255,6 +272,7 @@ class Dialer(ABC):
                 pass
 
     def _on_dial_end(self, task: asyncio.Task[None]) -> None:
+        """Report the exception that ended a dialling task, if there was one."""
         error = None if task.cancelled() else task.exception()
         if error is not None:  # the peer is never dialled again, so report it
             self.loop.call_exception_handler(
@@ -262,7 +280,7 @@ class Dialer(ABC):
             )
 
     async def _connect(self, peer: Peer) -> Link[Peer]:
-        """Dials once.  If that fails, the returned link is already closed."""
+        """Dial a peer once. If that fails, the returned link is closed already."""
         tls: dict[str, Any] = {}
         if self._client_ssl is not None:
             name = peer.name if self._verify_names else peer.node.host
@@ -291,7 +309,9 @@ class Dialer(ABC):
     # --- called by links ------------------------------------------------------------------------
 
     def on_link(self, link: Link[Peer]) -> None:
-        """A connection is open.  Its other end is not identified yet."""
+        """Register a newly opened connection, and give its other end a deadline to identify
+        itself.
+        """
         self._links.add(link)
         if not link.dialled:
             self._unidentified[link] = None
@@ -308,7 +328,9 @@ class Dialer(ABC):
             self._refuse(link, "strangers", _TOO_MANY_UNIDENTIFIED)
 
     def _admits(self, handshakes_count: int) -> bool:
-        """Whether one more unidentified connection is allowed."""
+        """Return whether one more unidentified connection is allowed, and count a refusal if
+        not.
+        """
         if len(self._unidentified) + handshakes_count < PEER_UNAUTHENTICATED_MAX:
             return True
         self.refused["strangers"] += 1
@@ -316,7 +338,7 @@ class Dialer(ABC):
         return False
 
     def on_link_lost(self, link: Link[Peer], error: Exception | None) -> None:
-        """A connection is gone."""
+        """Forget a closed connection, and record why its peer is unreachable."""
         self._links.discard(link)
         why = str(error) if error is not None else "closed by the other side"
         peer = link.peer
@@ -328,11 +350,13 @@ class Dialer(ABC):
         self._end(link, why)
 
     def _on_handshake_failed(self, address: Any, error: Exception) -> None:
-        """The TLS handshake of an accepted connection has failed."""
+        """Count and log the failed TLS handshake of an incoming connection."""
         self._report_tls_failure(f"{address[0]} port {address[1]}", error)
 
     def _report_tls_failure(self, where: str, error: Exception | None) -> tuple[str, str]:
-        """Returns `describe_failure(error)`, and counts and logs it as a refusal."""
+        """Count and log a TLS error as a refusal. Return its reason and text, or two empty
+        strings.
+        """
         reason, text = describe_failure(error)
         if reason:
             self.refused["by peer" if reason.startswith("by peer") else reason] += 1
@@ -340,7 +364,9 @@ class Dialer(ABC):
         return reason, text
 
     def _end(self, link: Link[Peer], why: str) -> None:
-        """Handles the end of a link, only once."""
+        """Detach an ended connection from its peer, and report a lost peer. Later calls do
+        nothing.
+        """
         if link.ended:
             return
         link.ended = True
@@ -361,23 +387,27 @@ class Dialer(ABC):
             self._log_unreachable(peer, why)
 
     def on_bulk(self, source: Link[Peer] | None, size: int) -> None:
-        """A very large frame is arriving on `source`; None: one is being sent."""
+        """Note that a very large frame is arriving on `source`, or is being sent if that is
+        None.
+        """
         raise NotImplementedError
 
     def on_bytes(self, link: Link[Peer], count: int) -> None:
-        """Counts received bytes."""
+        """Add received bytes to the counter of the connection's peer."""
         if link.peer is not None:
             link.peer.counters.bytes_in += count
 
     def on_bad_bytes(self, link: Link[Peer], error: FormatError) -> None:
-        """Refuses a link that sent an invalid frame, or one of a newer version."""
+        """Refuse a connection that sent an invalid frame, or a frame of a newer version."""
         self._refuse(link, "version" if isinstance(error, VersionError) else "format", str(error))
 
     def _on_deadline(self, link: Link[Peer]) -> None:
+        """Refuse a connection that has not identified itself in time."""
         link.deadline = None
         self._refuse(link, "timeout", "sent no HELLO in time")
 
     def _refuse(self, link: Link[Peer], reason: str, text: str) -> None:
+        """Close a connection with a BYE that gives the reason, and count and log the refusal."""
         self.refused[reason] += 1
         link.slow = reason in LASTING_REASONS
         peer = link.peer
@@ -394,7 +424,7 @@ class Dialer(ABC):
     # --- the log --------------------------------------------------------------------------------
 
     def _log_unreachable(self, peer: Peer, why: str) -> None:
-        """Logs that a peer is unreachable: when the reason changes, or after a minute."""
+        """Log that a peer is unreachable, if the reason has changed or a minute has passed."""
         if self._is_stopping or peer.name not in self._peers:
             return
         now = self.loop.time()
@@ -404,7 +434,7 @@ class Dialer(ABC):
         peer.trouble = why
 
     def _log_refusal(self, where: str, reason: str, text: str, event: str = "peer refused") -> None:
-        """Logs an error, but the same one at most once a minute."""
+        """Log a refusal or a dropped message, at most once a minute for each peer and reason."""
         now = self.loop.time()
         key = (where.partition(" port ")[0], reason)
         last = self._logged.get(key)
@@ -420,5 +450,6 @@ class Dialer(ABC):
 
 
 def _address(link: Link[Peer]) -> str:
+    """Return the host and port of a connection's other end, for the log."""
     found = link.transport.get_extra_info("peername")
     return f"{found[0]} port {found[1]}" if isinstance(found, tuple) else "an unknown address"

@@ -1,9 +1,9 @@
 """Accepts a caller only after the same process has answered at the address of its node.
 
-A copy of a node's directory has the name, disk id, keys and certificate of that node.  Only the
-address tells the two apart.  So when an unknown process dials, the node answers its HELLO, stops
-reading, and dials the address that it has for that name.  It reads on when the HELLO from there has
-the caller's incarnation.  Otherwise it refuses the caller, and has recorded nothing of it.
+A copy of a node's directory has the name, disk id, keys and certificate of that node. Only the
+address tells the two apart. So when an unknown process dials, the node answers its HELLO, stops
+reading, and dials the address that it has for that name. It resumes reading when the HELLO from
+there has the caller's incarnation. Otherwise it refuses the caller, and has recorded nothing of it.
 
 Callers do nothing for this, so it works with every release.
 """
@@ -19,7 +19,7 @@ from ringleader.runtime.peers.peer import Peer
 
 
 class DialBack:
-    """The callers that wait for this node to dial them back.
+    """Pauses incoming peer connections until the same process answers at its node's address.
 
     Args:
         refuse: is called with a caller's link and an explanation.
@@ -32,7 +32,10 @@ class DialBack:
         self._held: dict[Link[Peer], Hello] = {}
 
     def holds(self, link: Link[Peer], peer: Peer, hello: Hello) -> bool:
-        """Return whether the link has to wait.  If so, stop reading it, and dial the peer."""
+        """Return whether an incoming connection must wait for its caller's address to be verified.
+
+        If so, stop reading from the connection, and dial the peer.
+        """
         if link.dialled or hello.incarnation in (peer.incarnation, self._answered.get(peer.name)):
             return False
         self._held[link] = hello
@@ -44,7 +47,11 @@ class DialBack:
         return True
 
     def released(self, link: Link[Peer], hello: Hello) -> list[tuple[Link[Peer], Hello]]:
-        """Note a HELLO.  If it answers a dial, return the held links of the same process."""
+        """Resume and return the paused connections, with their HELLOs, that this HELLO verifies.
+
+        A HELLO on a connection that this node dialled verifies the callers with the same name and
+        incarnation.
+        """
         if not link.dialled or link.peer is None or link.peer.name != hello.name:
             return []
         self._answered[hello.name] = hello.incarnation
@@ -56,16 +63,18 @@ class DialBack:
         return [(held, first) for held, first in same if self._read_on(held)]
 
     def forget(self, link: Link[Peer]) -> None:
-        """Drop a link that has ended."""
+        """Stop tracking a connection that has ended."""
         self._held.pop(link, None)
 
     def _read_on(self, link: Link[Peer]) -> bool:
+        """Resume reading from a paused connection. Return False if it is closing or not paused."""
         if self._held.pop(link, None) is None or link.transport.is_closing():
             return False
         link.transport.resume_reading()
         return True
 
     def _give_up(self, link: Link[Peer], peer: Peer) -> None:
+        """Refuse a paused connection whose caller has not answered at its address in time."""
         if self._read_on(link):
             where = f"{peer.node.host} port {peer.node.peer_port}"
             self._refuse(

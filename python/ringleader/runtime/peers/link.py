@@ -1,7 +1,7 @@
-"""One connection to another node, with optional simulated latency.
+"""Implements one TCP or TLS connection to another node, with optional simulated latency.
 
-A `Link` decodes frames and passes them to its owner.  It can delay outgoing bytes, in order, so
-that a cluster on one machine has the latencies of a real one.
+A `Link` decodes frames and passes them to its owner. It can delay outgoing bytes, in order, so that
+a cluster on one machine has the latencies of a real one.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from ringleader.runtime.peers.reader import FrameReader
 
 __all__ = ["Link"]
 
-#: Delayed bytes may leave this much early, because uvloop's timers count whole milliseconds.  So
+#: Delayed bytes may leave this much early, because uvloop's timers count whole milliseconds. So
 #: does its clock, which is why times come from `time.monotonic`.
 _EARLY_SECONDS = 0.0005
 #: With more unsent bytes than this, the link counts as paused.
@@ -32,33 +32,46 @@ _CLOSE_SECONDS = 1.0
 #: A closing connection reads in pieces of this size, and discards them.
 _IGNORED_BYTES = 2**14
 
-#: The owner's record of a peer.  A link only holds it.
+#: The owner's record of a peer. A link only holds it.
 P = TypeVar("P")
 
 
 class LinkOwner(Protocol[P]):
-    """The node that a link belongs to, and its callbacks."""
+    """The callbacks through which a peer connection reports its events to the node."""
 
     name: str
     loop: asyncio.AbstractEventLoop
 
-    def on_link(self, link: Link[P]) -> None: ...
-    def on_link_lost(self, link: Link[P], error: Exception | None) -> None: ...
-    def on_bytes(self, link: Link[P], count: int) -> None: ...
-    def on_bulk(self, source: Link[P] | None, size: int) -> None: ...
-    def on_bad_bytes(self, link: Link[P], error: FormatError) -> None: ...
-    def on_frame(self, link: Link[P], kind: int, value: Any) -> None: ...
+    def on_link(self, link: Link[P]) -> None:
+        """Handle a connection that has just opened, and whose other end is not identified yet."""
+
+    def on_link_lost(self, link: Link[P], error: Exception | None) -> None:
+        """Handle the end of a connection. `error` is None after an orderly close."""
+
+    def on_bytes(self, link: Link[P], count: int) -> None:
+        """Count bytes that have arrived on a connection."""
+
+    def on_bulk(self, source: Link[P] | None, size: int) -> None:
+        """Note that a very large frame is arriving on `source`, or is being sent if that is
+        None.
+        """
+
+    def on_bad_bytes(self, link: Link[P], error: FormatError) -> None:
+        """Handle a connection that has sent an invalid frame."""
+
+    def on_frame(self, link: Link[P], kind: int, value: Any) -> None:
+        """Handle one decoded frame that has arrived on a connection."""
 
 
 class Link(asyncio.BufferedProtocol, Generic[P]):
-    """One connection, dialled or accepted.
+    """One connection to another node, dialled or accepted, which decodes frames and sends bytes.
 
     Attributes:
-        peer: the other end.  On an accepted connection, None until its HELLO arrives.
+        peer: the other end. On an accepted connection, None until its HELLO arrives.
         ready: whether both sides have sent their HELLO.
         done: completes when the connection is closed.
         quiet: the owner's ticks since bytes last arrived.
-        was_ready: whether it was ever ready.
+        was_ready: whether the link was ever ready.
         ended: whether the owner has handled the disconnect.
         told: the last `About` that this node sent on it.
         slow: whether it was closed for a lasting reason, so that the next dial should wait.
@@ -95,6 +108,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
     # --- called by asyncio --------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Set the options of the new socket, and report the connection to the owner."""
         self.transport = transport
         if self.done.done():  # given up while it was being made
             self.transport.abort()
@@ -108,6 +122,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         self.owner.on_link(self)
 
     def connection_lost(self, error: Exception | None) -> None:
+        """Discard delayed writes, and report the end of the connection to the owner, only once."""
         if self.done.done():
             return
         self._closing = True
@@ -119,9 +134,11 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         self.done.set_result(None)
 
     def get_buffer(self, sizehint: int) -> memoryview | bytearray:
+        """Return the buffer into which the event loop reads the next bytes from the socket."""
         return bytearray(_IGNORED_BYTES) if self._closing else self._frames.room()
 
     def buffer_updated(self, nbytes: int) -> None:
+        """Decode the frames that the received bytes complete, and pass each to the owner."""
         if self._closing:
             return
         frames = self._frames
@@ -141,18 +158,21 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
             self.owner.on_frame(self, *frame)
 
     def eof_received(self) -> bool:
+        """Let the event loop close the connection when the other side stops sending."""
         return False
 
     def pause_writing(self) -> None:
+        """Note that the socket's send buffer has risen above its high-water mark."""
         self.paused = True
 
     def resume_writing(self) -> None:
+        """Note that the socket's send buffer has drained."""
         self.paused = False
 
     # --- called by the owner --------------------------------------------------------------------
 
     def introduce(self, peer: P, name: str) -> None:
-        """Mark the link as ready, after a valid HELLO."""
+        """Attach the connection to its peer and mark it as ready, after a valid HELLO."""
         self.peer = peer
         self.ready = True
         self._frames.introduce(name, self.owner.name)
@@ -161,7 +181,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
             self.deadline = None
 
     def trust(self, seconds: float) -> None:
-        """Let a visitor that has proved its key send a large frame, and stay for this long."""
+        """Let an RPC client that has proved its key send a large frame, and stay for `seconds`."""
         self._frames.trust()
         if self.deadline is not None:
             self.deadline.cancel()
@@ -169,21 +189,24 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
 
     @property
     def is_authenticated(self) -> bool:
-        """Whether the other end has proved the password or the admin key."""
+        """True if the other end of the connection has proved the password or the admin key."""
         return self.handshake is not None and self.handshake.is_proven
 
     @property
     def is_closing(self) -> bool:
+        """True if the connection is closing or closed, so that it ignores input and writes."""
         return self._closing
 
     def queued_bytes(self) -> int:
-        """Bytes that are delayed, or that the socket has not taken."""
+        """Return how many written bytes are still delayed, or wait for the socket."""
         if self._closing:
             return 0
         return self._held_bytes + int(self.transport.get_write_buffer_size())
 
     def write(self, pieces: list[bytes], delay_seconds: float = 0.0) -> None:
-        """Sends the pieces after all earlier ones, `delay_seconds` from now."""
+        """Send the byte strings after all earlier ones, with `delay_seconds` of simulated
+        latency.
+        """
         if self._closing:
             return
         size = sum(map(len, pieces))
@@ -205,6 +228,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
             self.transport.writelines(pieces)
 
     def _release(self) -> None:
+        """Send the delayed writes that are due, and set a timer for the next one."""
         self._timer = None
         now = time.monotonic()
         pieces: list[bytes] = []
@@ -218,6 +242,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
             self._timer = self.loop.call_later(self._held[0][0] - now, self._release)
 
     def _forget_held(self) -> None:
+        """Discard all delayed writes."""
         self._held.clear()
         self._held_bytes = 0
         if self._timer is not None:
@@ -225,7 +250,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
             self._timer = None
 
     def close(self, *last: bytes) -> None:
-        """Sends all queued bytes and `last`, then closes.  Further input is ignored.
+        """Send all queued bytes and `last`, then close the connection. Further input is ignored.
 
         The other side gets `_CLOSE_SECONDS` to close first: closing a socket with unread input can
         lose its last output.
@@ -248,7 +273,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         self.deadline = self.loop.call_later(_CLOSE_SECONDS, self.abort)
 
     def abort(self) -> None:
-        """Closes at once.  Unsent bytes are lost."""
+        """Close the connection at once. Unsent bytes are lost."""
         self._closing = True
         self.ready = False
         self._forget_held()

@@ -39,7 +39,7 @@ from ringleader.runtime.peers.codec import HEAD_BYTES, MESSAGES, Int64, encode_h
 
 #: A tail up to this size is joined into one piece: copying costs less than separate writes.
 _JOINED_BYTES = 2**15
-#: Limit of integers in a frame.  Even at 9 bytes each, one more message fits.
+#: Limit of integers in a frame. Even at 9 bytes each, one more message fits.
 _INTS_MAX = PEER_CONTROL_BYTES_MAX // 9 - 32
 _TAIL_BYTES_MAX = PEER_FRAME_BYTES_MAX - PEER_CONTROL_BYTES_MAX - HEAD_BYTES
 #: Approximate size of a message without its tail.
@@ -51,7 +51,8 @@ _FLAG_SHIFT = 8
 _NUMBER_MASK = 2**_FLAG_SHIFT - 1
 #: In place of a kind: opaque node data, of no group.
 _NODE_DATA = 0
-#: With this bit, a message's group has the lives of sender and receiver above `_GROUP_BITS`.
+#: If this bit is set in a message's group number, the bits above `_GROUP_BITS` hold the replica ids
+#: of sender and receiver.
 _HAS_REPLICA_IDS = 1 << 62
 _GROUP_BITS = 62 - 2 * REPLICA_ID_BITS
 
@@ -61,14 +62,17 @@ _decode_ints = msgspec.msgpack.Decoder(list[Int64]).decode
 
 @lru_cache(maxsize=2**14)
 def replica_id_bits(sender: NodeId, to: NodeId) -> int:
-    """What to add to the group of a message between these members; 0 for founding replicas."""
+    """Return the bits that, added to a group's number, encode the replica ids of two members.
+
+    The result is 0 if both are initial replicas.
+    """
     both = replica_id_of(sender) << REPLICA_ID_BITS | replica_id_of(to)
     return both and _HAS_REPLICA_IDS | both << _GROUP_BITS
 
 
 @lru_cache(maxsize=2**14)
 def _with_replica_ids(number: int, ends: tuple[NodeId, NodeId]) -> tuple[int, NodeId, NodeId]:
-    """The group, sender and receiver of a message between these nodes."""
+    """Decode a group number with replica ids into the group, the sender and the receiver."""
     both, group = divmod(number - _HAS_REPLICA_IDS, 1 << _GROUP_BITS)
     if both <= 0:
         raise FormatError(f"there is no group {number}")
@@ -80,7 +84,10 @@ def _with_replica_ids(number: int, ends: tuple[NodeId, NodeId]) -> tuple[int, No
 
 
 class MessageLayout:
-    """How the fields of one kind of message are written; derived from its `FIELDS`."""
+    """Describes how the fields of one kind of consensus message are laid out in a frame.
+
+    It is derived from the message class's `FIELDS`.
+    """
 
     __slots__ = (
         *("count", "flags", "inserts", "kind", "mask", "numbers", "parts", "word"),
@@ -101,7 +108,7 @@ class MessageLayout:
         self.flags = tuple((name, 1 << _FLAG_SHIFT + i) for i, name in enumerate(flags))
         self.mask = sum(bit for _, bit in self.flags)
         self.parts = tuple(name for name in names if _is_part(name))
-        #: Only integers and then a block.  Most bytes travel like this, so it has a fast path.
+        #: Only integers and then a block. Most bytes travel like this, so it has a fast path.
         self.ends_with_block = not flags and names == [*numbers, "block"]
         #: The fields to insert among the integers: (position, a flag's bit or 0, name).
         bits = dict(self.flags)
@@ -113,17 +120,19 @@ class MessageLayout:
 
 
 def _is_part(name: str) -> bool:
+    """Return whether the message field of this name travels in the frame's tail."""
     return name in _BYTES or name in ("block", "payloads")
 
 
 @cache
 def message_layouts(codec: Codec) -> tuple[dict[type, MessageLayout], dict[int, MessageLayout]]:
+    """Return the wire layouts of an algorithm's messages, by class and by kind number."""
     by_number = {number: MessageLayout(number, kind) for number, kind in codec.kinds.items()}
     return {layout.kind: layout for layout in by_number.values()}, by_number
 
 
 class MessagesWriter:
-    """Collects the messages for one peer, and encodes them as frames.
+    """Collects the consensus messages of all groups for one peer, and encodes them as frames.
 
     Args:
         codec: the consensus core's codec, which numbers the kinds of messages.
@@ -148,10 +157,10 @@ class MessagesWriter:
         return self.count
 
     def add(self, group: int, message: Message) -> None:
-        """Adds one message.  O(its fields); a block is not copied.
+        """Queue one consensus message of a group. The cost is O(fields); entries are not copied.
 
         Raises:
-            FormatError: its kind is unknown, or it is too large for any frame.  Nothing was added.
+            FormatError: its kind is unknown, or it is too large for any frame. Nothing was added.
         """
         layout = self._layouts.get(type(message))
         if layout is None:
@@ -175,7 +184,7 @@ class MessagesWriter:
         self.bytes += _MESSAGE_BYTES
 
     def add_data(self, data: bytes) -> None:
-        """Adds opaque node data.
+        """Queue a byte string for the peer node itself, which belongs to no consensus group.
 
         Raises:
             FormatError: it is too large for any frame.
@@ -188,6 +197,7 @@ class MessagesWriter:
         self.count += 1
 
     def _add_with_block(self, group: int, word: int, layout: MessageLayout, message: Any) -> None:
+        """Queue a message that consists of integers and one block of entries: the fast path."""
         block = message.block
         numbers = layout.numbers(message)
         if block is None:
@@ -206,6 +216,7 @@ class MessagesWriter:
         self.bytes += size + _MESSAGE_BYTES
 
     def _add_with_parts(self, group: int, word: int, layout: MessageLayout, message: Any) -> None:
+        """Queue a message that has byte strings, payloads or a block in any position."""
         ints = [group, word, *layout.numbers(message)]
         tail: list[bytes] = []
         for name in layout.parts:
@@ -230,13 +241,16 @@ class MessagesWriter:
         self.bytes += size
 
     def _make_room(self, size: int, ints: int) -> None:
-        """Closes the current frame if `size` more bytes or `ints` more integers overfill it."""
+        """Finish the current frame if `size` more bytes or `ints` more integers would overfill
+        it.
+        """
         if size > _TAIL_BYTES_MAX or ints > _INTS_MAX:
             raise FormatError(f"a message of {size} bytes in {ints} integers fits no frame")
         if self._tail_bytes + size > PEER_FRAME_BYTES or len(self._ints) + ints > _INTS_MAX:
             self._close()
 
     def _close(self) -> None:
+        """Encode the current frame, unless it is empty, and begin the next one."""
         if not self._ints:
             return
         control = _encoder.encode(self._ints)
@@ -251,7 +265,9 @@ class MessagesWriter:
         self._tail_bytes = 0
 
     def take(self) -> list[bytes]:
-        """The pieces to send, in their order: frames, or parts of them; O(messages)."""
+        """Return all queued messages as encoded byte strings to send in order, and empty the
+        queue.
+        """
         self._close()
         done, self._done = self._done, []
         self.count = self.bytes = 0
@@ -264,7 +280,11 @@ def read_messages(
     control: memoryview,
     tail: memoryview,
 ) -> tuple[list[tuple[int, Message]], list[bytes]]:
-    """The messages of one frame with their groups, and the pieces of node data."""
+    """Decode a MESSAGES frame into its (group, message) pairs and its byte strings for the node.
+
+    `ends` has the names of the sending and the receiving node. Raises FormatError for a malformed
+    frame.
+    """
     ints = _decode_ints(control)
     end = len(ints)
     at = 0
@@ -328,8 +348,8 @@ def read_messages(
 class _Tail:
     """Reads byte strings from a frame's tail, with bounds checks.
 
-    Each method reads a description from `ints` at `at`, stores the result in `value`, and returns
-    the position of the next description.
+    Each method except `take` reads a description from `ints` at `at`, stores the result in `value`,
+    and returns the position of the next description.
     """
 
     __slots__ = ("at", "data", "value")
@@ -340,6 +360,7 @@ class _Tail:
         self.value: Any = None
 
     def take(self, size: int) -> bytes:
+        """Return the next `size` bytes of the frame's tail."""
         start, end = self.at, self.at + size
         if size < 0 or end > len(self.data):
             raise FormatError(f"a string of {size} bytes is outside the frame's tail")
@@ -347,6 +368,9 @@ class _Tail:
         return bytes(self.data[start:end])
 
     def block(self, ints: list[int], at: int) -> int:
+        """Read the block of log entries that `ints[at]` describes into `value`; None if it is
+        empty.
+        """
         if at >= len(ints):
             raise FormatError("a frame ends inside a message")
         size = ints[at]
@@ -354,6 +378,7 @@ class _Tail:
         return at + 1
 
     def bytes(self, ints: list[int], at: int) -> int:
+        """Read the byte string that `ints[at:]` describes into `value`, and verify its checksum."""
         if at + 2 > len(ints):
             raise FormatError("a frame ends inside a message")
         value = self.take(ints[at])
@@ -363,6 +388,7 @@ class _Tail:
         return at + 2
 
     def payloads(self, ints: list[int], at: int) -> int:
+        """Read the counted byte strings that `ints[at:]` describes into `value`, as a tuple."""
         count = ints[at] if at < len(ints) else -1
         at += 1
         if not 0 <= count <= min(BLOCK_ENTRIES_MAX, (len(ints) - at) // 2):

@@ -1,4 +1,4 @@
-"""The state of one peer: its links, queues, unanswered requests and counters."""
+"""Holds the state of one peer: its connections, queues, unanswered requests and counters."""
 
 from __future__ import annotations
 
@@ -24,25 +24,38 @@ Done = Callable[[PeerResponse], None]
 
 
 class PeerNode(Protocol):
-    """The part of `config.NodeConfig` that connections need."""
+    """The settings of one node that connections need. `config.cluster.NodeConfig` has them."""
 
     @property
-    def name(self) -> str: ...
+    def name(self) -> str:
+        """The node's unique name."""
+
     @property
-    def dc(self) -> str: ...
+    def dc(self) -> str:
+        """The name of the node's datacenter."""
+
     @property
-    def host(self) -> str: ...
+    def host(self) -> str:
+        """The address at which other nodes reach the node."""
+
     @property
-    def listen(self) -> str: ...
+    def listen(self) -> str:
+        """The address on which the node listens."""
+
     @property
-    def peer_port(self) -> int: ...
+    def peer_port(self) -> int:
+        """The port on which the node accepts other nodes."""
+
     @property
-    def second_port(self) -> int: ...
+    def second_port(self) -> int:
+        """The node's port for Redis Cluster clients, or 0 if it has none."""
 
 
 @dataclass(slots=True)
 class PeerCounters:
-    """Totals for one peer since the start.  They only grow."""
+    """Counts the traffic and failures for one peer since this node started. The counts only
+    grow.
+    """
 
     bytes_in: int = 0
     bytes_out: int = 0
@@ -68,7 +81,9 @@ class PeerCounters:
 
 
 class Peer:
-    """One other node, as this one sees it."""
+    """This node's state for one other node: connections, send queues, pending calls and round
+    trips.
+    """
 
     def __init__(self, node: PeerNode, delay_seconds: float, writer: MessagesWriter) -> None:
         self.node = node
@@ -100,23 +115,31 @@ class Peer:
         self.written_answer_bytes = 0
         #: Ticks for which the peer has not dialled back.
         self.one_way_ticks = 0
+        #: Whether something waits for `flush`.
         self.is_dirty = False
         self.is_draining = False
         #: Set when there is a reason to dial at once.
         self.wake = asyncio.Event()
+        #: The last round trips, each with the clock skew that it measured.
         self.round_trips: deque[tuple[float, float]] = deque(maxlen=_ROUND_TRIPS)  # both in ms
         self.smoothed_ms: float | None = None
         self.is_skewed = False
+        #: Why the peer was last unreachable; "" while it is connected or has not been tried.
         self.trouble = ""
         self.trouble_at = 0.0
 
     @property
     def answering(self) -> Link[Peer] | None:
-        """The link that responses leave on."""
+        """The connection on which responses are sent to this peer: the outgoing one, if it is
+        up.
+        """
         return self.out if self.out is not None else self.incoming
 
     def answer_bytes(self) -> int:
-        """Bytes of responses that wait, here or in the socket.  O(1), amortized."""
+        """Return the bytes of the responses to this peer that the socket has not sent yet.
+
+        The amortized cost is O(1).
+        """
         link = self.answering
         if link is None:
             return 0
@@ -127,22 +150,26 @@ class Peer:
         return self.written_answer_bytes + self.response_bytes
 
     def forget_answers(self) -> None:
-        """Reset the count of written responses, because `answering` changes."""
+        """Reset the count of unsent response bytes, because responses now use another
+        connection.
+        """
         self.written_answers.clear()
         self.written_answer_bytes = 0
 
     @property
     def skew_ms(self) -> float | None:
-        """How far the peer's clock is ahead.  Uses the fastest recent round trip, because the error
-        is up to half of a round trip."""
+        """How far the peer's clock is ahead of this node's, in ms; None until it has been measured.
+
+        The fastest recent round trip is used, because the error is up to half of a round trip.
+        """
         return min(self.round_trips)[1] if self.round_trips else None
 
 
 class Responder:
-    """Sends responses to one incarnation of one peer, at most one for each request.
+    """Sends the responses to the requests of one process of one peer, at most one for each.
 
-    Requests for a shard are executed in the order in which they were sent.  After a refusal, all
-    requests of that epoch or an earlier one are refused too.  The caller begins a new epoch only
+    Requests for a shard are executed in the order in which they were sent. After a refusal, all
+    requests of that epoch or an earlier one are refused too. The caller begins a new epoch only
     when it has seen the refusal.
     """
 
@@ -158,22 +185,28 @@ class Responder:
         self._incarnation = incarnation
 
     def __call__(self, response: PeerResponse) -> None:
-        """Queues a response.  While `is_full`, a reply longer than `limits.PEER_LONG_REPLY_BYTES`
-        is replaced by the status "unknown"."""
+        """Queue a response to the peer. While `is_full`, a reply longer than
+        `limits.PEER_LONG_REPLY_BYTES` is replaced by the status "unknown".
+        """
         self._respond(self._peer, self._incarnation, response)
 
     def refuse(self, id: int, shard: int, epoch: int, leader: str = "") -> None:
-        """Queues the response that a request was not executed."""
+        """Queue the response that a request was not executed, with a hint at the `leader`.
+
+        Later requests of the same shard and epoch must be refused too, which keeps their order.
+        """
         if epoch > self._refused.get(shard, -1) and shard < SHARDS_MAX:
             self._refused[shard] = epoch
         self(PeerResponse(id, "refused", b"", leader))
 
     def refuses(self, shard: int, epoch: int) -> bool:
-        """Whether a request must be refused because an earlier one was."""
+        """Return whether a request must be refused because an earlier one for its shard was."""
         return epoch <= self._refused.get(shard, -1)
 
     @property
     def is_full(self) -> bool:
-        """Whether the peer has so many unread responses that long ones are dropped.  Callers can
-        check this to avoid encoding them."""
+        """True if the peer has so many unread responses that long ones are dropped.
+
+        Callers can check this to avoid encoding such a response.
+        """
         return self._peer.answer_bytes() > PEER_UNREAD_BYTES_MAX

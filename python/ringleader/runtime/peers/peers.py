@@ -1,15 +1,15 @@
-"""The other nodes: consensus messages, requests and pings, over one connection per direction.
+"""Exchanges consensus messages, forwarded requests and pings with the other nodes.
 
-Each node dials every other one, so a pair of nodes has two connections.  On the dialled one, a node
-sends its messages, requests, responses and pings.  On the accepted one it sends pongs, and also
+Each node dials every other one, so a pair of nodes has two connections. On the dialled one, a node
+sends its messages, requests, responses and pings. On the accepted one it sends pongs, and also
 responses while the dialled one is down.
 
     flush()     once per loop turn: one frame of each kind to each peer with something waiting
     send()      never fails: a message that cannot leave now is dropped, as consensus allows
     call()      reports the outcome of a request exactly once
 
-`dial.py` opens and checks the connections, and `peer.py` has the state of each peer.  The memory
-used for a peer is bounded by `limits.PEER_*`.
+`dial.py` opens the connections, `connections.py` checks them, and `peer.py` has the state of each
+peer. The memory used for a peer is bounded by `limits.PEER_*`.
 """
 
 from __future__ import annotations
@@ -77,7 +77,8 @@ _REQUEST_BYTES = 64
 
 
 class Peers(Connections):
-    """Sends and receives the messages, requests and pings of one node.
+    """A node's transport, which exchanges consensus messages, requests and pings with all other
+    nodes.
 
     All callbacks but `on_call` run on the loop, never within `send`, `call` or `flush`.
 
@@ -87,13 +88,14 @@ class Peers(Connections):
         loop: the event loop.
         on_messages: called with a peer's name and its consensus messages, [(group, message), ...].
         on_requests: called with a peer's name, a few of its requests, and their `Responder`.
-            Responses leave with the next `flush`.  If they pile up, the remaining requests are
+            Responses leave with the next `flush`. If they pile up, the remaining requests are
             refused without a call.
         on_data: called with a peer's name and its node data.
         on_peer: called when a peer becomes reachable (True) or unreachable.
         on_call: called within `call`, when a request waits for `flush`.
-        work: takes bursts of requests and responses, so that heartbeats pass them.
-        level: the cluster's level.  It rises when a peer reports a higher one.
+        scheduler: processes bursts of requests and responses in steps, so that heartbeats overtake
+            them.
+        level: the cluster's level. It rises when a peer reports a higher one.
         disks: the disk ids of all nodes; None: they are not checked.
         credentials: the secrets with which nodes authenticate; None: this node has none.
         incarnation: grows with each start of this node; the default is the time in ms.
@@ -158,9 +160,11 @@ class Peers(Connections):
         self._outcomes = SerialQueue(self.scheduler)
         self._queue_bytes_max = queue_bytes_max
         self._quiet_ticks_max = max(2, round(silent_seconds / PEER_PING_SECONDS))
-        #: Called with the sender of a very large frame; within `flush` with "".
+        #: Is called with the sender of a very large frame, or within `flush` with "" if this node
+        #: sends one.
         self.on_bulk_frame: Callable[[str], None] = lambda sender: None
-        #: Is offered each piece of a snapshot for a later life.  True: it has taken the piece.
+        #: Is offered each snapshot chunk between replicas of which one was added later. It returns
+        #: True if it takes the chunk, to send it later.
         self.defer_chunk: Callable[[int, SnapshotChunk], bool] = lambda group, chunk: False
         #: Stands for all nodes that the map does not have: it is never connected.
         self._unknown_peer = Peer(self._own, 0.0, MessagesWriter(self._codec))
@@ -176,12 +180,12 @@ class Peers(Connections):
     # --- start and stop -------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Listens, dials, and starts the pings; see `Connections.start`."""
+        """Listen on the peer port, begin to dial the other nodes, and start to ping them."""
         await super().start()
         self._ticking = self.loop.call_later(PEER_PING_SECONDS, self._tick)
 
     async def stop(self) -> None:
-        """Sends the queues and a BYE, and closes everything.  Unanswered calls end as "lost"."""
+        """Send what is queued, and close all peer connections. Unanswered calls end as "lost"."""
         if self._is_stopping:
             return
         self._requests.finish()
@@ -195,7 +199,7 @@ class Peers(Connections):
         self._outcomes.finish()
 
     def drain(self) -> None:
-        """Tells the peers that this node is stopping, so that none hands leadership to it."""
+        """Tell the peers that this node is stopping, so that none transfers leadership to it."""
         self._is_draining = True
         for peer in self._peers.values():
             if peer.out is not None:
@@ -204,10 +208,10 @@ class Peers(Connections):
     # --- sending --------------------------------------------------------------------------------
 
     def send(self, group: int, messages: Sequence[Message], *, may_wait: bool = True) -> None:
-        """Queues the messages of one group, each for the node of the member that it names.
+        """Queue the consensus messages of one group, each for the node that holds its receiver.
 
-        If that node is not connected or its queue is full, the message is dropped and counted.
-        Without `may_wait`, none is offered to `defer_chunk`.
+        If that node is not connected or its queue is full, the message is dropped and counted. If
+        `may_wait` is False, no snapshot chunk is offered to `defer_chunk`.
         """
         for message in messages:
             peer = self._peers.get(message.to)
@@ -241,7 +245,8 @@ class Peers(Connections):
                 self._dirty.append(peer)
 
     def send_data(self, peer_name: str, data: bytes) -> bool:
-        """Queues node data, which travels with the messages.  Returns False if it was dropped.
+        """Queue a byte string for a peer, outside any consensus group. Return False if it was
+        dropped.
 
         Raises:
             FormatError: it is too large for any frame.
@@ -256,11 +261,11 @@ class Peers(Connections):
         return True
 
     def call(self, peer_name: str, request: PeerRequest, done: Done) -> bool:
-        """Queues a request and sets `request.id`.  Returns False if it cannot be queued.
+        """Queue a request to a peer, and set `request.id`. Return False if it cannot be queued.
 
-        `done` is called exactly once, in a later turn of the loop, with the peer's response.  If
-        the connection breaks or the budget runs out, the status is "unsent" (certainly not
-        executed) or "lost" (possibly executed).
+        `done` is called exactly once, in a later turn of the loop, with the peer's response. If the
+        connection breaks or the budget runs out, the status is "unsent" (certainly not executed) or
+        "lost" (possibly executed).
 
         Raises:
             NodeNotFound: there is no such peer.
@@ -281,14 +286,18 @@ class Peers(Connections):
         return True
 
     def flush(self) -> None:
-        """Sends all queues.  Call it once at the end of each turn of the loop that queued
-        something.  O(peers with a non-empty queue)."""
+        """Write all queued messages, requests and responses to their peers' connections.
+
+        Call this once at the end of each turn of the loop that queued something. The cost is
+        O(peers with a non-empty queue).
+        """
         dirty, self._dirty = self._dirty, []
         for peer in dirty:
             peer.is_dirty = False
             self._flush(peer)
 
     def _flush(self, peer: Peer) -> None:
+        """Write one peer's queued messages, requests and responses."""
         counters = peer.counters
         link = peer.out
         pieces: list[bytes] = []
@@ -312,6 +321,7 @@ class Peers(Connections):
             peer.room = self._queue_bytes_max - link.queued_bytes()
 
     def _flush_responses(self, peer: Peer) -> None:
+        """Write one peer's queued responses, with an error in place of each that is too large."""
         responses, peer.responses = peer.responses, []
         peer.response_bytes = 0
         link = peer.answering
@@ -340,18 +350,20 @@ class Peers(Connections):
         link.write(pieces, peer.delay_seconds)
 
     def _mark(self, peer: Peer) -> None:
+        """Make the next `flush` write this peer's queues."""
         if not peer.is_dirty:
             peer.is_dirty = True
             self._dirty.append(peer)
 
     def _find_room(self, peer: Peer) -> bool:
-        """Updates `peer.room`, as the socket may have drained.  Returns whether more fits."""
+        """Update `peer.room`, because the socket may have drained, and return whether more fits."""
         if peer.out is None:
             return False
         peer.room = self._queue_bytes_max - peer.out.queued_bytes()
         return max(peer.writer.bytes, peer.request_bytes) < peer.room
 
     def _respond(self, peer: Peer, incarnation: int, response: PeerResponse) -> None:
+        """Queue a response, unless the peer has restarted, is unreachable or has a full queue."""
         link = peer.answering
         if (
             peer.incarnation != incarnation
@@ -372,7 +384,7 @@ class Peers(Connections):
     def _serve(
         self, peer: Peer, respond: Responder, requests: list[PeerRequest], came_s: float
     ) -> Iterator[None]:
-        """Passes requests to `on_requests`, as long as the peer reads the responses."""
+        """Pass a peer's requests to `on_requests` in steps. Refuse them while responses pile up."""
         for start in range(0, len(requests), PEER_STEP_REQUESTS):
             some = requests[start : start + PEER_STEP_REQUESTS]
             if (waited_s := self.loop.time() - came_s) > PEER_PING_SECONDS:
@@ -389,6 +401,7 @@ class Peers(Connections):
     # --- status of peers ------------------------------------------------------------------------
 
     def _peer(self, name: str) -> Peer:
+        """Return the named peer. With a cluster map, an unknown name is a peer that is down."""
         peer = self._peers.get(name)
         if peer is None:
             if self.epoch:  # a hint or a group can name a node before the map does, and after
@@ -398,60 +411,68 @@ class Peers(Connections):
 
     @property
     def names(self) -> tuple[str, ...]:
-        """All other nodes, in the order of the cluster file."""
+        """The names of all other nodes, in the order in which this node learned of them."""
         return tuple(peer.name for peer in self._peers.values())
 
     def connected(self, peer_name: str) -> bool:
-        """Whether messages and requests can leave for this peer now."""
+        """Return whether messages and requests can be sent to this peer now."""
         peer = self._peers.get(peer_name)
         return peer is not None and peer.out is not None
 
     def silent(self, peer_name: str) -> bool:
-        """Whether nothing has arrived for `PEER_QUIET_TICKS`.  A working peer answers pings, so
-        this one is cut off or stalled."""
+        """Return whether nothing has arrived from this peer for `PEER_QUIET_TICKS` ping intervals.
+
+        A working peer answers pings, so a silent one is cut off or stalled.
+        """
         peer = self._peer(peer_name)
         links = [link for link in (peer.out, peer.incoming) if link is not None]
         return all(link.quiet >= PEER_QUIET_TICKS for link in links)
 
     def draining(self, peer_name: str) -> bool:
-        """Whether the peer said that it is stopping, and has not reconnected since."""
+        """Return whether the peer has said that it is stopping, and has not reconnected since."""
         return self._peer(peer_name).is_draining
 
     def rtt_ms(self, peer_name: str) -> float | None:
-        """The smoothed round trip time in ms; None: none was measured yet."""
+        """Return the smoothed round trip time to a peer in ms, or None if none was measured yet."""
         return self._peer(peer_name).smoothed_ms
 
     def rtt_max_ms(self, peer_name: str) -> float | None:
-        """The longest of the last round trips (about 8 seconds of them), in ms."""
+        """Return the longest round trip to a peer in about the last 8 seconds, in ms, or None."""
         round_trips = self._peer(peer_name).round_trips
         return max(round_trips)[0] if round_trips else None
 
     def skew_ms(self, peer_name: str) -> float | None:
-        """How far the peer's clock is ahead of this node's, in ms; see `Peer.skew_ms`."""
+        """Return how far the peer's clock is ahead of this node's in ms, or None if that is
+        unknown.
+        """
         return self._peer(peer_name).skew_ms
 
     def abouts(self) -> dict[str, About | None]:
-        """The last `About` of each peer; None if it is unreachable."""
+        """Return the state that each peer last reported in its HELLO; None for unreachable
+        peers.
+        """
         return {
             peer.name: None if peer.out is None else peer.about for peer in self._peers.values()
         }
 
     def has_data(self, peer_name: str) -> bool:
-        """Whether the peer is connected and says that it has its data."""
+        """Return whether the peer is connected and reports that it is a member with all its
+        data.
+        """
         peer = self._peer(peer_name)
         return peer.out is not None and peer.about.state == MEMBER
 
     def tried(self, peer_name: str) -> bool:
-        """Whether this peer is connected, or an attempt to connect has failed."""
+        """Return whether the peer is connected, or an attempt to connect to it has failed."""
         peer = self._peer(peer_name)
         return peer.out is not None or bool(peer.trouble)
 
     def counters(self, peer_name: str) -> PeerCounters:
-        """The totals for this peer."""
+        """Return the counters of traffic and failures for this peer."""
         return self._peer(peer_name).counters
 
     def status(self) -> list[dict[str, Any]]:
-        """The state and counters of each peer, ready for JSON."""
+        """Return the connection state and the counters of each peer, ready for JSON."""
         return [
             {
                 "name": peer.name,
@@ -477,7 +498,7 @@ class Peers(Connections):
     # --- called by links and by `Connections` ----------------------------------------------------
 
     def on_frame(self, link: Link[Peer], kind: int, value: Any) -> None:
-        """Handles a received frame."""
+        """Pass a frame that has arrived from another node to the handler for its kind."""
         peer = link.peer
         if not link.ready:
             self._on_first_frame(link, kind, value)
@@ -526,14 +547,17 @@ class Peers(Connections):
         elif kind in (c.CHALLENGE, c.PROOF):
             self.auth.on_frame(link, kind, value)
         else:
-            self._refuse(link, "format", f"a frame of kind {kind} is for visits only")
+            self._refuse(link, "format", f"a frame of kind {kind} is valid only in an RPC")
 
     @property
     def bulk_ms(self) -> int:
-        """How late heartbeats may be now, because of a very large frame."""
+        """The time in ms by which a very large frame may currently delay heartbeats."""
         return self._bulk_ms if self.loop.time() < self._bulk_until_s else 0
 
     def on_bulk(self, source: Link[Peer] | None, size: int) -> None:
+        """Note that a very large frame delays heartbeats. `source` is None if this node sends
+        it.
+        """
         bulk_ms = size // PEER_BULK_BYTES_PER_MS
         if bulk_ms >= self.bulk_ms:
             self._bulk_ms = bulk_ms
@@ -541,16 +565,19 @@ class Peers(Connections):
         self.on_bulk_frame(source.peer.name if source and source.peer else "")
 
     def _on_incarnation(self, peer: Peer) -> None:
+        """Discard the responses for the peer's previous process, because the peer has restarted."""
         peer.respond = Responder(self._respond, peer, peer.incarnation)
         peer.responses.clear()
         peer.response_bytes = 0
 
     def _on_connect(self, peer: Peer, link: Link[Peer]) -> None:
+        """Open the peer's send queue, ping the peer, and report that it is reachable."""
         peer.room = self._queue_bytes_max
         self._ping(peer, link)
         self._on_peer(peer.name, True)
 
     def _on_disconnect(self, peer: Peer) -> None:
+        """Drop the peer's queued messages, fail its calls, and report that it is unreachable."""
         peer.room = 0
         peer.counters.messages_dropped += peer.writer.count
         peer.writer.take()
@@ -561,8 +588,11 @@ class Peers(Connections):
     # --- time -----------------------------------------------------------------------------------
 
     def _tick(self) -> None:
-        """Runs every PEER_PING_SECONDS.  A stall of the loop counts as one tick, so pending input
-        is read before a peer is considered silent."""
+        """Ping the peers, close silent connections and expire calls, every `PEER_PING_SECONDS`.
+
+        A stall of the loop counts as one tick, so pending input is read before a peer is considered
+        silent.
+        """
         self._ticking = self.loop.call_later(PEER_PING_SECONDS, self._tick)
         now = self.loop.time()
         for link in list(self._links):
@@ -596,6 +626,7 @@ class Peers(Connections):
         self._write(peer, link, [c.frame(c.PING, c.Ping(number, self._is_draining))])
 
     def _on_pong(self, peer: Peer, link: Link[Peer], pong: c.Pong) -> None:
+        """Update the peer's round trip time and clock skew, and log if the clocks differ."""
         sent = link.pings.pop(pong.number, None)
         if sent is None:
             return
@@ -618,6 +649,7 @@ class Peers(Connections):
     # --- outcomes -------------------------------------------------------------------------------
 
     def _deliver(self, outcomes: list[tuple[Done, PeerResponse]]) -> Iterator[None]:
+        """Pass responses to the callbacks of their calls, a few in each step."""
         for start in range(0, len(outcomes), PEER_STEP_REQUESTS):
             for done, response in outcomes[start : start + PEER_STEP_REQUESTS]:
                 try:
@@ -629,6 +661,7 @@ class Peers(Connections):
             yield None
 
     def _settle(self, peer: Peer, number: int, status: c.ResponseStatus) -> None:
+        """End a call for which no response will come, with the status "unsent" or "lost"."""
         call = peer.calls.pop(number, None)
         if call is None:
             return
@@ -645,7 +678,7 @@ class Peers(Connections):
         self.loop.call_soon(self._settle, peer, number, status)
 
     def _lose_calls(self, peer: Peer) -> None:
-        """Ends all calls to a peer: sent ones as "lost", queued ones as "unsent"."""
+        """End all calls to a peer: those that were sent as "lost", and queued ones as "unsent"."""
         unsent, peer.requests = peer.requests, []
         for request in unsent:
             self._settle_soon(peer, request.id, "unsent")

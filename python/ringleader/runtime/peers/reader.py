@@ -76,12 +76,12 @@ _DECODE: dict[int, Callable[[Any], Any]] = {
 
 
 class FrameReader:
-    """The frames in a stream of bytes that comes in arbitrary pieces.
+    """Buffers the bytes that arrive from a peer in arbitrary pieces, and decodes them into frames.
 
-    Call `feed(data)`, or let the socket write into `room()` and call `wrote(count)`.  Then call
-    `next()` until it returns None.  The results share no memory with the stream.
+    Call `feed(data)`, or let the socket write into `room()` and call `wrote(count)`. Then call
+    `next()` until it returns None. The results share no memory with the stream.
 
-    The buffer is at most twice as large as the arriving frame, or `limits.PEER_READ_BYTES`.  An
+    The buffer is at most twice as large as the arriving frame, or `limits.PEER_READ_BYTES`. An
     oversized frame is refused as soon as its head arrives.
 
     Args:
@@ -112,31 +112,37 @@ class FrameReader:
         self._wanted = HEAD_BYTES
 
     def introduce(self, sender: NodeId, to: NodeId) -> None:
-        """Set the names of both ends.  From now on, all kinds and sizes of frames are allowed."""
+        """Set the node names of both ends, and from now on allow frames of all kinds and sizes."""
         self._names = sender, to
         self._bytes_max = PEER_FRAME_BYTES_MAX
 
     def trust(self) -> None:
-        """From now on, the large frames of a visit are allowed."""
+        """Allow the large frames of an RPC from now on, because the other side has proved its
+        key.
+        """
         self._bytes_max = PEER_RPC_BYTES_MAX
 
     @property
     def wanted_bytes(self) -> int:
-        """The size of the frame that is arriving, once its head is read."""
+        """The size of the frame that is arriving; the size of a header until that has been read."""
         return self._wanted
 
     def room(self) -> memoryview:
-        """The space for the next bytes; never empty."""
+        """Return the free part of the receive buffer, for the socket to write into. It is never
+        empty.
+        """
         if len(self._buffer) - self._end < _ROOM_BYTES or self._wanted > len(self._buffer):
             self._make_room()
         return self._view[self._end :]
 
     def wrote(self, count: int) -> None:
-        """`count` bytes were written into `room()`."""
+        """Record that the socket has written `count` bytes into the buffer that `room()`
+        returned.
+        """
         self._end += count
 
     def feed(self, data: bytes | bytearray | memoryview) -> None:
-        """Append any number of bytes.  Copies them; O(len(data))."""
+        """Copy received bytes, of any length, into the receive buffer."""
         rest = memoryview(data)
         while rest:
             room = self.room()
@@ -146,14 +152,14 @@ class FrameReader:
             rest = rest[count:]
 
     def next(self) -> tuple[int, Any] | None:
-        """The next frame's kind and value, or None when it has not arrived completely.
+        """Decode and return the next frame's kind and value, or None if the frame is incomplete.
 
-        The value of MESSAGES is a list of (group, message) and a list of node data.  REQUESTS and
+        The value of MESSAGES is a list of (group, message) and a list of node data. REQUESTS and
         RESPONSES give a list, and other kinds one object.
 
         Raises:
-            VersionError: a newer version wrote it.
-            FormatError: the frame is invalid, damaged or too large.  The stream is now unusable.
+            VersionError: the frame has a newer format.
+            FormatError: the frame is invalid, damaged or too large. The stream is now unusable.
         """
         start = self._start
         have = self._end - start
@@ -219,7 +225,7 @@ class FrameReader:
             self._view = memoryview(self._buffer)
 
     def _make_room(self) -> None:
-        """Moves the unread bytes to the front.  If the buffer is still full, enlarges it."""
+        """Move the unread bytes to the front of the buffer, and enlarge it if it is still full."""
         used = self._end - self._start
         if self._start:
             self._view[:used] = self._view[self._start : self._end]

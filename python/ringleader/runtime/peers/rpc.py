@@ -1,15 +1,16 @@
-"""A visit: one encrypted request to a node's peer port, and its reply.  Both sides.
+"""Implements both sides of an RPC: one encrypted request to a node's peer port, and its reply.
 
-Visitors are not peers: the operator's commands, a node that joins, a node with another map.
+The clients are not peers. They are the operator's commands, a node that joins, or a node that has
+another cluster map.
 
-    visitor                                    node
+    client                                     node
     KNOCK   purpose, which key, public key  >
                                             <  KNOCK, or BYE if it has no such key
     SEALED  nothing: proves the key         >  from now on, it takes a large frame
     SEALED  the request                     >
                                             <  SEALED  the reply
 
-A node that visits another node first authenticates as a peer does (`auth.py`).
+A node that calls another node first authenticates as a peer does (`auth.py`).
 """
 
 from __future__ import annotations
@@ -34,18 +35,18 @@ from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.reader import FrameReader
 from ringleader.runtime.peers.seal import RpcCipher, label
 
-#: Reasons of a BYE that another try may not meet.
+#: The reasons for a refusal that are temporary, so that a retry may succeed.
 _PASSING = frozenset({"early", "strangers", "timeout"})
 
 
 class RpcHandler(NamedTuple):
-    """Serves the visits of one purpose.
+    """The function that serves the RPCs of one purpose, and the keys that authorise them.
 
     Attributes:
         keys: the keys that are valid now.
-        serve: takes a request, and calls `RpcCall.reply` now or later.  May raise `FormatError`.
-        wrong_key: what a visitor with another key is told.
-        is_for_peers: if peers have to authenticate, so have these visitors.
+        serve: takes a request, and calls `RpcCall.reply` now or later. May raise `FormatError`.
+        wrong_key: the refusal that a client with another key receives.
+        is_for_peers: whether the clients must authenticate whenever peers must.
     """
 
     keys: Collection[bytes]
@@ -54,16 +55,17 @@ class RpcHandler(NamedTuple):
     is_for_peers: bool = False
 
     def key_for(self, knock: c.Knock) -> bytes | None:
+        """Return the valid key that the client's opening frame names, or None if there is none."""
         return next((key for key in self.keys if label(key) == knock.label), None)
 
 
 class PeerCheck(NamedTuple):
-    """How a node makes sure that it visits a peer, before it sends its request.
+    """Says how a node verifies the identity of a peer before it sends an RPC request to it.
 
     Attributes:
-        name: the peer's name.  With TLS, its certificate must have this name.
+        name: the peer's name. With TLS, its certificate must have this name.
         handshake: authenticates both sides without TLS; None: it is skipped.
-        needs_proof: the visit ends unless the peer has proved a shared secret.
+        needs_proof: whether the RPC fails unless the peer has proved a shared secret.
     """
 
     name: str
@@ -72,13 +74,17 @@ class PeerCheck(NamedTuple):
 
 
 class RpcCall:
-    """The node's side.  It answers the knock at once.  Raises as `RpcCipher.meet`."""
+    """The server's side of one encrypted RPC, which receives the request and sends the reply.
+
+    The constructor answers the client's opening frame at once. It raises FormatError if the
+    client's public key is invalid.
+    """
 
     def __init__(self, link: Link[Any], knock: c.Knock, handler: RpcHandler, key: bytes) -> None:
         self.key = key
         self.host: str = (link.transport.get_extra_info("peername") or [""])[0]
         certificate = link.transport.get_extra_info("peercert")
-        #: The names in the visitor's certificate; None without TLS.
+        #: The names in the client's certificate; None without TLS.
         self.names = certificate_names(certificate) if certificate else None
         self._link = link
         self._handler = handler
@@ -88,13 +94,14 @@ class RpcCall:
         link.write([c.frame(c.KNOCK, self._cipher.knock)])
 
     def receive(self, kind: int, value: Any) -> None:
-        """Takes the visitor's next frame.
+        """Decrypt the RPC client's next frame: first its proof of the key, then the request to
+        serve.
 
         Raises:
-            FormatError: it is not sealed with the key, or is one too many.
+            FormatError: the frame is not encrypted with the key, or is one too many.
         """
         if kind != c.SEALED or self._texts_count == 2:
-            raise FormatError(f"a frame of kind {kind} is no part of this visit")
+            raise FormatError(f"a frame of kind {kind} does not belong in this RPC")
         text = self._cipher.decrypt(value)
         self._texts_count += 1
         if self._texts_count == 1:
@@ -103,7 +110,9 @@ class RpcCall:
             self._handler.serve(self, text)
 
     def reply(self, text: bytes) -> None:
-        """Does nothing if the visitor has gone."""
+        """Encrypt and send the reply to the RPC. This does nothing if the client has
+        disconnected.
+        """
         self._link.write([c.frame(c.SEALED, self._cipher.encrypt(text))])
 
 
@@ -117,11 +126,11 @@ async def rpc_call(
     *,
     peer: PeerCheck | None = None,
 ) -> bytes:
-    """The visitor's side.  Returns the reply.
+    """Send one request, encrypted with a shared key, to a node's peer port, and return the reply.
 
     Raises:
         RefusedError: the key or a certificate is not accepted, or no node listens there.
-        UnreachableError: no reply came.  The request may have arrived.
+        UnreachableError: no reply came. The request may have arrived.
     """
     where = "{} port {}".format(*address)
     try:
@@ -147,7 +156,9 @@ async def rpc_call(
         raise RefusedError(f"{where} is not a peer port of this cluster: {error}") from error
     except OSError as error:
         if getattr(error, "reason", "") == "WRONG_VERSION_NUMBER":
-            raise RefusedError(f"{where} speaks no TLS: name no authority") from error
+            raise RefusedError(
+                f"{where} speaks no TLS: do not give a certificate authority"
+            ) from error
         if text := describe_failure(error)[1]:
             raise RefusedError(f"{where}: {text}") from error
         why = os.strerror(error.errno or 0) if isinstance(error, ConnectionRefusedError) else error
@@ -157,6 +168,7 @@ async def rpc_call(
 async def _check(
     peer: PeerCheck, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, frames: FrameReader
 ) -> None:
+    """Verify by certificate or shared secret that the other end is the expected peer."""
     certificate = writer.get_extra_info("peercert")
     if certificate and peer.name not in certificate_names(certificate):
         raise RefusedError(f"its certificate is not for {peer.name}")
@@ -168,6 +180,7 @@ async def _check(
 
 
 async def _next(reader: asyncio.StreamReader, frames: FrameReader, kind: int) -> Any:
+    """Read the next frame, which must be of this kind. A BYE raises the error that it reports."""
     while (frame := frames.next()) is None:
         if not (data := await reader.read(PEER_READ_BYTES)):
             hint = ": it may need TLS, or be no peer port" if kind == c.KNOCK else ""

@@ -1,11 +1,11 @@
-"""Encrypts one conversation between two sides that share a random key.  No I/O.
+"""Encrypts one RPC between two sides that share a random key. This module does no I/O.
 
-Each side makes an X25519 key for this conversation alone.  HKDF-SHA256 turns their exchange and the
-shared key into one ChaCha20-Poly1305 key for each direction, and the nonces count the texts.  So:
+Each side makes an X25519 key for this RPC alone. HKDF-SHA256 turns their exchange and the shared
+key into one ChaCha20-Poly1305 key for each direction, and the nonces count the texts. So:
 
-  - A text that opens proves that its sender has the shared key.
-  - A recorded text opens in no other conversation, direction or order.
-  - A shared key that leaks later, as from a shell's history, opens no recording.
+  - A text that can be decrypted proves that its sender has the shared key.
+  - A recorded text is rejected in any other RPC, direction or order.
+  - A shared key that leaks later, as from a shell's history, decrypts no recording.
 
 The shared key must not be a password: `label` would let an observer test guesses.
 """
@@ -29,12 +29,15 @@ _NONCE_BYTES = 12
 
 
 def label(key: bytes) -> bytes:
-    """Says which key is meant, and does not show it."""
+    """Return a 16-byte fingerprint that identifies a key without revealing it."""
     return hmac.digest(key, b"ringleader label 1", "sha256")[:16]
 
 
 class RpcCipher:
-    """One side of a conversation.  Send `knock`, and pass the other side's to `derive_keys`."""
+    """Encrypts and decrypts the messages of one RPC, for either the client or the server.
+
+    Send `knock` to the other side, and pass the other side's to `derive_keys`.
+    """
 
     def __init__(self, purpose: str, key: bytes) -> None:
         self._key = key
@@ -43,7 +46,7 @@ class RpcCipher:
         self.knock = Knock(purpose, label(key), self._private.public_key().public_bytes_raw())
 
     def derive_keys(self, other: Knock, *, is_client: bool) -> None:
-        """Derive the keys.
+        """Derive the encryption keys of both directions from the other side's opening frame.
 
         Raises:
             FormatError: the other side's public key is impossible.
@@ -59,14 +62,14 @@ class RpcCipher:
         self._out, self._in = (there, back) if is_client else (back, there)
 
     def encrypt(self, text: bytes) -> bytes:
-        """Encrypt the next text."""
+        """Encrypt this side's next message of the RPC."""
         return self._out.encrypt(next(self._sent).to_bytes(_NONCE_BYTES), text, None)
 
     def decrypt(self, sealed: bytes) -> bytes:
-        """Decrypt the other side's next text.
+        """Decrypt and verify the other side's next message of the RPC.
 
         Raises:
-            FormatError: it was made with another key, or changed.
+            FormatError: the message was encrypted with another key, or was changed.
         """
         try:
             return self._in.decrypt(next(self._received).to_bytes(_NONCE_BYTES), sealed, None)

@@ -1,4 +1,6 @@
-"""The one-time secret with which a node joins: `rl1-` and 32 letters and digits."""
+"""Makes and checks the one-time secret with which a node joins: `rl1-` and 32 letters and
+digits.
+"""
 
 from __future__ import annotations
 
@@ -15,15 +17,15 @@ _SHAPE = re.compile(_PREFIX + "[A-Z2-7]{32}")
 
 
 def new() -> str:
-    """A secret of 160 random bits."""
+    """Return a new secret of 160 random bits, with which one node can join the cluster."""
     return _PREFIX + base64.b32encode(os.urandom(_BYTES)).decode()
 
 
 def key_of(secret: str) -> bytes:
-    """The 32 bytes that both sides of a join know.
+    """Derive from a join secret the 32-byte key that the joining node and the cluster share.
 
     Raises:
-        SettingError: this is no secret.  The message does not repeat it.
+        SettingError: the text is not a join secret. The message does not repeat it.
     """
     secret = secret.strip()
     if not _SHAPE.fullmatch(secret):
