@@ -1284,7 +1284,8 @@ def test_every_reason_is_in_the_documents() -> None:
     page = (root / "docs" / "operations.md").read_text("utf-8")
     section = page[page.index("### Nodes that refuse each other") :].split("\n## ")[0]
     told = set(re.findall(r"`(\w+)`", "".join(re.findall(r"^\| (`.*?) \|", section, re.MULTILINE))))
-    source = (root / "python" / "ringleader" / "node" / "peers" / "dial.py").read_text("utf-8")
+    folder = root / "python" / "ringleader" / "runtime" / "peers"
+    source = "".join((folder / name).read_text("utf-8") for name in ("dial.py", "connections.py"))
     used = set(re.findall(r'return "(\w+)", f?"', source))
     used |= set(re.findall(r'_refuse\(link, "(\w+)"', source)) | {"version", "format"}
     assert told == used
