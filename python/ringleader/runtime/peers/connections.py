@@ -85,7 +85,7 @@ class Connections(Dialer):
         self.auth = Authenticator(name, secrets, self.level, peers, self._refuse, self._send_hello)
         #: Identifies the restore that the cluster began with, as in `About.restored`.
         self.restored: bytes | None = disks.restored if disks is not None else b""
-        #: The node sets it before `start`.
+        #: The clock that estimates the cluster's time. The node sets it before `start`.
         self.clock: NodeClock | None = None
         #: Returns the fields that the node's services add to its `About`.
         self.service_fields: Callable[[], dict[str, Any]] = dict
