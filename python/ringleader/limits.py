@@ -402,8 +402,8 @@ CLIENTS_UNTIMED_BYTES: Final = 2**14
 CLIENT_OUTPUT_TURN_BYTES: Final = 2**20
 #: If this many bytes of replies wait for the socket, the connection's commands wait.
 CLIENT_OUTPUT_PAUSE_BYTES: Final = 2**20
-#: Bytes of one reply, unless the configuration sets another limit. A larger one is replaced by an
-#: error.
+#: Bytes of one reply, unless the configuration sets another limit. A reply that is larger by more
+#: than CLIENT_OUTPUT_PAUSE_BYTES is replaced by an error.
 CLIENT_OUTPUT_BYTES_MAX: Final = 2**28
 #: Commands and bytes that a transaction may queue.
 TRANSACTION_COMMANDS_MAX: Final = 2**16
