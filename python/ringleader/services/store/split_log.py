@@ -65,12 +65,12 @@ class SplitLog:
 
     @property
     def _is_too_large(self) -> bool:
-        """True if later layers outweigh the first, so that a late split could fill the disk."""
+        """True if later layers outweigh the first, so that more of them could fill the disk."""
         sizes = self._layers.sizes
         return sum(sizes[1:]) > sum(sizes[:1]) + SNAPSHOT_PIECE_BYTES
 
     def follow(self, parent: Store, middle: int) -> None:
-        """Write a layer with the parent's changes from slot `middle` on, unless one is under way."""
+        """Write a layer with the parent's changes from slot `middle` on, unless one is pending."""
         if self._idle is None or self._is_too_large:
             return
         if parent.prepared_split is None or parent.prepared_split.middle != middle:
