@@ -1,0 +1,34 @@
+"""The kinds of the router's errors, as a service sees them."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from ringleader.runtime.base import replies
+from ringleader.runtime.base.replies import ReplyError
+from ringleader.runtime.groups import reads, replica, router
+from ringleader.runtime.groups.refusals import RefusalKind, refusal_kind
+
+TIMEOUT = router.Router._timeout_error(SimpleNamespace(timeout_s=5, error_suffix=""), 0)
+STALE = reads.stale_error(0, SimpleNamespace(failed=None, restoring=False), 2.0, 1.0)
+
+
+@pytest.mark.parametrize(
+    ("error", "kind"),
+    [
+        (TIMEOUT, RefusalKind.NOT_APPLIED),
+        (STALE, RefusalKind.NOT_APPLIED),
+        (replica.BUSY, RefusalKind.NOT_APPLIED),
+        (router.UNANSWERED, RefusalKind.NOT_APPLIED),
+        (router.FULL, RefusalKind.NO_SPACE),
+        (router.REMOVED, RefusalKind.REMOVED),
+        (router.UNCERTAIN, RefusalKind.UNKNOWN),
+        (replica.REPLY_LOST, RefusalKind.UNKNOWN),
+        (ReplyError("NEWER an error of a later release"), RefusalKind.UNKNOWN),
+    ],
+)
+def test_an_error_keeps_its_kind_between_nodes(error: ReplyError, kind: RefusalKind) -> None:
+    assert refusal_kind(error) is kind
+    assert refusal_kind(replies.unpack(replies.pack(error))) is kind
