@@ -42,7 +42,7 @@ class Browser:
         self.origin = ""
 
     def open(self, port: int, view: str = "now") -> float:
-        """Load the page anew.  Returns the seconds until it showed the cluster."""
+        """Load the page again. Returns the seconds until it showed the cluster."""
         self.leave()
         self.origin = f"http://127.0.0.1:{port}/"
         self.driver.get(f"{self.origin}#{view}")

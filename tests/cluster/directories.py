@@ -1,6 +1,6 @@
 """Directories of nodes as earlier releases left them: kept in data/, and how they were made.
 
-python tests/cluster/directories.py         writes data/*.tar.xz anew, from the history
+python tests/cluster/directories.py         rewrites data/*.tar.xz from the history
 
 Each archive has the directories of a cluster of three nodes, and `expected.json`: every key with
 its type, value, and the time of its expiry.

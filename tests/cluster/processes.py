@@ -218,7 +218,7 @@ class Cluster:
         return self.directory / "cluster.toml"
 
     def write_config(self, **changes: object) -> None:
-        """Write cluster.toml anew, with other settings where they are given."""
+        """Rewrite cluster.toml, with other settings where they are given."""
         replicas = min(3, len(self.nodes))
         top = {
             "name": "test",

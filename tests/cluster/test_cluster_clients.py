@@ -46,7 +46,7 @@ def test_each_key_once(tmp_path: Path) -> None:
             assert [cluster.call(name, "DBSIZE") for name in cluster.nodes] == [50] * 3
             scan = client.scan_iter(count=2)
             first = next(scan)
-            # The first master lists the keys.  The client is not told of its heir.
+            # The first master lists the keys.  The client is not told of its successor.
             (port,) = advertised() - set(ports)
             (name,) = (node.name for node in cluster.nodes.values() if node.port == port)
             cluster.stop(name)

@@ -79,5 +79,5 @@ def test_shards_serve_while_the_map_has_no_majority(tmp_path: Path, consensus: s
             cluster.start(first)  # from the map that it has kept
             load.wait_for_progress()
         load.verify()
-        cluster.door = second
+        cluster.contact = second
         assert not cluster.seen().coordinator

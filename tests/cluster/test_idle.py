@@ -1,4 +1,4 @@
-"""Idle shards rest in real nodes, and still expire keys and outlive a node."""
+"""Idle shards quiesce in real nodes, and still expire keys and outlive a node."""
 
 from __future__ import annotations
 

@@ -50,7 +50,7 @@ def refused(result: Result, words: str) -> None:
 class Growing(Cluster):
     """Its commands run in this process.  Nodes start without the cluster file once they can."""
 
-    door = "eu-1"
+    contact = "eu-1"
 
     def command(self, node: Node) -> list[str]:
         command = super().command(node)
@@ -59,12 +59,12 @@ class Growing(Cluster):
 
     def begin(self) -> None:
         self.launch()
-        wait_until((self.nodes[self.door].directory / "admin.key").exists, "it has a map")
+        wait_until((self.nodes[self.contact].directory / "admin.key").exists, "it has a map")
         self.rest()
 
     def _ask(self, request: Any, kind: Any) -> Any:
         data = msgspec.msgpack.encode(requests.AdminEnvelope(request))
-        reply = admin.ask(self.nodes[self.door].directory, data)
+        reply = admin.ask(self.nodes[self.contact].directory, data)
         return msgspec.msgpack.decode(reply, type=kind)
 
     def seen(self) -> ClusterStatus:
@@ -94,7 +94,7 @@ class Growing(Cluster):
         return made
 
     def enter(self, name: str, made: str, *more: object) -> Result:
-        node, address = self.nodes[name], f"127.0.0.1:{self.nodes[self.door].peer_port}"
+        node, address = self.nodes[name], f"127.0.0.1:{self.nodes[self.contact].peer_port}"
         options = ("--secret", made, "--dir", node.directory, "--port", node.port, "--no-serve")
         return run("join", address, *options, *more)
 
@@ -267,7 +267,7 @@ def test_a_join_with_tls_needs_a_certificate_for_its_name(tmp_path: Path) -> Non
         assert "without any shard" not in cluster.logs()
 
         # The commands follow a certificate that is renewed under another path.
-        cluster.door, file = "eu-2", cluster.nodes["eu-2"].directory / "node.toml"
+        cluster.contact, file = "eu-2", cluster.nodes["eu-2"].directory / "node.toml"
         (tmp_path / "ca").rename(tmp_path / "renewed")
         file.write_text(file.read_text("utf-8").replace("/ca/", "/renewed/"), encoding="utf-8")
         cluster.signal("eu-2", signal.SIGHUP)
@@ -276,7 +276,7 @@ def test_a_join_with_tls_needs_a_certificate_for_its_name(tmp_path: Path) -> Non
 
         # A removed machine's certificate changes nothing, even with the present key.
         shutil.copytree(tmp_path / "renewed", tmp_path / "ca")
-        cluster.door, gone = "eu-1", cluster.nodes["eu-2"]
+        cluster.contact, gone = "eu-1", cluster.nodes["eu-2"]
         cluster.grant(requests.Remove("eu-2"))
         wait_until(lambda: not gone.is_running, "it has left")
         cluster.rest()
@@ -337,7 +337,7 @@ def test_nodes_that_were_away_find_the_cluster_or_learn_that_they_are_out(tmp_pa
         assert copied(), "unless it is paused, it ends at once"
         cluster.grant(requests.Resume())
         cluster.grant(requests.Remove("gone"))
-        cluster.door = "eu-2"
+        cluster.contact = "eu-2"
         cluster.rest()
         wait_until(lambda: not cluster.nodes["eu-1"].is_running, "eu-1 has left")
 
@@ -351,7 +351,7 @@ def test_nodes_that_were_away_find_the_cluster_or_learn_that_they_are_out(tmp_pa
 
 
 def test_a_wiped_disk_and_another_cluster_get_no_say(tmp_path: Path) -> None:
-    """The only founder is told to begin anew: it founds a cluster of the same name."""
+    """The only initial member is told to bootstrap again, a cluster of the same name."""
     with Growing(tmp_path / "c", {"eu": 1}, {"shards": 1}) as cluster:
         cluster.begin()
         assert cluster.enter("eu-2", cluster.invite("eu-2")).exit_code == 0

@@ -61,7 +61,7 @@ def test_a_wiped_founder_founds_no_second_cluster(tmp_path: Path, founders: int)
         # Nothing tells, until another node is back.  From then on, it stays out by itself.
         wipe(cluster, whole_volume=True)
         cluster.launch(FOUNDER)
-        wait_until(lambda: status(cluster, FOUNDER)["shards"], "it has begun anew")
+        wait_until(lambda: status(cluster, FOUNDER)["shards"], "it has bootstrapped again")
         cluster.launch(*others)
         assert founder.process is not None
         assert founder.process.wait(30) == 2

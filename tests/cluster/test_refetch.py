@@ -1,4 +1,4 @@
-"""A node whose log is damaged or lost, and that fetches everything anew."""
+"""A node whose log is damaged or lost, and that fetches everything again."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def damage(directory: Path) -> str:
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize(
     ("loss", "has_map"),
-    # Without a map, a replica leaves and joins under its old name.  With one, it gets a new life.
+    # Without a map, a replica leaves and joins under its old name. With one, it gets a new id.
     [("damaged", True), ("emptied", True), ("gone", True), ("emptied", False)],
 )
 def test_a_node_that_lost_its_log_becomes_a_voter_again(

@@ -1033,7 +1033,7 @@ def test_impossible_rows_are_judged_by_the_core() -> None:
     assert peek(groups, 0).rejected
 
 
-def test_what_an_earlier_life_sent_is_dropped() -> None:
+def test_what_an_earlier_incarnation_sent_is_dropped() -> None:
     groups = RaftGroups(1, incarnation=1, config=CONFIG)
     groups.create(0, NODES)
     groups.receive(envelope(heartbeat=NodeHeartbeat(5, 1)))

@@ -1024,9 +1024,9 @@ MUTANTS: tuple[Mutant, ...] = (
         setting=ROLLED_BACK,
     ),
     _mutant(
-        "a group at rest never wakes",
+        "a quiesced group never wakes",
         {12},
-        "the node of a group's leader dies, and the followers rest on",
+        "the node of a group's leader dies, and the followers stay quiesced",
         OWN,
         _in(
             "consensus/raft/groups.py",

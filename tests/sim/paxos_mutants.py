@@ -661,7 +661,7 @@ MUTANTS: tuple[Mutant, ...] = (
         setting=_ALL,
     ),
     _mutant(
-        "newcomers are not asked for promises",
+        "new members are not asked for promises",
         {3},
         "a leader proposes the slots of a new membership on the promises of the old one",
         "Reconfiguring a State Machine §3 (a leader per configuration)",
