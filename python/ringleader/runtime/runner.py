@@ -9,7 +9,8 @@ A run has these steps:
 5. If the node learns that its address was changed while it was down, repeat step 4 there.
 
 Signal handlers, the logging setup and the garbage collector belong to the process, and are left to
-the caller. So a runner works on the event loop of any thread.
+the caller. So a runner works on the event loop of any thread. Only on the main thread, the runtime
+takes SIGALRM if it is free, to explain slow turns (`monitor.turns`).
 """
 
 from __future__ import annotations
