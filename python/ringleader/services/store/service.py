@@ -45,7 +45,7 @@ class StoreService(Service):
     # --- shards ---------------------------------------------------------------------------------
 
     def owns(self, group: int) -> bool:
-        """Return whether a group is a shard, because the store owns all of them."""
+        """Return whether a consensus group belongs to the store, which is so for every shard."""
         return is_shard(group)
 
     def machine(self, group: int) -> Store:
@@ -81,7 +81,8 @@ class StoreService(Service):
         return self._split_logs[group]
 
     def _new_store(self) -> Store:
-        """Return an empty store that follows the node's feature level and its time for a turn."""
+        """Return an empty store that obeys the cluster's feature level, and pauses long work when
+        an iteration of the event loop has used up its time."""
         level, reply_bytes_max = self.level, self.runtime.config.limits.client_output_bytes_max
         return Store(lambda: level.active, reply_bytes_max, self.runtime.pacer.has_time)
 
@@ -121,7 +122,8 @@ class StoreService(Service):
         return self.runtime.config.protected_mode and is_new
 
     def use_map(self, map: ClusterMap) -> None:
-        """Follow this node's datacenter, and the addresses to which clients are redirected."""
+        """Update this node's datacenter, and the addresses to which Redis clients are redirected,
+        after the cluster map has changed."""
         self.dc = self.runtime.config.node(self.name).dc
         self.server.state.redirects.use(self.runtime.config)
 
@@ -140,7 +142,8 @@ class StoreService(Service):
         await self.server.stop()
 
     def after_turn(self) -> None:
-        """Write the replies of this turn to the Redis clients, with one write for each."""
+        """Send the Redis clients the replies of this event-loop turn, with one write for each
+        client."""
         self.server.flush()
 
     def poll(self) -> None:

@@ -30,7 +30,8 @@ _LAYERS_AWAITED: Final = 8
 
 
 class SplitLog:
-    """Builds a new shard's first snapshot from the upper half of its parent's keys.
+    """Builds the first snapshot of a shard that is split off, from the keys in the upper half of
+    the parent shard's hash slots.
 
     Once `finish` has called back, start the replica from `store` and `recovered`, and pass its
     driver to `skip_lease_wait`. If it never calls back, the shard's log must be dropped.
@@ -58,19 +59,22 @@ class SplitLog:
 
     @property
     def is_ready(self) -> bool:
-        """True if the split can go ahead: little is left to write, or waiting would not help."""
+        """True if the shard split can go ahead: little of the new shard's snapshot is left to
+        write, or waiting would not help."""
         sizes = self._layers.sizes
         is_small = len(sizes) >= 2 and sizes[-1] <= STORE_STEP_BYTES
         return is_small or len(sizes) >= _LAYERS_AWAITED or self._is_too_large
 
     @property
     def _is_too_large(self) -> bool:
-        """True if later layers outweigh the first, so that more of them could fill the disk."""
+        """True if the changes appended to the snapshot outweigh its first copy of the keys, so that
+        appending more could fill the disk."""
         sizes = self._layers.sizes
         return sum(sizes[1:]) > sum(sizes[:1]) + SNAPSHOT_PIECE_BYTES
 
     def follow(self, parent: Store, middle: int) -> None:
-        """Write a layer with the parent's changes from slot `middle` on, unless one is pending."""
+        """Append to the snapshot what has changed in the parent shard's keys from hash slot
+        `middle` on. Do nothing while earlier changes are being written, or if too many were."""
         if self._idle is None or self._is_too_large:
             return
         if parent.prepared_split is None or parent.prepared_split.middle != middle:
@@ -82,7 +86,7 @@ class SplitLog:
     def finish(
         self, child_state: StoreState, members: Sequence[str], done: Callable[[], None]
     ) -> None:
-        """Write the last layer, so that the snapshot holds `child_state`, and then call `done`.
+        """Append the last changes, so that the snapshot holds `child_state`, and then call `done`.
 
         `members` are the member ids of all replicas of the new shard.
         """
@@ -102,18 +106,20 @@ class SplitLog:
         self._resume()
 
     def _catch_up(self, parent: Store, prepared_split: PreparedSplit) -> _Job:
-        """Bring the parent's divided keys up to date in steps, and return the next layer."""
+        """Sort the parent shard's latest writes into the halves of the split, in short steps.
+        Return the changes to the upper half, as the snapshot's next layer."""
         yield from prepared_split.catch_up(parent)
         return (yield from self._layers.next_layer(prepared_split.upper))
 
     def _resume(self) -> None:
-        """Answer the storage's waiting request for a piece, now that there is more to do."""
+        """Answer the storage's waiting request for more bytes of the snapshot, if there is one."""
         take, self._idle = self._idle, None
         if take is not None:
             self._pull(take)
 
     def _pull(self, take: Take) -> None:
-        """Give the storage the next pieces: [] ends the file, and None abandons it."""
+        """Pass the snapshot's next bytes to the storage through `take`, once there are some. []
+        ends the file, and None abandons it."""
         if self._is_abandoned:
             take(None)
         elif self._cut is not None:
@@ -126,7 +132,8 @@ class SplitLog:
             self._idle = take
 
     def _step(self, take: Take) -> None:
-        """Run one step of the job that prepares the next layer."""
+        """Do one short step of computing the next set of changes (layer) for the snapshot, and then
+        continue to feed the storage."""
         try:
             next(self._jobs[0])
         except StopIteration as stop:
@@ -138,7 +145,8 @@ class SplitLog:
         self._pull(take)
 
     def _on_read(self, take: Take, pieces: list[bytes] | Exception) -> None:
-        """Pass the encoded pieces of a layer to the storage, or go on to the next layer."""
+        """Pass the encoded bytes of a set of changes (layer) to the storage, or go on to the next
+        layer if there are no more."""
         if isinstance(pieces, Exception):
             take(None)
             raise pieces

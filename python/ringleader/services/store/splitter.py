@@ -1,4 +1,4 @@
-"""One node's share in splitting a shard of the store. `planner.split` lists the steps."""
+"""One node's part in splitting a shard of the store in two. `planner.split` lists the steps."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ PREPARED_S: Final = 60.0
 
 @dataclass(slots=True)
 class _Draft:
-    """The log of a new shard while it is being prepared, before its final state is known.
+    """The log of the shard that a split will create, while it is written ahead of that split.
 
     Attributes:
         split_log: None until the node has recorded on disk that the log exists.
@@ -78,7 +78,8 @@ class StoreSplitter:
         self.prepared: tuple[int, int] | None = None
 
     def use(self, map: ClusterMap) -> None:
-        """Follow a newer cluster map, and give up a prepared split that it no longer orders."""
+        """Take the current and the next shard split from a newer cluster map, and discard what was
+        prepared for any other split."""
         self._map, self._pair, self._next = map, None, None
         if (shard := split.next_parent(map)) and self._host.name in shard.nodes:
             self._next = shard, len(map.shards)
@@ -93,7 +94,8 @@ class StoreSplitter:
         self.step()
 
     def child_status(self) -> dict[int, bool]:
-        """Report whether the new shard runs here (True) or cannot start here (False)."""
+        """Return, by its number, whether the shard that is being split off runs on this node (True)
+        or cannot start here (False). The result is empty while neither is so."""
         if self._pair is None:
             return {}
         parent, child = self._pair
@@ -102,7 +104,8 @@ class StoreSplitter:
         return {} if self._is_healthy(parent.number) else {child.number: False}
 
     def step(self) -> None:
-        """Continue the split under way: propose it, start the new shard, and elect its leader."""
+        """Continue the shard split under way: propose it to the log of the shard that splits, start
+        the new shard, and elect its leader."""
         if self._pair is None:
             return
         parent, child = self._pair
@@ -117,7 +120,8 @@ class StoreSplitter:
         self._campaign(child)
 
     def tick(self) -> None:
-        """Continue the split under way, prepare the next one, and clean up after earlier ones."""
+        """Continue the shard split under way, and prepare the next one. Let the shards that have
+        finished a split drop the keys that they gave away."""
         self.step()
         if self._draft and self._draft.until_s < self._host.now_s():
             self._abandon_draft()
@@ -159,7 +163,8 @@ class StoreSplitter:
         return driver is not None and driver.failed is None and not driver.core.disk_hangs
 
     def _propose(self, number: int, entry: bytes) -> None:
-        """Propose an entry if this node leads the shard, and has no such proposal in flight."""
+        """Propose a log entry of a split to shard `number`, if this node leads that shard and has
+        no such proposal in flight."""
 
         def done(outcome: Outcome) -> None:
             self._proposing.discard(number)
@@ -173,7 +178,8 @@ class StoreSplitter:
             driver.propose((entry,), done)
 
     def _prepare(self, shard: GroupDescriptor, child: int) -> None:
-        """Write the upper half of a shard ahead of its split, and report when little is left."""
+        """Write the keys that a shard will give to the new shard `child` to disk ahead of the
+        split, and tell the other nodes when little is left to write."""
         store, is_ready = self._store(shard.number), not self._is_healthy(shard.number)
         if store and store.generation == shard.generation and (self._draft or not self.prepared):
             draft = self._get_draft(shard.number, child)
@@ -187,7 +193,8 @@ class StoreSplitter:
             self._send_report()
 
     def _get_draft(self, parent: int, child: int) -> _Draft | None:
-        """Return the draft of the new shard's log, and create it if there is none.
+        """Return the unfinished log of shard `child`, which is split off from shard `parent`.
+        Create it if there is none.
 
         Return None if the child has a log already: a complete one, or one that is being deleted.
         """
@@ -213,7 +220,8 @@ class StoreSplitter:
         self._replicas.discard(draft.child)
 
     def _start_child(self) -> None:
-        """Complete the new shard's log and start its replica, once the parent has split here."""
+        """Complete the log of the shard that is split off and start its replica, once this node has
+        applied the split to the parent shard."""
         if self._pair is None:
             return
         parent, child = self._pair
@@ -227,12 +235,14 @@ class StoreSplitter:
                 draft.split_log.finish(store.child_state, members, keep)
 
     def _on_started(self) -> None:
-        """Tell the other nodes at once that the new shard runs here."""
+        """Tell the other nodes at once that the shard that was split off runs on this node."""
         self._send_report()
         self.step()
 
     def _campaign(self, child: GroupDescriptor) -> None:
-        """Start one early election for the new shard. The election timeout starts any later one."""
+        """Start one early election in a shard that was just split off, if this node is its
+        preferred leader and a majority of its replicas run. The election timeout starts any later
+        one."""
         driver: Any = self._replicas.drivers.get(child.number)
         if (
             driver is not None

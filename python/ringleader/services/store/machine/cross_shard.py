@@ -92,7 +92,8 @@ def merge_of(name: bytes, args: list[bytes]) -> Merge:
 
 
 def by_shard(name: bytes, args: list[bytes], numbers: list[int]) -> Parts:
-    """Divide a `DIVISIBLE` command into one part per shard, and return them with their merge.
+    """Divide a multi-key command such as MGET into one part per shard. Return the parts, and the
+    function that merges their replies.
 
     `numbers` has the shard of each of the command's keys.
     """

@@ -48,7 +48,8 @@ def matcher(pattern: bytes) -> Callable[[bytes], object]:
 
 
 def _masks(places: dict[int, int]) -> list[int]:
-    """Return, for each byte, the places of the pattern that accept it.
+    """Return, for each of the 256 bytes, a bit mask of the positions in a glob pattern that accept
+    it. `places` maps sets of bytes to sets of positions, both as bit masks.
 
     Only the ends of a range of bytes cost time.
     """

@@ -108,7 +108,8 @@ def exec_(store: Keys, args: list[bytes]) -> Reply:
 
 
 def is_unchanged(store: Keys, watches: list[tuple[bytes, int]]) -> bool:
-    """Return whether every key is still watched, and was not modified after its version.
+    """Return whether a transaction may run: each key in `watches` is still watched, and was not
+    modified after the version that its WATCH returned.
 
     A watched key that has expired is removed here, which counts as a modification.
     """

@@ -250,7 +250,7 @@ class Keys(ABC):
         self.remove_all([key], self.now)
 
     def drop_watches(self, count: int) -> None:
-        """Forget the `count` watched keys whose watches end first."""
+        """Forget the `count` keys whose WATCH registrations time out first."""
         if count >= len(self.watched):
             self.watched.clear()
             self.watched_until.clear()

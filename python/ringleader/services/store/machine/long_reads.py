@@ -70,7 +70,7 @@ def begin(data: keyspace.Keyspace, args: list[bytes], hide_ms: int) -> LongRead 
 
 
 def _is_short(data: keyspace.Keyspace, pattern: bytes) -> bool:
-    """Return whether one step can compare all keys with this pattern."""
+    """Return whether all keys can be matched against this glob pattern without a pause."""
     return len(data) <= STORE_STEP_ITEMS and data.key_bytes <= scan.step_bytes(pattern)
 
 
@@ -86,7 +86,7 @@ def _list_keys(data: keyspace.Keyspace, pattern: bytes, hide_ms: int) -> LongRea
 
 
 def _list_hash(fields: keyspace.Fields, keys: bool, values: bool) -> LongRead | None:
-    """Start a stepwise listing of a hash, or return None if one step suffices."""
+    """Start to list a hash in short steps, or return None if it is small enough to list at once."""
     size = keys * fields.key_bytes + values * fields.value_bytes
     if len(fields) <= STORE_STEP_ITEMS and size <= STORE_STEP_BYTES:
         return None

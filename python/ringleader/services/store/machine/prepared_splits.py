@@ -17,7 +17,8 @@ from ringleader.services.store.machine.keys import Keys
 def changed(
     data: keyspace.Keyspace, since: keyspace.Keyspace
 ) -> Generator[None, None, keyspace.Keyspace]:
-    """Collect, in short steps, the keys of `data` that the copy `since` lacks or has otherwise."""
+    """Return the keys of `data` that are new or changed compared with the copy `since`. The
+    generator yields between short steps."""
     if not since:
         return data
     found = keyspace.Keyspace()
@@ -40,7 +41,8 @@ def _dividing(
     upper: keyspace.Keyspace,
     without: keyspace.Keyspace | None = None,
 ) -> Iterator[None]:
-    """Copy the keys below `slot` to `lower` and the others to `upper`, in short steps.
+    """Copy the keys of the hash slots below `slot` to `lower` and the others to `upper`, in short
+    steps.
 
     Keys that the copy `without` has in the same version are left out.
     """
@@ -65,9 +67,10 @@ class PreparedSplit:
         self._is_over = False
 
     def catch_up(self, store: Keys, *, is_last: bool = False) -> Iterator[None]:
-        """Bring both halves up to date with the store's keys, in short steps.
+        """Bring both halves of the coming shard split up to date with the store's keys, in short
+        steps.
 
-        After the round with `is_last`, the halves belong to the caller, and later calls do nothing.
+        After a call with `is_last`, the halves belong to the caller, and later calls do nothing.
         """
         self._is_over |= is_last
         for _ in self._round:  # not `yield from`: another caller may be inside it, too
@@ -78,7 +81,8 @@ class PreparedSplit:
                 yield
 
     def _updating(self, new: keyspace.Keyspace) -> Iterator[None]:
-        """Apply the changes between the last round's copy of the keys and `new` to the halves."""
+        """Update both halves of the coming shard split with the differences between `new` and the
+        copy of the keys from the previous call."""
         old, self._seen = self._seen, None
         if old:
             for keys in keys_of((yield from changed(old, new))):

@@ -17,7 +17,7 @@ CURSOR_GRAIN: Final = 2**24
 
 
 def step_bytes(pattern: bytes) -> int:
-    """Return how many bytes of keys one step may compare with this pattern."""
+    """Return how many bytes of keys may be matched against this glob pattern without a pause."""
     return STORE_STEP_BYTES // (1 + len(pattern) // 64)
 
 

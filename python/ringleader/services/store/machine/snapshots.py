@@ -104,7 +104,8 @@ class StoreCut:
 
 
 def writing(state: StoreState, level: int) -> Iterator[bytes]:
-    """Return the pieces of a state's snapshot, in the newest version that `level` allows.
+    """Return the pieces of a store's snapshot, in the newest format version that the feature level
+    `level` allows.
 
     A store that was split always gets version 2.
     """
@@ -118,7 +119,7 @@ def _keys(data: keyspace.Keyspace) -> Iterator[bytes]:
 
 
 def _body(state: StoreState) -> Iterator[bytes]:
-    """Yield the encoded state, followed by that of its child, if it has one."""
+    """Yield a store's encoded state, followed by any state that it keeps for a split-off shard."""
     yield bytes([_ARRAY_OF_7]) + b"".join(
         map(_encode, (state.now, state.applied, state.watch_version))
     )
@@ -162,8 +163,9 @@ def _trailer(checksum: int) -> bytes:
 class LayeredSnapshot:
     """Writes the first snapshot of a new shard in layers, while its keys still change.
 
-    A layer has what changed since the one before. So the last layer, for which clients wait, is
-    small. The caller must read each layer to its end. `sizes` has the bytes of each layer so far.
+    A layer has the keys that changed since the layer before. So the last one, for which clients
+    wait, is small. The caller must read each layer to its end. `sizes` has the bytes of each layer
+    so far.
     """
 
     def __init__(self) -> None:
@@ -200,7 +202,7 @@ class LayeredSnapshot:
 
 
 def _layer(removed: keyspace.Keyspace, added: keyspace.Keyspace) -> Iterator[bytes]:
-    """Yield the bytes of one layer: the removed keys, and then the added ones."""
+    """Yield one set of changes (layer) of a snapshot: the removed keys, then the added ones."""
     yield _LAYER + b"\xdd" + len(removed).to_bytes(4)
     for keys in keys_of(removed):
         yield b"".join(map(_encode, keys))
@@ -275,8 +277,8 @@ class _Reader:
     ) -> Generator[None, None, int]:
         """Read a map in steps, and return its length.
 
-        The kernel function `many` loads many pairs at a time. Where it loads none, `one` gets the
-        key and reads the value.
+        The C function `many` loads many pairs at a time. Where it loads none, `one` gets the key
+        and reads the value.
         """
         count = left = self.number(_MAP)
         while left:
@@ -319,7 +321,7 @@ def reading(source: SnapshotSource, state: StoreState) -> Iterator[None]:
 
 
 def _read_layer(reader: _Reader, data: keyspace.Keyspace) -> Iterator[None]:
-    """Apply one layer of a `LayeredSnapshot` to the keys."""
+    """Read one set of changes (layer) of a `LayeredSnapshot`, and apply it to the keys."""
     reader.take(1)
     for at in range(1, reader.number(_ARRAY) + 1):
         if not data.remove_all([(yield from reader.string())]):
@@ -332,7 +334,8 @@ def _read_layer(reader: _Reader, data: keyspace.Keyspace) -> Iterator[None]:
 def _read_body(
     reader: _Reader, state: StoreState, is_half: bool, children_max: int
 ) -> Iterator[None]:
-    """Read one store's state, and that of up to `children_max` nested children."""
+    """Read one store's state from a snapshot. If the store resulted from a shard split (`is_half`),
+    also read the states of up to `children_max` shards that were split off from it."""
     reader.number({_ARRAY_OF_7: (0, 7)})
     state.now = reader.number(_NUMBER, CLOCK_MS_MAX)
     state.applied = reader.number(_NUMBER)
@@ -352,11 +355,11 @@ def _read_body(
 
 def _read_keys(reader: _Reader, data: keyspace.Keyspace) -> Iterator[None]:
     def read_field(key: bytes, name: bytes) -> Iterator[None]:
-        """Read the value of one field that the kernel could not load, and store it."""
+        """Read the value of a hash field that the fast C loader could not load, and store it."""
         data.set_fields(key, [name, (yield from reader.string())])
 
     def read_value(key: bytes) -> Iterator[None]:
-        """Read the string or hash of one key that the kernel could not load, and store it."""
+        """Read the string or hash of a key that the fast C loader could not load, and store it."""
         if key in data:
             raise _invalid("a key occurs twice")
         if int.from_bytes(reader.peek(1), "big") in _BYTES:
@@ -369,7 +372,7 @@ def _read_keys(reader: _Reader, data: keyspace.Keyspace) -> Iterator[None]:
             raise _invalid("an empty hash")
 
     def read_expiry(key: bytes) -> Iterator[None]:
-        """Read the expiry of one key that the kernel could not load, and store it."""
+        """Read the expiry of a key that the fast C loader could not load, and store it."""
         if not data.expire(key, reader.number(_NUMBER, INT64_MAX)):
             raise _invalid("a missing key has an expiry")
         yield

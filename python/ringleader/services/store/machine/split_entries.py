@@ -32,19 +32,21 @@ _SLOTS: Final = struct.Struct("<3H")
 
 
 def head(kind: bytes, generation: int) -> bytes:
-    """Return the three bytes that begin a log entry of this kind and generation."""
+    """Return the header of a shard's log entry: its kind, and the generation (number of splits so
+    far) of the store for which it is meant."""
     return kind + bytes([generation])
 
 
 def generation_of(entry: bytes) -> int:
-    """Return the generation in a log entry's header, or 0 if the entry has no header."""
+    """Return the generation (number of shard splits so far) for which a log entry was made, or 0 if
+    the entry has no header."""
     return int.from_bytes(entry[2:HEAD_BYTES]) if entry[:1] == MARK else 0
 
 
 def split_entry(store: Keys, generation: int, lower: range, upper: range) -> bytes:
-    """Encode the log entry that splits a store into two ranges of slots.
+    """Encode the log entry that splits a store into two ranges of hash slots.
 
-    A driver applies only long entries in steps, so the entry for a large store is padded.
+    A replica applies only long entries in short steps, so the entry for a large store is padded.
     """
     entry = head(SPLIT, generation) + _SLOTS.pack(lower.start, upper.start, upper.stop)
     is_large = store.size > STORE_STEP_BYTES or len(store.watched) > STORE_STEP_ITEMS

@@ -58,7 +58,8 @@ def _skip(store: Keys, args: list[bytes]) -> None:
 
 
 def _direct(*, skips_reads: bool) -> Direct:
-    """Build the table of short commands that return no list, and so can be called directly."""
+    """Build the table, by name and number of arguments, of the short commands that return no list.
+    These can be called without the store's checks."""
     others = NOT_IN_TRANSACTION | _LISTINGS | _SCANS | {b"MGET", b"HMGET"}
     table: dict[tuple[bytes, int], tuple[Function, bool]] = {}
     for name, command in KNOWN.items():
@@ -152,7 +153,8 @@ class EntryRunner:
         return too_large(size, self._reply_bytes_max)
 
     def _long(self, args: list[bytes], run: Run) -> Steps:
-        """Run a command with many arguments in steps. Empty `args` too, as freeing takes time."""
+        """Run a command with many arguments in short steps. Then clear `args` in steps too, because
+        freeing them at once would take long."""
         if (long := _LONG.get(args[0].upper())) is None:
             return self._held_form(args, run(args))
         reply = yield from long(self._store, args, run)
@@ -176,7 +178,8 @@ class EntryRunner:
         return self._store.run_all([args])[0]
 
     def _held_form(self, args: list[bytes], reply: Reply) -> Reply:
-        """Return a reply in the form in which it is held until the end of the entry."""
+        """Return a command's reply in the form in which it is kept until the whole log entry is
+        applied: a long list of strings may be packed into one object."""
         if reply.__class__ not in _LISTS or not self._reply_bytes_max:
             return reply
         name = args[0].upper()
@@ -185,14 +188,16 @@ class EntryRunner:
         return self._packed(reply) if name in _LISTINGS else reply
 
     def _packed(self, strings: list[bytes] | dict[bytes, bytes]) -> Reply:
-        """Pack a listing into one object if this entry has already returned many strings."""
+        """Pack the strings of a reply into one object, which is cheaper to keep, if the replies to
+        this log entry have many strings already."""
         self._listed += len(strings)
         is_long = self._listed > STORE_UNPACKED_ITEMS_MAX and len(strings) > STORE_PACKED_ITEMS_MIN
         return PackedStream(strings) if is_long else strings
 
 
 def _parts(args: list[bytes], first: int) -> Iterator[list[bytes]]:
-    """Yield the arguments from `first` on in lists for one step each, and never divide a pair."""
+    """Yield a command's arguments from index `first` on, in lists that are quick to process. A key
+    is never separated from its value."""
     while part := args[first : first + STORE_STEP_ITEMS]:
         while len(part) >= 4 and sum(map(len, part)) > STORE_STEP_BYTES:
             del part[len(part) // 4 * 2 :]

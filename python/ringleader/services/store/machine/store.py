@@ -208,7 +208,8 @@ class Store(Keys, ReplicaMachine):
         return replies if self.answering else None
 
     def _splitting(self, entry: bytes) -> Iterator[None]:
-        """Apply a split or a release, and ignore any entry of another generation."""
+        """Apply a log entry that splits the shard, or that drops the state kept for the split-off
+        shard. Ignore the entry if it was made for another generation (number of splits so far)."""
         if split_entries.generation_of(entry) != self.generation:
             return
         if entry[:2] == split_entries.RELEASE:
@@ -226,7 +227,8 @@ class Store(Keys, ReplicaMachine):
         return [ReplyError("ERR the log entry is not a batch of commands")]
 
     def _begin_batch(self, now: int) -> None:
-        """Advance the time to that of a batch, and remove expired keys and watches."""
+        """Advance the store's time to `now`, the time in a log entry, and remove expired keys and
+        WATCH registrations."""
         self._advance(now)
         due = self.data.next_due
         if due is not None and due <= self.now:
@@ -235,7 +237,8 @@ class Store(Keys, ReplicaMachine):
             self._end_watches()
 
     def _set_batch(self, payload: bytes) -> list[Reply] | None:
-        """Apply a batch of only `SET key value` in the kernel, provided that no key is due.
+        """Apply a log entry of only `SET key value` commands in C, unless a key has expired by the
+        entry's time.
 
         Return the replies, or None if nothing was done.
         """
@@ -402,7 +405,8 @@ class Store(Keys, ReplicaMachine):
         return visible < len(keys) and visible < self.data.count_of(keys)
 
     def encode(self, now_ms: int, commands: list[list[bytes]]) -> bytes:
-        """Return the log entry that executes these commands, unless a split comes before it."""
+        """Encode commands and the leader's clock as a log entry. The entry has no effect if the
+        shard is split before it is applied."""
         batch = encode_batch(now_ms, commands)
         return (
             split_entries.head(split_entries.BATCH, self.generation) + batch
@@ -421,7 +425,7 @@ class Store(Keys, ReplicaMachine):
             self.hide_ms = self.now
 
     def _end_watches(self) -> None:
-        """Forget the keys whose watches have ended. They are first in the dict."""
+        """Forget the keys whose WATCH has timed out. They come first in `watched_until`."""
         moments = self.watched_until.values()
         if next(iter(moments)) <= self.now:
             self.drop_watches(len(list(takewhile(self.now.__ge__, moments))))

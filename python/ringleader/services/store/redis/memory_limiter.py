@@ -72,7 +72,8 @@ class ClientMemoryLimiter:
         self._closed_bytes = 0
 
     def count_closed(self, unanswered_bytes: int) -> None:
-        """Keep counting a closed client's unanswered commands until they have timed out."""
+        """Count a closed client's unanswered commands towards the memory limit until they time
+        out."""
         if unanswered_bytes:
             until_s = self._server.loop.time() + self._command_timeout_s
             self._closed.append((until_s, unanswered_bytes))
@@ -80,13 +81,15 @@ class ClientMemoryLimiter:
 
     @property
     def is_due(self) -> bool:
-        """Return whether a check is due, after much traffic or a reset of the counters."""
+        """Return whether the clients' memory should be measured again, because there was much
+        traffic since the last time, or the traffic counters were reset."""
         state = self._server.state
         bytes_since = state.bytes_in + state.bytes_out - self._seen_bytes
         return not 0 <= bytes_since < self._limit_bytes // 16
 
     def check_all(self) -> None:
-        """Start to measure the memory of all clients, some in each turn, and enforce the limit."""
+        """Start to measure the memory of all clients, some in each iteration of the event loop, and
+        then enforce the memory limit."""
         self._stop_timer()
         if self._rest is None:
             server = self._server
@@ -96,7 +99,8 @@ class ClientMemoryLimiter:
             self._check_some()
 
     def _check_some(self) -> None:
-        """Measure this turn's share of the clients, and enforce the limit after the last one."""
+        """Measure the memory of the next few clients, and leave the others to the next iteration of
+        the event loop. Once all are measured, enforce the memory limit."""
         if self._rest is None:
             return
         for connection in pop_for_turn(self._rest):
@@ -112,7 +116,8 @@ class ClientMemoryLimiter:
         self._enforce()
 
     def _enforce(self) -> None:
-        """Pause, resume or close clients after a check. O(clients that hold memory)."""
+        """Pause or close the largest clients if the measured memory of all exceeds the limit, and
+        resume them once it is low again. O(clients that hold memory)."""
         server, limit_bytes, held = self._server, self._limit_bytes, self._held
         now_s = server.loop.time()
         while self._closed and self._closed[0][0] <= now_s:
@@ -159,11 +164,12 @@ class ClientMemoryLimiter:
 
 
 def _most_first(held: tuple[bool, int, int, LimitedConnection]) -> tuple[bool, int]:
-    """Return the key that sorts evictable clients first, by descending waiting bytes."""
+    """Return the sort key for the order in which clients are closed to free memory: those with most
+    unread replies and incomplete input first, and those with CLIENT NO-EVICT last."""
     return not held[0], -held[1]
 
 
 def pop_for_turn(rest: deque[_T]) -> Iterator[_T]:
-    """Pop and yield as many connections from the queue as one turn may check."""
+    """Pop and yield as many connections as one iteration of the event loop may check."""
     for _ in range(min(len(rest), CLIENTS_CHECKED_PER_TURN)):
         yield rest.popleft()

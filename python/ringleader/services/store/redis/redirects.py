@@ -73,7 +73,8 @@ class PortRedirects:
 
 
 class Redirects:
-    """Keeps the redirects of a node's `first` and `second` port current as shards move."""
+    """Keeps track of the shards for which a node answers -MOVED, on its main Redis port (`first`)
+    and on its port for Redis Cluster clients (`second`)."""
 
     def __init__(self, name: str, router: CommandRouter, clock_s: Callable[[], float]) -> None:
         self.first, self.second = PortRedirects(router), PortRedirects(router)
@@ -85,7 +86,8 @@ class Redirects:
         self._until_s: dict[int, float] = {}
 
     def use(self, config: ClusterConfig) -> None:
-        """Update the redirects from a new cluster configuration, and note which shards moved."""
+        """Update the -MOVED redirects from a new cluster configuration, and note which shards have
+        got another preferred leader."""
         before, self._preferred = self._preferred, [it.replicas[0] for it in config.layout.shards]
         until_s = self._clock_s() + MOVED_SECONDS
         for number, name in enumerate(self._preferred if before else ()):
@@ -98,14 +100,14 @@ class Redirects:
         self._update_ports()
 
     def poll(self) -> None:
-        """Stop redirecting shards that moved long ago, so that commands skip the check."""
+        """Stop answering -MOVED for shards that moved long ago, so that commands skip the check."""
         now_s = self._clock_s()
         if min(self._until_s.values(), default=now_s) < now_s:
             self._until_s = {number: at for number, at in self._until_s.items() if at >= now_s}
             self._update_ports()
 
     def _update_ports(self) -> None:
-        """Recompute which shards each port redirects."""
+        """Recompute the shards for which each of the node's two Redis ports answers -MOVED."""
         count = len(self._preferred) if self._mode == "always" else 0
         self.first.shards = self.second.shards = dict.fromkeys(range(count), "")
         if self._mode == "auto":

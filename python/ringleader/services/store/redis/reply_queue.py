@@ -129,7 +129,8 @@ class ReplyQueue(ClientState, ABC):
             self._encode(reply, self.protocol)
 
     def _encode(self, reply: Reply, protocol: int) -> bool:
-        """Append a reply's bytes to the output, and return whether more may follow in this turn.
+        """Append a reply's bytes to the output, and return whether more replies may follow in this
+        iteration of the event loop.
 
         If the reply is long, its rest goes back to the front of the queue.
         """

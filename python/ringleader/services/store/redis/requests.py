@@ -187,7 +187,7 @@ class RequestParser:
     def _strict(self) -> list[list[bytes]]:
         """Parse the buffer in Python, in steps of a line, a header, or some arguments.
 
-        After the first command, stop at an array, which the kernel may be able to parse.
+        After the first command, stop at an array, which the faster C parser may be able to parse.
         """
         commands: list[list[bytes]] = []
         buffer = self._buffer

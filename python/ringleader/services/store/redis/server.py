@@ -195,7 +195,8 @@ class RedisConnection(asyncio.Protocol):
         server.connections[session.id] = self
 
     def data_received(self, data: bytes) -> None:
-        """Execute the received bytes if this turn has time left, or else buffer them."""
+        """Execute the received commands if this iteration of the event loop has time left for
+        clients, or else buffer them."""
         session = self.session
         if session is None:
             return
@@ -264,7 +265,8 @@ class RedisConnection(asyncio.Protocol):
             self._fail(error)
 
     def resume_in_turn(self) -> None:
-        """Continue this client's work, for which the last turn had no time."""
+        """Continue this client's commands and replies, for which the last iteration of the event
+        loop had no time."""
         self._waits = False
         self._resume()
 
@@ -279,7 +281,8 @@ class RedisConnection(asyncio.Protocol):
             self._fail(error)
 
     def _update_transport(self, session: RedisSession) -> None:
-        """Write, pause, resume or close, as the session's state demands."""
+        """Write the session's replies to the socket. Then pause reading, resume it or close the
+        socket, as the session's state demands."""
         transport = self._transport
         if transport is None:
             return
@@ -300,7 +303,7 @@ class RedisConnection(asyncio.Protocol):
             self._toggle_reading(transport)
 
     def _toggle_reading(self, transport: asyncio.Transport) -> None:
-        """Toggle between paused and reading."""
+        """Pause reading from the client's socket, or resume reading if it is paused."""
         if transport.is_closing():
             return
         self._is_paused = not self._is_paused
@@ -592,7 +595,8 @@ class RedisServer:
         return connection
 
     def denies(self, peer: Any, local: Any) -> bool:
-        """Return whether protected mode refuses a client with the address `peer`."""
+        """Return whether a client at the address `peer` is refused by protected mode, which admits
+        only clients on this machine while no password is set."""
         if self.state.has_password:
             return False
         return not is_local_connection(peer, local) and self.settings.is_protected()
@@ -616,7 +620,8 @@ class RedisServer:
         self.loop.call_soon(call)
 
     def wait_for_turn(self, connection: RedisConnection, session: RedisSession) -> None:
-        """Queue a client that has work left for the next turn."""
+        """Queue a client that has work left, to continue in the next iteration of the event
+        loop."""
         if not session.is_authenticated:
             self._unauthenticated.append(connection)
         elif session.buffered_bytes <= CLIENT_SHORT_BYTES:
@@ -628,9 +633,10 @@ class RedisServer:
             self.loop.call_soon(self._resume_queued)
 
     def _resume_queued(self) -> None:
-        """Resume each queued client once while the turn has time, short inputs first.
+        """Continue each client that has work left once, while this iteration of the event loop has
+        time. Clients with little input come first, and unauthenticated ones last.
 
-        At least one client of each queue is resumed.
+        At least one client of each of these three queues is continued.
         """
         begin = self.state.turn.begin
         for waiting in (self._short, self._long, self._unauthenticated):
@@ -716,7 +722,8 @@ class RedisServer:
             self._memory.check_all()
 
     def _check(self, rest: deque[RedisConnection]) -> None:
-        """Close connections that have timed out, checking some in each turn."""
+        """Close those connections in `rest` that have timed out. Each iteration of the event loop
+        checks only some of them."""
         now_s = self.loop.time()
         for connection in pop_for_turn(rest):
             connection.check(now_s)

@@ -152,7 +152,7 @@ class RedisSession(ReplyQueue):
     # --- called by the transport ----------------------------------------------------------------
 
     def receive(self, data: bytes) -> None:
-        """Parse received bytes, and begin their commands while the turn has time."""
+        """Parse received bytes, and begin their commands until the client's time slice is over."""
         if self.closing:
             return
         parser = self._parser
@@ -169,14 +169,15 @@ class RedisSession(ReplyQueue):
         self._update_is_full()
 
     def hold(self, data: bytes) -> None:
-        """Buffer received bytes without parsing them, for the next turn."""
+        """Buffer received bytes without parsing them, for a later iteration of the event loop."""
         if not self.closing:
             self.last_s = self.state.clock_s()
             self._parser.hold(data)
             self._update_is_full()
 
     def _count_taken(self, taken: int) -> None:
-        """Count `taken` bytes that were parsed into commands."""
+        """Count `taken` bytes of parsed input as this client's memory, while the commands in them
+        wait to begin or are in flight."""
         if self._backlog:
             self._backlog_bytes += taken
         elif self._pending:
@@ -188,14 +189,14 @@ class RedisSession(ReplyQueue):
         self._unanswered_bytes += taken
 
     def _begin_all(self, commands: list[list[bytes]]) -> None:
-        """Begin the commands of one step, and put those that must wait into the backlog."""
+        """Begin newly parsed commands, and queue those that cannot begin yet."""
         self.taken_count += len(commands)
         self._large = self._parser.large
         if commands and (left := self._run(commands)):
             self._backlog += left
 
     def _begin_buffered(self) -> None:
-        """Parse and begin buffered commands while the turn has time.
+        """Parse and begin buffered commands until the client's time slice is over.
 
         A protocol error is answered after all earlier commands.
         """
@@ -223,7 +224,8 @@ class RedisSession(ReplyQueue):
         )
 
     def drain(self, begins: bool = True) -> None:
-        """Handle a call of `wake`: encode the ready replies in order.
+        """Encode the replies that have become ready, in order. The server calls this after the
+        session has asked for it through its `wake` callback.
 
         O(replies). If `begins` is True, also begin the commands that waited for them.
         """
@@ -242,7 +244,8 @@ class RedisSession(ReplyQueue):
         self._update_is_full()
 
     def _begin_waiting(self) -> None:
-        """Begin the commands of the backlog, and then unparsed ones, while the turn has time."""
+        """Begin the queued commands, and then unparsed ones, until the client's time slice is
+        over."""
         backlog = self._backlog
         is_over = False
         while backlog and self._has_room and not is_over:
@@ -285,7 +288,7 @@ class RedisSession(ReplyQueue):
 
     @property
     def can_resume(self) -> bool:
-        """Return whether replies or commands are waiting only for the next turn."""
+        """Return whether replies or commands are waiting only for more time on the event loop."""
         if self.blocked_output:
             return False
         if self._pending and self._pending[0].reply is not PENDING:
@@ -316,7 +319,8 @@ class RedisSession(ReplyQueue):
 
     @property
     def working_bytes(self) -> int:
-        """Return the bytes that answering commands will free, without the client's help."""
+        """Return the memory of this client's commands that is freed once they are answered, even if
+        the client neither sends nor reads anything more."""
         size = self._unanswered_bytes + self._backlog_bytes
         return size + self._parser.buffered_bytes if self._parser.more else size
 
@@ -483,7 +487,8 @@ class RedisSession(ReplyQueue):
     # --- all other commands ---------------------------------------------------------------------
 
     def _begin_slow_path(self, args: list[bytes], waiter: ReplySlot) -> Reply:
-        """Begin a command of a connection that is not plain, or with a name of mixed case."""
+        """Begin a command that the fast path cannot take: its name is unknown or of mixed case, or
+        the connection is unauthenticated, in a transaction, or has replies off."""
         table = self._table
         entry = table.get(args[0])
         if entry is None:
@@ -579,7 +584,7 @@ class RedisSession(ReplyQueue):
         old_count: int = 0,
     ) -> Reply:
         """Execute a data command on a given shard, and return the reply or PENDING. If the shard
-        was chosen in an earlier turn, `old_count` is the number of shards at that time.
+        was chosen in an earlier event-loop turn, `old_count` is the number of shards at that time.
 
         Raises:
             CommandError: an argument is too long.
@@ -592,7 +597,8 @@ class RedisSession(ReplyQueue):
         return self._execute(self.origin, command, args, shard, waiter)
 
     def run_alone(self, job: Job) -> Reply:
-        """Schedule a job that answers a command, and run no other command of this client meanwhile.
+        """Schedule a generator that answers a command in short steps, and run no other command of
+        this client meanwhile.
 
         While earlier commands are in flight, return BLOCKED and schedule nothing. Otherwise return
         PENDING; only the job's own reply lets more commands begin.
@@ -611,7 +617,8 @@ class RedisSession(ReplyQueue):
         self.wake(self)
 
     def _update_is_full(self) -> None:
-        """Recompute `is_full`, and begin closing if the input has ended and all of it has begun."""
+        """Recompute `is_full`, which pauses reading from the client. Begin to close the session if
+        the client's input has ended and all its commands have begun."""
         has_more = bool(self._backlog) or self._parser.more
         if self._ending and not has_more:
             self.closing = True

@@ -39,7 +39,8 @@ class TurnBudget:
         clock_s: the time in seconds.
 
     Attributes:
-        untimed_bytes: the receiver subtracts all received bytes. Below 0, slices must begin.
+        untimed_bytes: how many more bytes clients may send in this turn before their time is
+            measured. The receiver subtracts all received bytes, and calls `begin` below 0.
     """
 
     __slots__ = (
@@ -64,14 +65,16 @@ class TurnBudget:
         self._next()
 
     def _next(self) -> None:
-        """Reset the budget at the start of a new turn."""
+        """Reset the time and the bytes that Redis clients may use, at the start of a new iteration
+        of the event loop."""
         self._is_timed = False
         self.untimed_bytes = CLIENTS_UNTIMED_BYTES
 
     def begin(
         self, is_unauthenticated: bool = False, *, is_late: bool = False, is_due: bool = False
     ) -> bool:
-        """Begin a client's slice of time, or return False if it must wait for the next turn.
+        """Begin a Redis client's time slice, or return False if the client must wait for the next
+        turn (iteration) of the event loop.
 
         Args:
             is_late: the client continues from the last turn, and must leave time for new input.
@@ -98,7 +101,8 @@ class TurnBudget:
         return may
 
     def is_over(self) -> bool:
-        """Return whether the current client has used its slice, and must wait for the next turn."""
+        """Return whether the current Redis client has used its time slice, and must wait for the
+        next iteration of the event loop."""
         if not self._is_timed:
             return not self.begin()
         return self._clock_s() >= self._slice_ends_s

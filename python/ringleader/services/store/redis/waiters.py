@@ -1,4 +1,5 @@
-"""The items in a session's queue of replies: slots for replies, and partly sent long replies."""
+"""The items in a Redis connection's queue of replies: placeholders (slots) for replies that are not
+ready, and partly sent long replies."""
 
 from __future__ import annotations
 
@@ -84,7 +85,7 @@ class ReplySlot:
 
 @final
 class MutedSlot:
-    """Wraps the slot of a command whose reply the client has turned off with CLIENT REPLY."""
+    """Receives and drops the reply to a command that the client has muted with CLIENT REPLY."""
 
     __slots__ = ("_waiter",)
 
@@ -109,8 +110,8 @@ class LongReply:
         self._seconds = self._slept_s = 0.0
 
     def write_to(self, out: list[bytes]) -> ReplySlot | None:
-        """Append encoded pieces to `out` until the client's slice of the turn is over. Return a
-        slot for the rest of the reply, or None if it is complete.
+        """Append encoded pieces of the reply to `out` until the client's time slice is over. Return
+        a placeholder that queues the rest of the reply, or None if it is complete.
 
         Raises:
             CommandError: the reply broke off.

@@ -56,7 +56,8 @@ def _nodes_of(topology: Topology, shard: ShardView, dc: str) -> list[NodeView]:
 
 
 def _advertised(topology: Topology) -> Topology:
-    """Return the topology with the second port in place of `port`, except for the first master."""
+    """Return the topology as Redis Cluster clients see it. The first live shard leader keeps its
+    main port, and all other nodes are named by their second port, which lists no keys."""
     alive = {node.name for node in topology.nodes if node.alive}  # clients skip failed masters
     first = next((it.leader for it in topology.shards if it.leader in alive), None)
     nodes = (
@@ -117,7 +118,7 @@ def shards(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Rep
 
 
 def _led(topology: Topology, name: str) -> list[ShardView]:
-    """Return the shards that this node leads."""
+    """Return the shards that the node `name` leads."""
     return [shard for shard in topology.shards if shard.leader == name]
 
 
@@ -298,7 +299,8 @@ def level(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
 
 
 def backup(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run CLUSTER BACKUP: begin a group's snapshot, or return its next piece or the layout.
+    """Run CLUSTER BACKUP: begin to send a consensus group's snapshot, return that snapshot's next
+    piece, or return which nodes hold each group.
 
     `ringleader backup` uses this.
     """

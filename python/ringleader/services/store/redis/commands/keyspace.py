@@ -81,10 +81,11 @@ def _long_reply(session: RedisSession, command: DataCommand, args: list[bytes]) 
 def _in_waves(
     session: RedisSession, command: DataCommand, parts: dict[int, list[bytes]], shard_count: int
 ) -> Steps[list[Reply]]:
-    """Send a command's parts to their shards in waves, and return their replies.
+    """Send the parts of a multi-key command to their shards, a few at a time, and return their
+    replies.
 
-    No wave follows one with an error. A part is atomic, so it is applied in one step, and parts
-    that are sent together would also be applied in one turn.
+    Nothing more is sent after an error. A part is atomic, so it is applied without a pause, and
+    parts that are sent together would also be applied in one iteration of the event loop.
     """
     replies: list[Reply] = []
     wave: list[DeferredReply] = []
@@ -141,7 +142,8 @@ def _all(session: RedisSession) -> range:
 
 
 def _listed(session: RedisSession) -> range:
-    """Return the shards whose keys this connection lists, which is none on the second port.
+    """Return the shards that KEYS, SCAN and DBSIZE cover for this connection: all of them, or none
+    on the second port, which is for Redis Cluster clients.
 
     `commands.cluster` explains why.
     """
@@ -149,12 +151,14 @@ def _listed(session: RedisSession) -> range:
 
 
 def all_keys(session: RedisSession, args: list[bytes]) -> FanOut:
-    """Plan KEYS: ask each listed shard for its matching keys, and join the lists."""
+    """Plan KEYS: ask each shard that this connection covers for its matching keys, and join the
+    lists."""
     return FanOut(DATA[b"KEYS"], args, _listed(session), merge_of(b"KEYS", args))
 
 
 def dbsize(session: RedisSession, args: list[bytes]) -> FanOut:
-    """Plan DBSIZE: ask each listed shard for its number of keys, and add them up."""
+    """Plan DBSIZE: ask each shard that this connection covers for its number of keys, and add them
+    up."""
     return FanOut(DATA[b"DBSIZE"], args, _listed(session), merge_of(b"DBSIZE", args))
 
 
@@ -203,7 +207,7 @@ def _planned(
     """Build a command that asks `plan` which shards to visit, and then runs it on them."""
 
     def run(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-        """Plan the command, and run it on the planned shards."""
+        """Ask `plan` which shards the command must visit, and run it on them."""
         return plan(session, args).run(session, waiter)
 
     return LocalCommand(name, arity, run, f"{flags} alone", plan=plan)

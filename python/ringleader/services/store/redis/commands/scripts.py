@@ -73,7 +73,8 @@ def _is_counter(script: bytes) -> bool:
 
 
 def _counted(reply: Reply) -> Reply:
-    """Recode a counter's errors, so that django-redis falls back only on one about the value."""
+    """Return the reply to django-redis's `incr` script. Errors that are not about the key's value
+    are reworded, so that django-redis does not fall back to another way of counting."""
     if isinstance(reply, ReplyError) and not reply.text.startswith(("ERR ", "WRONGTYPE ")):
         return ReplyError(f"{_NO_COUNTER}failed: {reply.text}")
     return reply

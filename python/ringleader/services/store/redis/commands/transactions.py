@@ -65,7 +65,8 @@ def _one_shard(session: RedisSession, keys: Iterable[bytes], slots: Iterable[int
 
 
 def _awaited(later: DeferredReply, reply: Reply) -> Steps[Reply]:
-    """Wait in a job until `later` has the reply if `reply` is PENDING, and return the reply."""
+    """Return `reply`, or if that is PENDING, yield to the scheduler until `later` has the real
+    reply, and return that."""
     yield later if reply is PENDING else None
     return later.reply if reply is PENDING else reply
 
@@ -163,11 +164,14 @@ class Transaction:
         return mapped.answer(session.execute(_EXEC, args, shard, mapped))
 
     def _answered(self, waiter: ReplyWaiter, reply: Reply) -> Reply:
-        """Merge the shard's replies with those of the local commands."""
+        """Merge the shard's reply to EXEC with the replies to the transaction's commands that this
+        node answers itself. If the shard did not run the transaction, return its reply
+        unchanged."""
         return self._merge(reply, waiter) if reply.__class__ is list else reply
 
     def _merge(self, replies: list[Reply], waiter: ReplyWaiter) -> Reply:
-        """Run the local commands, and put their replies among those of the shard, in order."""
+        """Run the transaction's commands that this node answers itself, and put their replies among
+        the shard's `replies`, in order."""
         if len(replies) == len(self._order):
             return replies
         left = iter(replies)
@@ -197,7 +201,8 @@ class Transaction:
         waiter.resolve(reply)
 
     def _steps(self, shard: int, shard_count: int, watched: dict[bytes, int]) -> Steps[Reply]:
-        """Run the transaction in steps, when local commands are many or may wait for shards."""
+        """Run the transaction in short steps, and return its reply. This is for transactions with
+        many commands that touch no data, or with commands that visit all shards, such as KEYS."""
         session = self._session
         if shard_count == 1:
             shard = 0
@@ -239,7 +244,8 @@ class Transaction:
     def _plan(
         self, local: LocalCommand[RedisSession], args: list[bytes]
     ) -> FanOut | ReplyError | None:
-        """Return what a queued local command asks of the shards, its error, or None."""
+        """Return the requests to shards that a queued command such as KEYS needs, or its error.
+        Return None if it needs no shard."""
         try:
             return local.plan(self._session, args) if local.plan else None
         except CommandError as error:
@@ -317,7 +323,8 @@ def watch(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
 
 
 def _watching(session: RedisSession, keys: list[bytes], reply: Reply) -> Reply:
-    """Record the version `reply` for the keys. Keys already watched keep their older one."""
+    """Record the version that a shard has returned for a WATCH of these keys, and return the
+    client's reply. Keys that were watched already keep their older version."""
     session.watches_in_flight -= 1
     if reply.__class__ is not int:
         return reply
