@@ -45,7 +45,7 @@ class ReplyHold:
 
 class Caches:
     """Tracks on one node which clients have acknowledged cache invalidations, and releases the
-    replies that wait for them (rules C2 and C3)."""
+    replies to writes that wait for them (rules C2 and C3 of this module)."""
 
     def __init__(
         self, settings: CellSettings, machine: CellStateMachine, group: ConsensusGroup
@@ -87,15 +87,15 @@ class Caches:
         return found
 
     def hold(self, sessions: Iterable[int]) -> ReplyHold:
-        """Return the hold for the reply to the write that was just applied. It lasts until these
-        sessions have invalidated their caches, or at most for their longest `cache_ms`."""
+        """Return the condition on which the reply to the write that was just applied must wait:
+        these sessions have invalidated their caches, or their longest `cache_ms` has passed."""
         machine, ids = self.machine, list(sessions)
         wait_s = max(machine.sessions[id].cache_ms for id in ids) / 1000
         return ReplyHold(machine.tree.zxid, ids, self.group.now_s() + wait_s)
 
     def is_over(self, hold: ReplyHold) -> bool:
-        """Return whether a held reply may be sent: each of its sessions has acknowledged the
-        invalidation or has ended, or the time is up."""
+        """Return whether the delayed reply to a write may be sent: each session in `hold` has
+        acknowledged the cache invalidation or has ended, or the time is up."""
         left, alive = hold.sessions, self.machine.sessions
         while left and (left[-1] not in alive or self._acked.get(left[-1], 0) >= hold.zxid):
             left.pop()
@@ -103,7 +103,7 @@ class Caches:
 
     def confirm(self, session: int, zxid: int) -> None:
         """Record that a client of this node has dropped from its cache all that changed up to this
-        zxid. The next `turn` tells all replicas."""
+        zxid. All replicas are told in the next iteration of the event loop."""
         self._unsent_acks[session] = max(
             self._unsent_acks.get(session, 0), min(zxid, self.machine.tree.zxid)
         )
@@ -114,7 +114,8 @@ class Caches:
             self._acked[session] = max(zxid, self._acked.get(session, 0))
 
     def turn(self) -> None:
-        """Send new acknowledgements to all replicas, and release the replies whose hold is over."""
+        """Tell all replicas which cache invalidations this node's clients have acknowledged, and
+        release the replies to writes that need wait no longer."""
         if self._unsent_acks:
             message, self._unsent_acks = InvalidationAck(self._unsent_acks), {}
             for node in self.settings.replicas:
@@ -125,7 +126,7 @@ class Caches:
                 release()
 
     def poll(self) -> None:
-        """Forget the acknowledgements of sessions that have ended."""
+        """Forget which cache invalidations were acknowledged by sessions that have ended."""
         for session in self._acked.keys() - self.machine.sessions.keys():
             if self._acked[session] <= self.machine.tree.zxid:
                 del self._acked[session]

@@ -102,7 +102,7 @@ class Cell(CellObserver):
             self.caches.on_ack(message)
 
     def reconfigure(self, replicas: tuple[str, ...], config: bytes, epoch: int) -> None:
-        """Record the nodes on which the cell runs now, and publish `config` to clients at
+        """Record the nodes on which the lock service runs now, and publish `config` to clients at
         /zookeeper/config, with the cluster map's `epoch` as its version."""
         shared = self.shared
         shared.settings = self.caches.settings = replace(shared.settings, replicas=replicas)
@@ -144,8 +144,8 @@ class Cell(CellObserver):
         self.watches.sweep()
 
     def _serve(self, until_s: float) -> None:
-        """Serve the busy connections until `until_s`. Those that are left over come first next
-        time."""
+        """Process the requests of the connections that have some, until the time `until_s`.
+        Connections that are left over come first next time."""
         busy = self.shared.busy
         for connection in list(busy):
             del busy[connection]
@@ -154,7 +154,8 @@ class Cell(CellObserver):
                 break
 
     def flush(self) -> None:
-        """Write pending output to the clients, and ask for another turn if work is left."""
+        """Write pending output to the clients, and ask for another event-loop turn if work is
+        left."""
         shared = self.shared
         if shared.dirty:
             for connection in list(islice(shared.dirty, CELL_PIECE_ITEMS)):
@@ -165,7 +166,7 @@ class Cell(CellObserver):
 
     def _poll(self, now_s: float) -> None:
         """Do the periodic work: close connections whose time is up, answer overdue pings, send a
-        session heartbeat and, on the leader, propose expiries."""
+        session heartbeat and, on the leader, propose to end sessions that have timed out."""
         shared, is_cut_off = self.shared, self.forwarder.is_cut_off
         misplaced = CONNECTING if is_cut_off else READ_ONLY
         due = [s for s in shared.connections if now_s > s.pings.until_s or s.state == misplaced]
@@ -189,8 +190,8 @@ class Cell(CellObserver):
         self.caches.poll()
 
     def _free_sessions(self, now_s: float) -> None:
-        """If few sessions are left, close the connections whose new session has not authenticated
-        in time, oldest first. That ends their sessions."""
+        """If the limit of sessions is nearly reached, close the connections whose new session has
+        not authenticated in time, oldest first. That ends their sessions."""
         machine = self.machine
         if len(machine.sessions) >= machine.writes.bounds.sessions_max * CELL_SESSIONS_SHARE:
             late = [each for each in self.shared.unauthenticated if each.login_s <= now_s]
@@ -200,7 +201,8 @@ class Cell(CellObserver):
     # --- what the machine reports ---------------------------------------------------------------
 
     def on_connect(self, token: bytes, session: CellSession | None) -> None:
-        """Pass the outcome of an `Open` or `Attach` to its connection, if that is on this node."""
+        """Pass the outcome of creating or resuming a session to the connection that asked for it,
+        if that is on this node. `token` identifies the connection."""
         if connection := self.shared.connecting.get(token):
             connection.on_connect(session)
 

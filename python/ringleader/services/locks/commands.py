@@ -147,7 +147,7 @@ class Open(ArrayStruct, tag=1):
 
 class Attach(ArrayStruct, tag=2):
     """The command that moves a session to a new connection, which `token` identifies. It is ignored
-    unless `replaces` is the session's current attachment."""
+    unless `replaces` is the id (attachment) of the session's current connection."""
 
     token: bytes
     node: str
@@ -167,8 +167,8 @@ class Write(ArrayStruct, tag=3):
 
 
 class Lead(ArrayStruct, tag=4):
-    """The first command of a new leader. It sets the bounds, and from then on the `Expire` commands
-    of earlier leaders are ignored."""
+    """The first command of a new leader. It sets the limits that all replicas apply, and from then
+    on the commands by which earlier leaders expire sessions are ignored."""
 
     term: int
     bounds: Bounds
@@ -241,8 +241,8 @@ class SessionHeartbeat(ArrayStruct, tag=2):
 
 
 class HeartbeatAck(ArrayStruct, tag=3):
-    """The leader's confirmation of a `SessionHeartbeat`: all its sessions are renewed, except the
-    attachments in `refused`. The leader had applied all writes up to `zxid`."""
+    """The leader's confirmation of a `SessionHeartbeat`: all its sessions are renewed, except those
+    of the connections in `refused`. The leader had applied all writes up to `zxid`."""
 
     round: Natural
     zxid: Natural

@@ -161,14 +161,14 @@ class ClientConnection:
             self.wake()
 
     def wake(self) -> None:
-        """Schedule a call of this connection's `turn`."""
+        """Schedule the processing of this connection's requests on the event loop."""
         if not self.shared.busy:
             self.shared.group.wake()
         self.shared.busy[self] = None
 
     def turn(self, until_s: float) -> None:
         """Parse and start some of the client's requests. Once the time `until_s` has passed, leave
-        the rest for a later turn."""
+        the rest for a later iteration of the event loop."""
         try:
             if self.state == NEW:
                 self._read_connect_request()
@@ -255,10 +255,11 @@ class ClientConnection:
             shared.forwarder.forward(self, self._connect_command)
 
     def on_connect(self, session: CellSession | None) -> None:
-        """Answer the connect request, now that its `Open` or `Attach` was applied.
+        """Answer the client's connect request, now that the command that creates its session
+        (`Open`) or resumes it (`Attach`) was applied.
 
         `session` is None if the session does not exist or could not be created. An `Attach` that
-        named an outdated attachment is sent again.
+        named an outdated connection of the session is sent again.
         """
         shared, command = self.shared, self._connect_command
         assert command is not None
@@ -330,13 +331,13 @@ class ClientConnection:
 
     def _may_move(self, session: CellSession) -> bool:
         """Return whether a session may move to another connection. A session that has never
-        authenticated may not, or it would escape `_close_unused_session`."""
+        authenticated may not, or it would escape being ended when its first connection closes."""
         is_unused = session.id == SESSION_BASE + session.attachment and not session.written
         return not (is_unused and self.shared.settings.password)
 
     def _record_login(self) -> bool:
         """Record in the log, by an empty write, that a new session has given the password, so that
-        `_may_move` knows it on all nodes. Return whether such a write was sent."""
+        its client may resume it on any node. Return whether such a write was sent."""
         is_new = (
             self.state == ATTACHED
             and isinstance(self._connect_command, c.Open)
@@ -364,8 +365,9 @@ class ClientConnection:
     # --- pings ----------------------------------------------------------------------------------
 
     def _on_activity(self, now_s: float) -> None:
-        """Include the session in the next heartbeat, because its client has sent something. Send
-        the heartbeat at once if time is short, or if a request waits behind a ping."""
+        """Report the session as alive in the next heartbeat to the leader, because its client has
+        sent something. Send that heartbeat at once if the connection would soon time out, or if a
+        request waits behind a ping."""
         pings = self.pings
         if self.state != ATTACHED:
             self.on_confirmed(now_s, pings.received)
@@ -377,8 +379,8 @@ class ClientConnection:
             self.shared.forwarder.expedite(self)
 
     def on_confirmed(self, sent_s: float, pings: int) -> None:
-        """Extend the connection's deadline and answer its first `pings` pings, because the leader
-        has confirmed the heartbeat that was sent at `sent_s`."""
+        """Postpone the connection's timeout and answer its first `pings` pings, because the leader
+        has confirmed the session heartbeat that was sent at `sent_s`."""
         self.pings.confirm(sent_s, pings)
         if self.shared.forwarder.has_unconfirmed(self):
             self.pings.expect(self.shared.group.now_s())
@@ -388,8 +390,8 @@ class ClientConnection:
             self.wake()
 
     def answer_pings(self, *, overtakes: bool = False) -> None:
-        """Answer the confirmed pings that arrived before all unanswered requests. With `overtakes`,
-        answer all confirmed pings."""
+        """Answer the client's pings for which the leader has confirmed the session. Unless
+        `overtakes` is set, answer only those that arrived before all unanswered requests."""
         shared, pings, ahead = self.shared, self.pings, self._started or self._waiting
         if count := pings.take(ahead[0].pings if ahead and not overtakes else pings.confirmed):
             self.send(jute.reply(Xid.PING, shared.machine.tree.zxid) * count, overtakes=True)
@@ -478,7 +480,8 @@ class ClientConnection:
         return Code.OK
 
     def _on_synced(self, round: int) -> None:
-        """Resume the requests that waited for this heartbeat round to complete."""
+        """Resume the requests, such as `sync`, that waited for this replica to catch up with the
+        leader. It has done so as of the session heartbeat with the number `round`."""
         self._synced = max(self._synced, round)
         self.wake()
 
@@ -498,7 +501,8 @@ class ClientConnection:
                 self.close("bad or oversized frame")
 
     def _answer_reads(self) -> None:
-        """Answer the started requests up to the next write."""
+        """Answer the client's oldest started requests from the local replica, up to the first
+        write."""
         while self._started:
             request = self._started[0]
             op, frame, code, body = request.op, request.frame, request.code, b""

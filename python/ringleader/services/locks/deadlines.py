@@ -71,8 +71,9 @@ class Deadlines:
     # --- the clock ------------------------------------------------------------------------------
 
     def advance(self, now_s: float) -> None:
-        """Advance the uptime clock, just before the leader confirms a heartbeat. The leader's own
-        heartbeat comes every `CELL_HEARTBEAT_S`, so a stall counts only for that long."""
+        """Advance the uptime, the clock for session timeouts that stands still during outages. Call
+        this just before the leader confirms a session heartbeat. The leader's own heartbeat comes
+        every `CELL_HEARTBEAT_S`, so a stall counts only for that long."""
         passed_s, self._confirmed_s = now_s - self._confirmed_s, now_s
         if self.pending and self.pending.number <= self.machine.recorded.number:
             self.pending = None
@@ -81,7 +82,9 @@ class Deadlines:
         self.uptime_s += CELL_HEARTBEAT_S if passed_s > self._stall_s else passed_s
 
     def latest_s(self, now_s: float) -> float:
-        """Return an upper bound of the current uptime, which is exact only at a confirmation."""
+        """Return an upper bound of the uptime, the clock for session timeouts that stands still
+        during outages. Its exact value is known only when the leader confirms a session
+        heartbeat."""
         return self.uptime_s + min(now_s - self._confirmed_s, self._stall_s)
 
     # --- sessions -------------------------------------------------------------------------------
@@ -101,8 +104,8 @@ class Deadlines:
         return not (is_recorded or (self.pending and attachment in self.pending.added))
 
     def disconnect(self, attachments: Iterable[int]) -> None:
-        """Mark sessions as overdue, because they have lost their connections. Call `advance`
-        first."""
+        """Mark sessions that have lost their connections as overdue, so that their deadlines are
+        recorded in the log for later leaders. Call `advance` first."""
         for session in filter(None, map(self.machine.attached.get, attachments)):
             if session.attachment not in self._until_s:
                 self._start(session, self.uptime_s)
@@ -130,7 +133,7 @@ class Deadlines:
             self.expired.update([each for each, end_s in until_s.items() if end_s < uptime_s])
 
     def _start(self, session: CellSession, from_s: float) -> None:
-        """Start a session's timeout at the uptime `from_s`."""
+        """Start a session's timeout at `from_s`, on the clock that stands still during outages."""
         timeout_s = session.timeout_ms / 1000
         self._until_s[session.attachment] = from_s + timeout_s
         self._overdue_s[session.attachment] = from_s + timeout_s * _OVERDUE
@@ -138,8 +141,8 @@ class Deadlines:
     # --- checkpoints ----------------------------------------------------------------------------
 
     def checkpoint(self, now_s: float, delays_s: Mapping[int, float]) -> c.Checkpoint | None:
-        """Return the `Checkpoint` command to propose now, or None if there is nothing to record.
-        The same command is returned until it has been applied.
+        """Return the command that records session deadlines in the log for later leaders, or None
+        if there is nothing to record. The same command is returned until it has been applied.
 
         Args:
             delays_s: when the lock-delay of each placeholder ends, by czxid, on the clock of
@@ -166,5 +169,5 @@ class Deadlines:
 
 
 def _some(keys: Iterable[int]) -> list[int]:
-    """Return as many of these keys as fit into one checkpoint, sorted."""
+    """Return, sorted, as many of these keys of deadlines as one `Checkpoint` command may hold."""
     return sorted(islice(keys, CELL_CHECKPOINT_ITEMS))

@@ -40,8 +40,8 @@ class ForwardingClient(Protocol):
 
 
 class _Round(NamedTuple):
-    """A heartbeat that is not complete yet: when it was sent, and each client's pings until
-    then."""
+    """One numbered session heartbeat to the leader that is still open: when it was sent, and how
+    many pings each client had sent by then."""
 
     sent_s: float
     pings: dict[ForwardingClient, int]
@@ -93,7 +93,8 @@ class Forwarder:
 
     @property
     def is_cut_off(self) -> bool:
-        """True if no leader has confirmed a heartbeat for much longer than an election takes."""
+        """True if no leader has confirmed a session heartbeat for much longer than an election
+        takes."""
         return self.group.now_s() - self._completed_s > max(1, _CUT_OFF * self.settings.election_s)
 
     # --- for connections ------------------------------------------------------------------------
@@ -119,22 +120,26 @@ class Forwarder:
             del self._pending[client]
 
     def touch(self, client: ForwardingClient) -> None:
-        """Include a client's session in the heartbeats until the leader confirms it as alive."""
+        """Name a client's session in this node's heartbeats until the leader confirms it as
+        alive."""
         self._touched[client] = self.next_round
 
     def expedite(self, client: ForwardingClient) -> None:
-        """Send the heartbeat for a client's session in this turn instead of at the regular time."""
+        """Report a client's session to the leader as alive in this iteration of the event loop,
+        instead of with the next regular heartbeat."""
         if client in self._touched:
             self._urgent[client] = None
             self._wants_round = True
 
     def has_unconfirmed(self, client: ForwardingClient) -> bool:
-        """Return whether a client has sent something since its last confirmed heartbeat."""
+        """Return whether a client has sent something since the leader last confirmed its
+        session."""
         return client in self._touched
 
     def sync(self, client: ForwardingClient, number: int, done: Callable[[int], None]) -> None:
-        """Call `done` with the number of a heartbeat round, once a round of at least `number` is
-        complete. The replica then has all that the leader had in that round."""
+        """Call `done` once the leader has confirmed a session heartbeat numbered `number` or
+        higher, and this replica has applied all that the leader had then. `done` gets the
+        heartbeat's number."""
         self._syncs[client] = number, done
         self._wants_round = True
 
@@ -146,7 +151,8 @@ class Forwarder:
         self._syncs.pop(client, None)
 
     def disconnect(self, client: ForwardingClient) -> None:
-        """Forget a client whose connection has closed, and report that in the next heartbeat."""
+        """Forget a client whose connection has closed, and tell the leader in the next session
+        heartbeat."""
         self.forget(client)
         if client.attachment in self.machine.attached:
             self._closed.append(client.attachment)
@@ -154,12 +160,14 @@ class Forwarder:
     # --- for the cell ---------------------------------------------------------------------------
 
     def resend_all(self) -> None:
-        """Queue all unapplied commands and a heartbeat again, because there is a new leader."""
+        """Queue all unapplied commands and a session heartbeat again, because there is a new
+        leader."""
         self._outbox = [each for pending in self._pending.values() for each in pending.commands]
         self._wants_round = True
 
     def send(self) -> None:
-        """Send the queued commands to the leader, and a heartbeat if a client needs one at once."""
+        """Send the queued commands to the leader, and a session heartbeat if a client needs one at
+        once."""
         if self._outbox:
             commands, self._outbox = self._outbox, []
             self._send_to_leader(c.Forward(commands))
@@ -167,8 +175,8 @@ class Forwarder:
             self._begin_round(self._urgent)
 
     def poll(self, *, has_clients: bool) -> None:
-        """Send the regular heartbeat, queue commands again that may have been lost, and close
-        clients whose commands are stuck. Call this every `CELL_HEARTBEAT_S`."""
+        """Send the regular session heartbeat to the leader, queue commands again that may have been
+        lost, and close clients whose commands are stuck. Call this every `CELL_HEARTBEAT_S`."""
         now_s, election_s = self.group.now_s(), self.settings.election_s
         self._has_clients = has_clients
         for client, pending in list(self._pending.items()):
@@ -201,11 +209,13 @@ class Forwarder:
             self.group.send(leader, message)
 
     def on_confirmed(self, answer: c.HeartbeatAck) -> None:
-        """Keep the leader's confirmation of a heartbeat until `complete_rounds` can act on it."""
+        """Keep the leader's confirmation of this node's session heartbeat, until this replica has
+        applied all that the leader had when it confirmed."""
         self._confirmed.append(answer)
 
     def complete_rounds(self) -> None:
-        """Complete the confirmed heartbeat rounds whose zxid this replica has reached."""
+        """Notify the clients that wait for a session heartbeat, if the leader has confirmed it and
+        this replica has applied all that the leader had then."""
         if not self._confirmed:
             return
         answers, self._confirmed = self._confirmed, []
@@ -218,7 +228,8 @@ class Forwarder:
                 self._complete(answer, self._rounds.pop(answer.round))
 
     def _complete(self, answer: c.HeartbeatAck, sent: _Round) -> None:
-        """Notify the clients whose pings or `sync` waited for this heartbeat round."""
+        """Notify the clients whose pings or `sync` waited for this confirmation of a session
+        heartbeat by the leader."""
         self._completed_s = self.group.now_s()
         refused = set(answer.refused)
         for client, pings in sent.pings.items():

@@ -64,8 +64,8 @@ class ConsensusGroup(Protocol):
         ...
 
     def admit(self) -> None:
-        """Queue for the log the throttled commands for which there is room now. The cell calls this
-        in each turn."""
+        """Queue for the log the throttled commands for which there is room now. The lock service
+        calls this in each iteration of the event loop."""
         ...
 
     def when_current(self, call: Callable[[], None]) -> None:
@@ -78,7 +78,8 @@ class ConsensusGroup(Protocol):
         ...
 
     def wake(self) -> None:
-        """Ask the node to call `Cell.turn` and `Cell.flush` soon."""
+        """Ask the node to let the lock service process requests and write replies soon, by calling
+        `Cell.turn` and `Cell.flush`."""
         ...
 
     def now_s(self) -> float:

@@ -26,8 +26,9 @@ _MARKER = slice(-19, -10)
 def holders(
     tree: DataTree, lock: bytes, names: Iterable[bytes] | None = None
 ) -> list[tuple[Claim, Znode]]:
-    """Return the claims that hold a lock, each with its znode. With `names`, consider only these
-    children of the lock. A lock-delay placeholder excludes other claims, but never holds."""
+    """Return the claims (queued child znodes) that hold a lock, each with its znode. With `names`,
+    consider only these children of the lock. A lock-delay placeholder excludes other claims, but
+    never holds."""
     queue = claims.among(tree.children.get(lock, ()) if names is None else names)
     nodes = {claim: tree.nodes[paths.join(lock, claim.name)] for claim in queue}
     queue.sort(key=lambda claim: nodes[claim].czxid)  # anybody can make up a low number
@@ -36,8 +37,8 @@ def holders(
 
 
 def find_holder(tree: DataTree, path: bytes) -> Znode:
-    """Return the znode of the lock holder that a sequencer path below `claims.HELD` names. Raise
-    ZooKeeper's NoNode error if that claim does not hold its lock."""
+    """Return the znode of the lock holder that a sequencer (fencing token) names, given as a path
+    below `claims.HELD`. Raise ZooKeeper's NoNode error if it does not hold its lock."""
     if wanted := Sequencer.parse(path.removeprefix(claims.HELD)):
         for claim, node in holders(tree, wanted.lock, _deciding(tree, wanted)):
             if node.czxid == wanted.generation and claim.is_shared == wanted.is_shared:
@@ -46,8 +47,8 @@ def find_holder(tree: DataTree, path: bytes) -> Znode:
 
 
 def _deciding(tree: DataTree, wanted: Sequencer) -> list[bytes]:
-    """Return the few children of a lock that decide whether a sequencer holds: its own claim, and
-    one older claim for each marker.
+    """Return the few children of a lock's znode that decide whether a sequencer (fencing token) is
+    valid: the child that it names, and one older child for each kind of claim on the lock.
 
     To parse and sort thousands of claims for each check would stall the node.
     """
@@ -62,9 +63,11 @@ def _deciding(tree: DataTree, wanted: Sequencer) -> list[bytes]:
 
 
 def delay_locks(tree: DataTree, session: int) -> None:
-    """Add a placeholder wherever an expiring session holds a lock that has a lock-delay.
+    """Keep the locks of an expiring session taken for their lock-delay, if they have one, by adding
+    a placeholder znode to each lock's queue.
 
-    The claim itself cannot stay: its client would find it again, and believe that it holds.
+    The session's own znode cannot stay: its client would find it again, and believe that it holds
+    the lock.
     """
     tries = count()
     for lock in dict.fromkeys(paths.split(path)[0] for path in tree.ephemerals.get(session, ())):

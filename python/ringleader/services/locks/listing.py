@@ -31,7 +31,7 @@ _SLICE: Final = 128
 
 
 class Contender(Struct, frozen=True):
-    """One client that holds a lock or waits for it.
+    """One client that holds a lock or waits for it, as the web console lists it.
 
     Attributes:
         state: "delays" is for the placeholder of an expired holder, until the lock-delay has
@@ -128,7 +128,8 @@ def list_locks(
 
 
 def _owned(tree: DataTree) -> Iterator[bytes]:
-    """Yield the paths of all placeholders and ephemeral znodes: those that can be claims."""
+    """Yield the paths of all znodes that can hold a lock or wait for one: lock-delay placeholders
+    and ephemeral znodes."""
     yield from list(tree.placeholders)
     for session in list(tree.ephemerals):
         yield from list(tree.ephemerals.get(session, ()))
@@ -197,7 +198,8 @@ def _left_in_doubt_s(tracker: SessionTracker, session: CellSession) -> float | N
 def _sessions_in_doubt(
     machine: CellStateMachine, tracker: SessionTracker
 ) -> Steps[tuple[list[SessionInDoubt], int]]:
-    """Return the sessions in doubt that expire first, and the number of all sessions in doubt."""
+    """Return the long-silent sessions that will expire first, and the number of all such sessions.
+    A session counts once less than a third of its timeout is left."""
     first: list[SessionInDoubt] = []
     count = 0
     # The root's ACL protects the list of sessions, as it does at `claims.SESSIONS`.

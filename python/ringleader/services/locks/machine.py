@@ -62,7 +62,8 @@ class CellSession(ArrayStruct):
 
 @dataclass
 class RecordedDeadlines:
-    """The deadlines that `Checkpoint` commands have recorded for later leaders; see `deadlines.py`.
+    """The session deadlines that leaders have recorded in the log, so that an election does not
+    restart the timeouts; see `deadlines.py`.
 
     Attributes:
         number, uptime_ms: the number of the last checkpoint, and the cell's uptime in it.
@@ -91,14 +92,16 @@ class CellObserver:
     """Is notified of each applied command before the next one runs. This base class ignores all."""
 
     def on_connect(self, token: bytes, session: CellSession | None) -> None:
-        """Handle an applied `Open` or `Attach`. It succeeded if the session has this token now."""
+        """Handle an applied command that creates or resumes a session (`Open` or `Attach`). It
+        succeeded if the session now has `token`, the id of the connection that asked."""
 
     def on_detach(self, attachment: int) -> None:
-        """Handle the end of a connection's attachment: its session has expired or moved."""
+        """Handle that the connection with the id `attachment` has lost its session, which has
+        expired or moved to another connection."""
 
     def on_write(self, attachment: int, code: int, body: bytes, changes: list[Change]) -> None:
         """Handle an applied write, with the code and body of its reply and its changes to the tree.
-        Expiries and removals by the leader have the attachment 0."""
+        `attachment` identifies the writer's connection, and is 0 for the leader's own removals."""
 
     def on_restore(self) -> None:
         """Handle the loading of a snapshot, which has skipped the commands before it."""
@@ -280,7 +283,8 @@ class CellStateMachine:
         self.observer.on_connect(command.token, session)
 
     def _attach(self, command: c.Attach) -> None:
-        """Move a session to a new connection, if its secret and its current attachment match."""
+        """Move a session to a new connection, if the command has the hash of the session's password
+        and names the session's current connection."""
         session = self._by_secret.get(command.secret)
         if session is None or session.id != command.session:
             session = None
@@ -291,7 +295,8 @@ class CellStateMachine:
         self.observer.on_connect(command.token, session)
 
     def _connect(self, session: CellSession, command: c.Open | c.Attach) -> None:
-        """Give a session a new attachment for the connection that the command names."""
+        """Bind a session to the connection that the command names, and give that connection a new
+        zxid as its id (attachment)."""
         self.tree.zxid += 1
         session.attachment, session.written = self.tree.zxid, 0
         session.token, session.node = command.token, command.node
@@ -317,7 +322,8 @@ class CellStateMachine:
         del self.attached[session.attachment]
 
     def _reap(self, command: c.Reap) -> None:
-        """Remove a container, TTL znode or placeholder, if it is the same znode and still due."""
+        """Remove a container, TTL znode or lock-delay placeholder, unless it was created anew or is
+        no longer due for removal."""
         tree, path = self.tree, command.path
         # A lock-delay is measured by the leader's steady clock: the log's time can jump ahead.
         is_due = path in tree.placeholders or tree.is_due(path, tree.now)
@@ -338,7 +344,8 @@ class CellStateMachine:
             self._report()
 
     def _checkpoint(self, command: c.Checkpoint) -> None:
-        """Record a checkpoint's deadlines, if it is the next checkpoint of the current leader."""
+        """Record the session deadlines in a `Checkpoint` command for later leaders, if it is the
+        current leader's next such command."""
         recorded = self.recorded
         if command.term == self.term and command.number == recorded.number + 1:
             recorded.number, recorded.uptime_ms = command.number, command.uptime_ms

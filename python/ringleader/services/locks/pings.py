@@ -1,4 +1,5 @@
-"""Counts a connection's pings, and closes the connection before its session can expire (S5)."""
+"""Counts a ZooKeeper connection's pings, and computes when to close it, so that its client is
+disconnected before its session can expire (rule S5 of this package)."""
 
 from __future__ import annotations
 
@@ -33,8 +34,8 @@ class Pings:
 
     @property
     def wait_s(self) -> float:
-        """The longest time that a ping waits for its confirmation, or for the replies ahead of
-        it."""
+        """The longest time that a client's ping waits for the leader to confirm the session, or for
+        the replies ahead of it."""
         return self.timeout_s * _WAIT
 
     def add(self) -> None:
@@ -43,8 +44,8 @@ class Pings:
         self.received = min(self.received + 1, self.answered + CELL_PENDING_MAX)
 
     def confirm(self, sent_s: float, count: int) -> None:
-        """Extend the deadline, because the leader has confirmed a heartbeat that was sent at
-        `sent_s` and covers the first `count` pings."""
+        """Postpone the closing of the connection, because the leader has confirmed a session
+        heartbeat that was sent at `sent_s` and covers the client's first `count` pings."""
         self.confirmed = max(self.confirmed, count)
         self.alive_s = max(self.alive_s, sent_s)
         # The node checks deadlines only once per heartbeat.
@@ -52,16 +53,17 @@ class Pings:
         self.until_s = self.alive_s + max(silent_s, self.timeout_s * _UNCONFIRMED)
 
     def expect(self, now_s: float) -> bool:
-        """Shorten the deadline, because the client has sent something that is not confirmed yet.
-        Return whether too little time is left to wait for the node's regular heartbeat."""
+        """Bring forward the time at which the connection is closed, because the client has sent
+        something and the leader has yet to confirm its session. Return whether too little time is
+        left to wait for the node's regular session heartbeat."""
         early_s = self.alive_s + self.timeout_s * _UNCONFIRMED
         if early_s < self.until_s:  # usually only the first time after a confirmation
             self.until_s = min(self.until_s, max(early_s, now_s + self.wait_s))
         return self.until_s - now_s < _URGENT_S
 
     def take(self, most: int) -> int:
-        """Mark the confirmed pings among the first `most` as answered, and return how many answers
-        are to be sent now."""
+        """Mark as answered those of the client's first `most` pings for which the leader has
+        confirmed the session, and return how many answers are to be sent now."""
         count = max(0, min(most, self.confirmed) - self.answered)
         self.answered += count
         return count

@@ -45,7 +45,8 @@ class WatchesFired(KeeperError):
 
 def needs_sync(op: int, frame: bytes) -> bool:
     """Return whether a request must wait until the replica has caught up with the leader. That is
-    so for `sync`, and for the check of a sequencer, which a stale state must never judge."""
+    so for `sync`, and for the check of a sequencer (fencing token), which must never use stale
+    state."""
     return op == Op.SYNC or claims.HELD in frame
 
 
@@ -95,8 +96,8 @@ class Reads:
         return path == claims.SESSIONS or len(self.machine.tree.children.get(path, ())) > _SLICE
 
     def _find(self, path: bytes) -> Znode:
-        """Return the znode at a path: a stored one, or a virtual one such as a sequencer, a
-        lock-delay or the list of sessions."""
+        """Return the znode at a path: a stored one, or a virtual one that shows a valid fencing
+        token, a lock's lock-delay or the list of sessions."""
         tree = self.machine.tree
         node = tree.nodes.get(path)
         if node is not None:
@@ -269,8 +270,8 @@ class Reads:
             self.watches.add(client, unchanged, _LISTS[place])
 
     def _slices(self, op: int, reader: Reader) -> Iterator[tuple[int, list[bytes]]]:
-        """Yield the paths of a `setWatches` in slices, each with the index of its list in
-        `_LISTS`."""
+        """Yield the paths of a `setWatches` request in short lists, each with the index in `_LISTS`
+        of its kind of watch."""
         for place in range(3 if op == Op.SET_WATCHES else len(_LISTS)):
             if (count := reader.int32()) > self.watches.watches_max:
                 raise KeeperError(Code.BAD_ARGUMENTS, "locks.watches_max")

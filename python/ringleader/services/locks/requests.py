@@ -104,7 +104,8 @@ def _multi(reader: Reader, identities: Identities) -> c.Multi:
 
 
 def check_acls(acls: set[bytes]) -> None:
-    """Refuse a multi whose different ACLs are together too long to check in one turn."""
+    """Refuse a multi whose different ACLs are together too long to check without stalling the event
+    loop."""
     if sum(map(len, acls)) > CELL_MULTI_ACL_BYTES_MAX:
         raise KeeperError(Code.BAD_ARGUMENTS, "ACLs of a multi")
 

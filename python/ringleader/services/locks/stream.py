@@ -119,8 +119,8 @@ class FrameStream:
             self._held.append((frame, hold))
 
     def write(self, caches: Caches) -> ReplyHold | None:
-        """Write all frames that are not held back to the socket. Return the hold that the remaining
-        frames wait for, or None."""
+        """Write queued frames to the socket, up to the first that must wait for other clients to
+        invalidate their caches. Return the condition that this frame waits for, or None."""
         held = self._held
         while held and ((hold := held[0][1]) is None or caches.is_over(hold)):
             self._ready.append(held.popleft()[0])

@@ -20,7 +20,8 @@ from ringleader.services.locks.machine import CellStateMachine
 
 
 def _connect_key(command: c.Command) -> bytes:
-    """Return the bytes that identify an `Open` or `Attach`, and b"" for any other command."""
+    """Return the bytes that identify a command that creates or resumes a session (`Open` or
+    `Attach`), so that copies are recognized. Return b"" for any other command."""
     return c.encode(command) if type(command) in (c.Open, c.Attach) else b""
 
 
@@ -51,7 +52,8 @@ class RequestThrottler:
         self.waiting = 0
 
     def add(self, commands: Iterable[c.Command]) -> None:
-        """Admit commands to the log, or queue them. Drop copies of a pending `Open` or `Attach`."""
+        """Admit commands to the log, or queue them. Drop a repeated command to create or resume a
+        session while the original is pending."""
         for command in commands:
             if connect := _connect_key(command):
                 if connect in self._connects:
@@ -96,7 +98,8 @@ class RequestThrottler:
         self.waiting += 1
 
     def _admit(self, command: c.Command) -> bool:
-        """Pass a command to the log if the limit allows it. Return False if it has to wait."""
+        """Pass a command to the log if the limit of operations in flight allows it. Return False if
+        it has to wait."""
         operations = self._weigh(command)
         if self._in_flight and self._operations + operations > CELL_INFLIGHT_OPERATIONS:
             return False
@@ -109,7 +112,8 @@ class RequestThrottler:
         return True
 
     def _weigh(self, command: c.Command) -> int:
-        """Return the operations in a command. Ending a session costs one per ephemeral znode."""
+        """Return how many operations a command counts for in the limit of operations in flight.
+        Ending a session costs one more for each of its ephemeral znodes."""
         if type(command) is c.Write:
             if type(command.operation) is c.Multi:
                 return 1 + len(command.operation.parts)

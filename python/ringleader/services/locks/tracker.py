@@ -1,5 +1,5 @@
-"""The leader's duties: it confirms session heartbeats (S3), expires sessions (S4), and removes
-znodes that are due."""
+"""The duties of the lock service's leader: it confirms session heartbeats, expires sessions, and
+removes znodes whose time is up (rules S3 and S4 of this package)."""
 
 from __future__ import annotations
 
@@ -47,15 +47,16 @@ class SessionTracker:
         self._unswept: list[bytes] = []
 
     def propose_lead(self) -> None:
-        """Propose the `Lead` command, if this node leads and that command has not been applied in
-        its term yet."""
+        """Propose `Lead`, the first command of a new leader, if this node leads and that command
+        has not been applied in its term yet."""
         leader, term = self.group.leadership()
         if leader == self.settings.name and term > self.machine.term:
             self._propose([c.Lead(term, self.settings.bounds)], self.group.now_s())
 
     def _is_active_leader(self) -> bool:
-        """Return whether this replica leads and its `Lead` was applied, so that no earlier leader
-        can expire a session any more. The first such call in a term sets up the deadlines."""
+        """Return whether this replica leads and its first command (`Lead`) was applied, so that no
+        earlier leader can expire a session any more. The first such call in a term sets up the
+        session deadlines."""
         if self.group.leadership() != (self.settings.name, self.machine.term):
             return False
         if self._term != self.machine.term:
@@ -65,7 +66,8 @@ class SessionTracker:
 
     @property
     def _has_level(self) -> bool:
-        """True if the feature level says that all replicas know `Checkpoint` and `Prune`."""
+        """True if the cluster's feature level allows the commands `Checkpoint` and `Prune`, which
+        older releases do not know."""
         return self.machine.recorded.number > 0 or self.settings.level() >= CELL_CHECKPOINT_LEVEL
 
     def left_s(self, attachment: int) -> float | None:
@@ -108,8 +110,8 @@ class SessionTracker:
             self.propose_lead()
 
     def _find_delays(self, now_s: float) -> None:
-        """Start the lock-delay of each new placeholder, and forget the placeholders that are
-        gone."""
+        """Start the timer of each new lock-delay placeholder, the znode that keeps an expired
+        session's lock taken. Forget the placeholders that are gone."""
         tree, known, self._delays = self.machine.tree, self._delays, {}
         for path in tree.placeholders:
             node = tree.nodes[path]
@@ -130,7 +132,8 @@ class SessionTracker:
             self._proposed_s[key] = first_s, last_s
 
     def _checkpoint(self, now_s: float) -> list[c.Checkpoint]:
-        """Return a list with the checkpoint to propose now, or an empty list."""
+        """Return a list with the command that records session deadlines and lock-delays for later
+        leaders, or an empty list if none is needed now."""
         if not self._has_level:
             return []
         ends_s: dict[int, float] = {}
@@ -140,7 +143,8 @@ class SessionTracker:
         return [checkpoint] if checkpoint else []
 
     def _expiries(self) -> list[c.Expire]:
-        """Return `Expire` commands for expired sessions, for about `CELL_REMOVALS_MAX` removals."""
+        """Return the commands that end the sessions that have timed out. Stop once they would
+        remove about `CELL_REMOVALS_MAX` sessions and ephemeral znodes."""
         attached, expiries, removals = self.machine.attached, [], 0
         for attachment in sorted(self._deadlines.expired):
             expiries.append(c.Expire(attachment, self._term))
@@ -150,10 +154,11 @@ class SessionTracker:
         return expiries
 
     def _reaps(self, now_s: float) -> list[c.Reap | c.Prune]:
-        """Return the commands that remove placeholders, containers and TTL znodes that are due.
+        """Return the commands that remove lock-delay placeholders, containers and TTL znodes whose
+        time is up.
 
-        Each call examines the next `CELL_SWEEP_ZNODES` znodes. Where room is short, empty
-        containers are removed early.
+        Each call examines the next `CELL_SWEEP_ZNODES` znodes. Where a size limit is nearly
+        reached, empty containers are removed early.
         """
         tree, time_ms = self.machine.tree, self.group.time_ms()
         recorded, uptime_ms = self.machine.recorded.deadlines, 1000 * self._deadlines.uptime_s

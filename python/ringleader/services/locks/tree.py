@@ -317,7 +317,8 @@ class DataTree:
         return above
 
     def _index_of(self, node: Znode) -> dict[bytes, None]:
-        """Return the index of paths to which a znode that is not persistent belongs."""
+        """Return the set that holds the paths of znodes like this non-persistent one: its session's
+        ephemerals, the lock-delay placeholders, or the containers and TTL znodes."""
         if node.kind == EPHEMERAL:
             return self.ephemerals.setdefault(node.owner, {})
         return self.placeholders if node.kind == PLACEHOLDER else self.timed

@@ -108,8 +108,8 @@ class WatchManager:
             raise KeeperError(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
 
     def reserve(self, watcher: Watcher, wanted: list[bytes]) -> bool:
-        """Reserve memory for watches that a later turn adds, and return whether they fit. The
-        reservation stays in either case, until `release`."""
+        """Reserve memory for watches that are added in a later iteration of the event loop, and
+        return whether they fit. The reservation stays in either case, until `release`."""
         more = _cost(wanted)
         self._reserved[watcher] = self._reserved.get(watcher, 0) + more
         self._all_reserved += more

@@ -123,8 +123,8 @@ class Writes:
         return self.tree.stat(op.path, self.tree.nodes[op.path])
 
     def _set_delay(self, path: bytes, text: bytes | None, identities: Identities) -> bytes:
-        """Set a lock's lock-delay, in milliseconds, through its virtual path below
-        `claims.DELAY`."""
+        """Set a lock's lock-delay: the milliseconds for which it stays taken after its holder's
+        session has expired. `path` is the lock's virtual path below `claims.DELAY`."""
         lock = path.removeprefix(claims.DELAY)
         self._require(self.tree.get(lock).acl, identities, acl.WRITE)
         if not (text and len(text) < 10 and text.isdigit() and int(text) <= CELL_DELAY_MS_MAX):
@@ -133,7 +133,8 @@ class Writes:
         return self.tree.stat(path, Znode(text, acl.OPEN))
 
     def _check(self, op: c.Check, identities: Identities) -> bytes:
-        """Check the version of a znode, or that a sequencer still holds its lock."""
+        """Check the version of a znode, or that a sequencer (fencing token) still holds its
+        lock."""
         is_sequencer = op.path.startswith(claims.HELD)
         node = holders.find_holder(self.tree, op.path) if is_sequencer else self.tree.get(op.path)
         self._require(node.acl, identities, acl.READ)

@@ -62,7 +62,8 @@ class CellBootstrap:
         return "; ".join(obstacles) or None
 
     def use_refetch(self, refetch: Refetch) -> None:
-        """Take the node's record of refetches, which shows whether it may have lost any votes."""
+        """Take the node's record of its starts with --refetch, after a lost data directory. It
+        shows whether the node may have forgotten votes in the lock service's group."""
         self._refetch = refetch
         self.membership.incarnation = refetch.incarnation
 
@@ -83,7 +84,8 @@ class CellBootstrap:
         return True
 
     def proposed_nodes(self, *, has_outgrown_file: bool) -> tuple[str, ...] | None:
-        """Return the nodes to propose for the lock service: () for any, None for no proposal."""
+        """Return the nodes that this node proposes for the lock service in the cluster map: () if
+        any nodes will do, and None if it has nothing to propose."""
         written = self._written
         if self.is_bootstrapped:
             cell = None if written.is_local else written.cell

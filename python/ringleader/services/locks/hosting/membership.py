@@ -77,7 +77,8 @@ class LockMembership:
         return self._fresh != self.incarnation
 
     def observe_peers(self, peers: Mapping[str, About | None]) -> None:
-        """Record what the peers' HELLOs prove about this node's earlier votes in the lock service.
+        """Record whether the peers' handshakes rule out that this node has voted in the lock
+        service's group with a data directory that it has lost since.
 
         Raises:
             IdentityError, OSError: the record cannot be written.

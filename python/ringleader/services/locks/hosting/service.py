@@ -92,7 +92,8 @@ class LockService(Service):
     # --- start and stop -------------------------------------------------------------------------
 
     def open(self, written: ClusterConfig, name: str, directory: Path) -> None:
-        """Read the record of the lock service's nodes. Raise IdentityError if the file differs."""
+        """Read this node's record of the nodes that hold the lock service. Raise IdentityError if
+        the cluster file names other nodes."""
         self.reserved_group = self._bootstrap = CellBootstrap(written, name, directory)
         self.lock_membership = self._bootstrap.membership
 
@@ -133,7 +134,8 @@ class LockService(Service):
         await self._listener.start(self._own.listen, self._own.locks_port, context)
 
     async def _listen_later(self) -> None:
-        """Open the port on a running node that has got a replica, and log a failure once."""
+        """Open the ZooKeeper port on a running node that has got a replica of the lock service, and
+        log a failure once."""
         self._own = self.config.node(self.peers.name)  # a port that was taken may have been changed
         try:
             await self._listen()
@@ -170,7 +172,8 @@ class LockService(Service):
         return CellMachine()
 
     def transport(self, group: int) -> Transport:
-        """Return this service, whose `send` filters the group's consensus messages."""
+        """Return the transport for the lock service's consensus messages. That is this object,
+        which leaves out commit notices to nodes without clients."""
         return self
 
     def replica_started(self, replica: Replica) -> None:
@@ -219,7 +222,8 @@ class LockService(Service):
         self._reconfigure()
 
     def _reconfigure(self) -> None:
-        """Tell the server which nodes the group has, and admit clients once it has the data."""
+        """Tell the ZooKeeper server which nodes hold the lock service, and admit clients once this
+        node's replica has the data."""
         if self.replica is None or self.cell is None or self.replica.failed is not None:
             return
         names = tuple(sorted({*self.lock_membership.replicas, self._move_target} - {""}))
@@ -234,17 +238,20 @@ class LockService(Service):
     # --- work -----------------------------------------------------------------------------------
 
     def before_turn(self) -> None:
-        """Process the ZooKeeper requests that have arrived, so that this turn proposes them."""
+        """Process the ZooKeeper requests that have arrived, so that their writes are proposed in
+        this iteration of the event loop."""
         if self.cell is not None:
             self.cell.turn()
 
     def after_turn(self) -> None:
-        """Write the replies and watch events of this turn to the ZooKeeper clients."""
+        """Write the replies and watch events of this event-loop turn to the ZooKeeper clients."""
         if self.cell is not None:
             self.cell.flush()
 
     def poll(self) -> None:
-        """Bound the log and the clients' memory, retry the port, and log waits and refusals."""
+        """Do the periodic work: limit the size of the log and the clients' memory, and open the
+        ZooKeeper port if it should be open. Log what delays the bootstrap, and why clients were
+        refused."""
         if (obstacle := self._bootstrap.waiting) and obstacle != self._logged_obstacle:
             self.logger.warning("the lock service cannot be bootstrapped yet", why=obstacle)
         self._logged_obstacle = obstacle
@@ -264,11 +271,13 @@ class LockService(Service):
     # --- peers ----------------------------------------------------------------------------------
 
     def hello(self) -> dict[str, Any]:
-        """Return the HELLO fields that identify the lock service's nodes and its bootstrap."""
+        """Return the lock service's fields for the handshake (HELLO) with other nodes: a digest of
+        the nodes that hold it, and whether it is bootstrapped."""
         return {"cell": self.lock_membership.id, "has_cell": self.lock_membership.is_bootstrapped}
 
     def peer_connected(self) -> None:
-        """Record what the peers' HELLOs prove about this node's earlier votes in the group."""
+        """Record whether the peers' handshakes rule out that this node has voted in the lock
+        service's group with a data directory that it has lost since."""
         with suppress(OSError, RingleaderError):  # `CellBootstrap.bootstrap` tries again
             self.lock_membership.observe_peers(self.peers.abouts())
 
