@@ -111,8 +111,8 @@ def log_path(directory: Path, name: str) -> Path:
 
 
 def tighten(directory: Path) -> list[str]:
-    """Make the files of `ringleader up` accessible only to their owner, and return the messages of
-    `durable.tighten`. The directory itself and other files in it keep their permissions."""
+    """Make the files of `ringleader up` accessible only to their owner, and return messages about
+    that for the user. The directory itself and other files in it keep their permissions."""
     files = (directory / name for name in (FILE_NAME, "up.json", LOCK_NAME))
     return durable.tighten((*files, *durable.everything(directory / "logs")))
 

@@ -74,7 +74,7 @@ class _BackupService(Service):
         node.store.backups = self._source
 
     def poll(self) -> None:
-        """End the backup transfers that no client reads any longer."""
+        """End the backup transfers whose clients have left, or that have waited too long."""
         self._source.poll()
 
 

@@ -39,7 +39,8 @@ def on_signals(names: Sequence[str], handler: Callable[[int], object]) -> None:
 
 
 class Supervisor:
-    """A child process that runs a command, and ends it when its lock is no longer safe.
+    """A child process that runs a command, and ends it before the session that holds its lock can
+    expire.
 
     The constructor forks, so call it before the session starts a thread.
     """

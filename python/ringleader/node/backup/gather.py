@@ -50,7 +50,8 @@ def from_backup(slots: range, backup: Backup) -> Store:
 
 
 class PendingSplits:
-    """Keeps the keys that parent shards hold for child shards which had not started yet.
+    """Keeps the keys that shards still hold for shards that were split off from them, but had not
+    started yet.
 
     Args:
         initial_count: the number of shards that the cluster began with.
@@ -61,7 +62,8 @@ class PendingSplits:
         self._spare: list[tuple[range, Store | StoreState]] = []
 
     def keys_of_shard(self, spec: ShardLayout, store: Store) -> Store:
-        """Return a store with only this shard's keys, and remember the keys of its children.
+        """Return a store with only this shard's keys, and remember any keys in `store` that belong
+        to shards split off from it.
 
         The given store may be from before, during or after a split.
         """
@@ -72,7 +74,8 @@ class PendingSplits:
         return store_of_slots(spec.slots, parts)
 
     def keys_from_parent(self, spec: ShardLayout) -> Store | None:
-        """Return a shard's keys from a remembered parent, or None if no parent has them."""
+        """Return a store with a shard's keys, taken from the shard that it was split off from.
+        Return None if no store given to `keys_of_shard` has them."""
         for slots, store in reversed(self._spare):
             if spec.slots and spec.slots[0] in slots and spec.slots[-1] in slots:
                 return store_of_slots(spec.slots, [store])

@@ -96,7 +96,8 @@ def restore(
 
 
 def _check(backup: Backup, config: ClusterConfig, directory: Path, token: int) -> None:
-    """Refuse a restore whose number of shards, token or target directory does not fit."""
+    """Refuse a restore if the cluster file has another number of shards than the backup, the target
+    directory is not empty, or `token`, the time at which the restore began, is implausible."""
     if config.shards != backup.manifest.shards:
         raise SettingError(
             f"{backup.path}: has {backup.manifest.shards} shards, but {config.path} has "

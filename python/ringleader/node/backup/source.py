@@ -110,7 +110,8 @@ class BackupSource:
         return PENDING
 
     def _ask(self, transfer: _Transfer, replica: Replica, cut: partial[None]) -> None:
-        """Ask the leader to confirm that the replica is current, and repeat until it has.
+        """Call `cut` once the leader confirms that the replica has all committed writes, as for a
+        linearizable read. Ask again until the snapshot is taken.
 
         A request is lost if the leader changes.
         """
@@ -162,7 +163,8 @@ class BackupSource:
         return PENDING
 
     def _packed(self, origin: Origin, packing: asyncio.Future[bytes]) -> None:
-        """Send the piece that the thread has encoded, or end the transfer."""
+        """Send the client the piece of its snapshot that a thread has encoded. End the transfer
+        after the last piece, or after an error."""
         transfer = self._transfers[origin]
         transfer.is_packing, transfer.until_s = False, self._loop.time() + BACKUP_IDLE_S
         if error := packing.exception():

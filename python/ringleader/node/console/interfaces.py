@@ -37,9 +37,10 @@ class ConsoleHost(Protocol):
         ...
 
     def ask_coordinator(self, request: bytes, respond: Callable[[bytes], None]) -> None:
-        """Send an encoded admin request to the coordinator, and pass its reply to `respond`."""
+        """Send an encoded admin request to the coordinator (the leader of the cluster map's group),
+        and pass its reply to `respond`."""
         ...
 
     def wake(self) -> None:
-        """Schedule a turn of the node, so that it sends the messages that have been queued."""
+        """Schedule an event-loop turn of the node, so that it sends the queued messages."""
         ...

@@ -1,5 +1,6 @@
-"""Asks the coordinator which replicas are moving, and which would move to a new node. These are the
-only two admin requests that the console sends, and neither changes anything."""
+"""Asks the coordinator (the leader of the cluster map's group) which replicas are moving, and which
+would move to a new node. These are the only two admin requests that the console sends, and neither
+changes anything."""
 
 from __future__ import annotations
 
@@ -24,7 +25,8 @@ NO_MAP: Final = "This cluster has no map yet. It gets one by `ringleader cluster
 
 
 async def _ask(host: ConsoleHost, request: AdminEnvelope) -> bytes:
-    """Send an admin request to the coordinator, and return its encoded reply."""
+    """Send an admin request to the coordinator (the leader of the cluster map's group), and return
+    its encoded reply."""
     answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
 
     def respond(reply: bytes) -> None:
@@ -36,13 +38,15 @@ async def _ask(host: ConsoleHost, request: AdminEnvelope) -> bytes:
 
 
 async def status(host: ConsoleHost) -> ClusterStatus:
-    """Ask the coordinator for the cluster's status, with its jobs and replica moves."""
+    """Ask the coordinator (the leader of the cluster map's group) for the cluster's status, with
+    the changes that operators have requested (jobs) and the replica moves."""
     return msgspec.msgpack.decode(await _ask(host, AdminEnvelope()), type=ClusterStatus)
 
 
 def summarize(status: ClusterStatus) -> dict[str, Any]:
-    """Return the jobs and replica moves that the page shows. Running jobs come first, and then the
-    newest. Moves keep the coordinator's order, which has running ones before waiting ones."""
+    """Return the requested cluster changes (jobs) and replica moves that the console shows. Running
+    jobs come first, and then the newest. Moves keep their order in `status`, which has running ones
+    before waiting ones."""
     jobs = sorted(status.jobs, key=lambda job: (job.state != "running", -job.id))
     return {
         "coordinator": status.coordinator,

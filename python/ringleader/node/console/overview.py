@@ -171,7 +171,8 @@ def summary(
 
 
 class Overview:
-    """Asks all nodes and the coordinator for their status, and builds the console's overview."""
+    """Builds the console's overview from the status of each node, and from the cluster's status as
+    the leader of the cluster map's group reports it."""
 
     def __init__(self, host: ConsoleHost, runner: TaskRunner) -> None:
         self.collector = StatusCollector(host, runner)
