@@ -447,8 +447,9 @@ class Checker(Generic[S]):
             self.elected()
 
     def _check_stable(self, s: S, stable: int, durable: list[int], words: list[int]) -> None:
-        """Check that the log `words` matches the confirmed log `durable` up to `stable`, as the
-        node claims (invariant 6)."""
+        """Check a node's claim that its log is durable up to the index `stable` (invariant 6).
+        `words` has the term of each entry that it wrote, and `durable` of each that its disk
+        confirmed."""
         s.stable = stable
         if stable >= len(durable) or stable >= len(words) or durable[stable] != words[stable]:
             self.violate(6, s.id, f"considers {self.place} {stable} durable; it is not on the disk")

@@ -204,8 +204,8 @@ class Ticker:
             self._fire(self._event)
 
     def _fire(self, event: int) -> None:
-        """Schedule the next tick, and report the periods that have passed. Ignore a stale
-        `event`."""
+        """Schedule the next tick, and call `tick` with the number of periods that have passed. Do
+        nothing if `event` is not the number of the tick that was scheduled last."""
         # 40 % of all events are ticks, so `NodeClock.now_us` and `NodeClock.after` are inlined.
         if event != self._event:
             return

@@ -170,8 +170,9 @@ class Cluster(World):
         self.restart(leader)
 
     def _overload(self, random: Random) -> SimNode | None:
-        """Wait for a stable leader and send it bursts, so that commands are in flight when it
-        fails. Return the leader, or None if there is no stable one or the others need it."""
+        """Wait for a stable leader and send it bursts of commands, so that some are in flight when
+        it fails. Return the leader, or None if none is stable or the group cannot go on without it.
+        """
         # Members with small windows may never catch up with their clients.
         if not self._wait(self._is_stable, 20 * self.election_us):
             return None

@@ -12,8 +12,8 @@ GROUP = 1
 
 
 def messages_of(envelope: Envelope) -> list[Any]:
-    """Return the messages for `GROUP` in an envelope, with its batched heartbeats and replies
-    unpacked into ordinary Raft messages."""
+    """Return the messages of the checked group, `GROUP`, from an envelope, which bundles those of
+    many groups. Batched heartbeats and replies become ordinary Raft messages."""
     sender, to = envelope.sender, envelope.to
     found: list[Any] = []
     for group, message in envelope.messages:

@@ -56,7 +56,8 @@ class HostedCore:
 
     @property
     def has_ready(self) -> bool:
-        """Return whether this group has a `Ready`. Those of the other groups are handled here."""
+        """Return whether this group has a `Ready`. Meanwhile, persist and apply any `Ready` of the
+        node's other groups."""
         while not self._work:
             work = self.groups.ready()
             if not work:

@@ -112,7 +112,8 @@ def _explain(
 
 
 def _run_in_process(folder: Path, hash_seed: int) -> dict[str, Any]:
-    """Run `_main` in a new process that finds the same modules as this one, and return its answer.
+    """Run the pickled calls in `folder` in a new process with this `PYTHONHASHSEED`, and return its
+    findings. That process finds the same modules as this one.
 
     Raises:
         OSError: the process could not start, or it failed.
@@ -160,7 +161,8 @@ class _Incomparable:
 
 
 def _main(name: str) -> None:
-    """Record the values if this is the first process, and else compare with that record."""
+    """Run the pickled calls in the folder `name`, as the main function of a new process. The first
+    process records their results, and each later one compares its own with that record."""
     folder = Path(name)
     record = folder / "record"
     # The record comes first: loading it also sets the attributes of its classes.

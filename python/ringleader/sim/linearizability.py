@@ -131,8 +131,9 @@ class Model(ABC):
         return None
 
     def blurred(self, call: Any) -> tuple[Hashable, Any] | None:
-        """Return the value that `call` writes, and the same call with `BLUR` in its place; or
-        return None. The search uses that call once no operation asks for the value."""
+        """Return the value that `call` writes, and the same call with the placeholder `BLUR` as its
+        value; or return None. The search uses that call once no later operation can observe the
+        value, so that states which differ only in such values count as one."""
         return None
 
     def becoming(
@@ -205,7 +206,8 @@ class RegisterModel(Model):
     def becoming(
         self, operations: Sequence[Operation]
     ) -> tuple[Callable[[Any, Any], bool], Callable[[Operation], Any]] | None:
-        """Return functions that prune the search by prefixes if all writes are appends, or None."""
+        """If all writes are appends, return the functions with which the search drops a value that
+        is not a prefix of what a later read saw. Otherwise return None."""
         if {op.call[0] for op in operations} - {"get"} != {"append"}:
             return None
         return _is_prefix, _observed_state
@@ -308,8 +310,8 @@ def check(
 
 
 def _without_lookahead(failed: _Search) -> _Search:
-    """Repeat a failed search without lookahead, so that it fails at the operation that is at fault.
-    If that takes much longer, return `failed`."""
+    """Repeat a failed search without pruning by what later reads saw, so that it fails at the
+    operation that is at fault. If that takes much longer, return `failed`."""
     if failed.can_become is None:
         return failed
     steps_max = min(failed.steps_max, 4 * failed.steps + _STEPS_TO_EXPLAIN)
@@ -323,7 +325,7 @@ def _without_lookahead(failed: _Search) -> _Search:
 
 
 class _OutOfStepsError(Exception):
-    """The search has used up its steps."""
+    """The search for a valid order has reached its limit on calls of the model."""
 
 
 #: Linked list of the operations that took effect, newest first: (index, rest).
@@ -361,7 +363,8 @@ class _Return:
 
 @final
 class _Tried:
-    """The configurations already tried for one return."""
+    """The search states that were already tried at the moment when one operation returns. Each is a
+    state of the model, with the open operations that have taken effect."""
 
     __slots__ = ("_sets",)
 
@@ -370,7 +373,9 @@ class _Tried:
         self._sets: dict[tuple[Any, int], list[int]] = {}
 
     def is_new(self, state: Any, known: int, unknown: int) -> bool:
-        """Record a configuration. Return False if one at least as good was tried."""
+        """Record a search state: the model's state, and bit masks of the operations with known and
+        unknown outcome that took effect. Return False if it was tried before, with the same
+        operations of unknown outcome or a subset of them."""
         sets = self._sets.get((state, known))
         if sets is None:
             self._sets[state, known] = [unknown]
@@ -410,7 +415,8 @@ class _Search:
         self.furthest_chains: list[_Chain] = []
 
     def _returns(self) -> list[_Return]:
-        """Return the operations' returns in time order, and give each open operation a bit."""
+        """Return the moments at which operations return, in time order. Give each operation a bit
+        that stands for it in bit masks while it is open."""
         # At equal times calls come before returns: such operations are concurrent.
         moments: list[tuple[float, int, int]] = []
         for index, op in enumerate(self.operations):
@@ -439,8 +445,9 @@ class _Search:
         return returns
 
     def _fading(self) -> tuple[list[int], list[Any]]:
-        """Return, for each operation, the last return that asks for the value that it writes, and
-        the blurred call to use after that return."""
+        """Return two lists, by operation: the number of the last return that can observe the value
+        that the operation writes, and the call to use after that, which writes the placeholder
+        `BLUR`."""
         model = self.model
         fades = [_NEVER_FADES] * len(self.operations)
         calls = [op.call for op in self.operations]
@@ -463,7 +470,9 @@ class _Search:
         return fades, calls
 
     def _ahead(self, seen: Callable[[Operation], Any]) -> list[list[tuple[Any, int]]]:
-        """Return, for each return, the states that the next reads saw, with those reads' bits."""
+        """Return, for each moment at which an operation returns, the states that the next reads
+        saw. Each comes with its read's bit in the mask of open operations, or 0 if the read is not
+        open."""
         ahead: list[list[tuple[Any, int]]] = []
         coming: list[int] = []  # operations that saw a state; the next to return is last
         for due in reversed(self.returns):
@@ -517,7 +526,8 @@ class _Search:
         return False
 
     def _fits(self, at: int, state: Any) -> bool:
-        """Return whether the operation of return number `at` gives its result on `state`."""
+        """Return whether the operation that returns as number `at` gives its recorded result when
+        it is applied to `state`."""
         self._step()
         index = self.returns[at].index
         op = self.operations[index]
@@ -532,9 +542,10 @@ class _Search:
         self.steps += 1
 
     def _following(self, at: int, begin: _Configuration) -> Iterator[_Configuration]:
-        """Yield every configuration in which the operation of return `at` takes effect last.
+        """Yield every search state that can follow `begin` when open operations take effect, ending
+        with the operation that returns as number `at`.
 
-        Configurations with fewer unknown operations come first, so worse ones can be pruned.
+        States that use fewer operations of unknown outcome come first, so worse ones can be pruned.
         """
         operations, apply = self.operations, self.model.apply
         fades, faded_calls, is_read = self.fades, self.faded_calls, self.is_read
@@ -577,7 +588,8 @@ class _Search:
                 level += self._by_one_unknown(at, configuration)
 
     def _by_one_unknown(self, at: int, configuration: _Configuration) -> Iterator[_Configuration]:
-        """Yield the configurations after one more operation of unknown outcome takes effect."""
+        """Yield each search state that results when one more operation of unknown outcome takes
+        effect."""
         state, known, unknown, chain = configuration
         alike = set()
         for rank in range(self.returns[at].unknown_count):
@@ -611,7 +623,8 @@ class _Search:
         return self.operations[self.returns[self.furthest].index]
 
     def explain(self) -> str:
-        """Describe the furthest return that the search reached, and the paths to it."""
+        """Describe the latest operation that the search reached and could not place, with the
+        states and the order of operations that lead up to it."""
         due = self.returns[self.furthest]
         op = self.operations[due.index]
         gave_up = self.steps >= self.steps_max

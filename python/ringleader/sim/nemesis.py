@@ -289,7 +289,8 @@ class Nemesis:
             self._end(setattr, decision, node.disk, "full", False)
 
     def _hang(self, decision: Decision, random: Random) -> None:
-        """Hang a disk for a while. If no other disk hangs, this may last until healing."""
+        """Make a disk's syncs hang for a while. If no other disk hangs, this may last until the
+        fault phase ends."""
         node = self._pick_node(random)
         if node is None or node.disk.hangs:
             return

@@ -32,7 +32,8 @@ class SimPacer:
         self.time_rate = self.random.choice((0.0, 0.3, 0.9))
 
     def has_time(self) -> bool:
-        """Return whether the driver may do another step of long work at once. This is random."""
+        """Return whether the driver may at once do another step of long work, such as saving a
+        snapshot. The answer is random."""
         return self.random.random() < self.time_rate
 
     def soon(self, call: Callable[[], None]) -> None:

@@ -72,7 +72,7 @@ class PaxosChecker(PaxosLedger):
         }
 
     def _votes(self, message: Any) -> bool:
-        """Return whether `message` is a promise, or a prepare that is not a probe."""
+        """Return whether `message` is a promise, or a prepare that is not a probe (a pre-vote)."""
         return isinstance(message, Promise) or (isinstance(message, Prepare) and not message.probe)
 
     def _acknowledges(self, message: Any) -> bool:
@@ -252,7 +252,7 @@ class PaxosChecker(PaxosLedger):
 
     def _sent_prepare(self, s: PaxosShadow, core: Any, message: Prepare) -> None:
         """Check that a node prepares only its own ballots, never reuses one after a restart, and
-        was allowed to by a probe or a leadership transfer."""
+        was allowed to by a probe (a pre-vote) or a leadership transfer."""
         ballot = message.term
         if owner_number(ballot) != number_of(s.id):
             self.violate(1, s.id, f"sends {message!r}: the ballot is not its own")

@@ -278,8 +278,8 @@ class PaxosLedger(Checker[PaxosShadow]):
     # --- chosen values -----------------------------------------------------------------------
 
     def _vote(self, s: PaxosShadow, entries: Iterable[tuple[int, int]]) -> None:
-        """Record that a node holds these (slot, word) pairs durably, and choose each value that now
-        has a replication quorum."""
+        """Record that a node holds these entries durably, and mark each value as chosen that now
+        has a replication quorum. An entry is its slot and its word (ballot and control bit)."""
         for slot, word in entries:
             ballot = word & TERM_MASK
             record = self.slots[slot]

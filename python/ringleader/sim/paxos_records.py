@@ -99,7 +99,8 @@ class AcceptorEntries:
         return ballot
 
     def holds(self, slot: int, word: int) -> bool:
-        """Return whether an entry with this word is stored for `slot`, in the log or aside."""
+        """Return whether an entry with this word (ballot and control bit) is stored for `slot`, in
+        the log or set aside behind a gap."""
         return (slot < len(self.words) and self.words[slot] == word) or (
             word in self.aside.get(slot, ())
         )
@@ -112,7 +113,8 @@ class AcceptorEntries:
         return found
 
     def put(self, write: Write) -> list[tuple[int, int]]:
-        """Apply a write in the order of its `Ready`. Return the removed (slot, word) pairs."""
+        """Change the stored entries as one disk write does. Return the slot and the word (ballot
+        and control bit) of each entry that it removes."""
         gone: list[tuple[int, int]] = []
         words = self.words
         if write.clears:

@@ -58,7 +58,8 @@ class Latency:
 
 @lru_cache(maxsize=64)
 def _interpolate(points: tuple[tuple[int, int], ...]) -> tuple[int, ...]:
-    """Return the table through these (position, latency) points. Every run needs the same few."""
+    """Return a table of latencies that is linear between these (position, latency) points. The
+    result is cached, because every run needs the same few tables."""
     table: list[int] = []
     for (at, low_us), (until, high_us) in pairwise(points):
         table += [low_us + (high_us - low_us) * (i - at) // (until - at) for i in range(at, until)]
@@ -275,8 +276,8 @@ class LossFaults:
 
 @dataclass(frozen=True)
 class Pieces:
-    """The setting that makes drivers split long work into steps (`sim.paced`). It has no effect in
-    a `RaftGroups`, and is not a part of the fault set `all`."""
+    """The setting that makes drivers split long work, such as saving a snapshot, into steps
+    (`sim.paced`). It has no effect in a `RaftGroups`, and is not a part of the fault set `all`."""
 
     paced: bool = False
 

@@ -62,7 +62,8 @@ class Rollback:
         cluster.clock.after(age_us, self._choose_leader)
 
     def _choose_leader(self, _: None) -> None:
-        """Choose the current leader as the one that must notice the loss, and go on."""
+        """Choose the current leader as the one that must notice the follower's lost entries, and
+        schedule the follower's stop. In one variant of the fault, cut that leader off first."""
         cluster = self.cluster
         leader = cluster.leader()
         if leader is None or leader is self.node or self.nemesis.is_healed:
@@ -75,7 +76,8 @@ class Rollback:
         cluster.clock.after(wait_us, self._stop)
 
     def _stop(self, _: None) -> None:
-        """Stop the node a little early, so that the others commit what it holds."""
+        """Stop the follower shortly before its disk is reverted, so that the others commit the
+        entries that it holds."""
         node, cluster = self.node, self.cluster
         if node.up and self._leads() and not self.nemesis.is_healed:
             node.power = False
@@ -92,7 +94,8 @@ class Rollback:
         )
 
     def _is_noticeable(self) -> bool:
-        """Return whether the group survives the loss, and the leader is able to notice it."""
+        """Return whether the group survives the follower's loss of entries, and the leader is able
+        to notice that loss."""
         node, cluster = self.node, self.cluster
         if node.up or node.disk.full or node.disk.hangs or self.nemesis.is_healed:
             return False
@@ -109,7 +112,8 @@ class Rollback:
         )
 
     def _roll_back(self, _: None) -> None:
-        """Revert the disk and restart the node, without ticks and with filtered messages."""
+        """Revert the follower's disk to the old copy and restart it. Until it knows that it lost
+        entries, it gets no ticks, and only the leader's messages that reveal the loss."""
         node, cluster = self.node, self.cluster
         if not self._is_noticeable():
             return
@@ -131,7 +135,8 @@ class Rollback:
         self._watch(cluster.clock.now_us + 20 * cluster.election_us)
 
     def _receive(self, message: Any) -> None:
-        """Deliver only the chosen leader's loss notices and new heartbeats to the node."""
+        """Deliver to the rolled-back node only the chosen leader's new heartbeats, and its notices
+        that the node has lost entries."""
         if (message.sender, getattr(message, "term", None)) != (self.leader.id, self.term):
             return
         is_heartbeat = getattr(message, "block", True) is None and hasattr(message, "round")
@@ -139,8 +144,8 @@ class Rollback:
             self.node.receive(message)
 
     def _watch(self, until_us: int) -> None:
-        """Poll until the node knows of its loss. If the leader changes or `until_us` passes first,
-        crash the node, which undoes the rollback."""
+        """Poll until the rolled-back node knows that it lost entries. If the leader changes or
+        `until_us` passes first, crash the node, which undoes the rollback."""
         node, cluster = self.node, self.cluster
         if self._real is None or not node.up or node.boot != self._boot:
             return
@@ -158,7 +163,8 @@ class Rollback:
             cluster.clock.after(cluster.profile.tick_us // 4, self._watch, until_us)
 
     def _release(self) -> None:
-        """Let the node run like any other, now that it knows of its loss."""
+        """Give the rolled-back node its ticks and all its messages again, now that it knows that it
+        lost entries."""
         node, cluster = self.node, self.cluster
         assert self._real is not None
         cluster.checker.noticed_loss(self._real.shadow)

@@ -270,7 +270,8 @@ def compare_run(
 
 
 def _steps(settings: Settings, scenario: Subject | None, _: object) -> Iterator[Step]:
-    """Yield the run, and then each of its values that must be the same in every process."""
+    """Yield the calls whose results must be the same under every hash seed: the run itself, and
+    then those that return its commands' results, its snapshots and its digest."""
     gc.disable()  # as in `run`; the process ends after these steps
     simulation = _simulation(settings, None, scenario)
     yield Step(settings.seed, "the run", simulation.run)

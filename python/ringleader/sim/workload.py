@@ -251,7 +251,8 @@ class Attempt:
             node.checker.violate(14, node.id, f"a driver raises {error!r} instead of an outcome")
 
     def _callback(self, node: SimNode) -> Callable[[Any], None]:
-        """Return the driver's callback, which does nothing once the node has crashed."""
+        """Return the callback through which the driver reports this attempt's outcome. It does
+        nothing once the node has crashed."""
         boot = node.boot
 
         def settle(outcome: Any) -> None:

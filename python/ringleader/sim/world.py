@@ -233,7 +233,8 @@ class SimNode:
                     pending.client.lose()
 
     def crash_point(self) -> None:
-        """Count one step towards the crash that the nemesis scheduled, and crash if it is due."""
+        """Count down to a scheduled crash at one of the points inside an event where it may strike,
+        and crash the node if the count has run out."""
         self.crash_countdown -= 1
         if self.crash_countdown < 0:
             self.checker.coverage["crashes inside a step"] += 1
@@ -362,7 +363,8 @@ class SimNode:
         self.run(self._tick, count)
 
     def _tick(self, count: int) -> None:
-        """Tick the driver. Every 16 ticks, also let the log mark its durable position."""
+        """Tick the driver. Every 16 ticks, also let the write-ahead log record how far it is
+        durable."""
         self.driver.tick(count)
         self.ticks += count
         if self.ticks % 16 == 0:
@@ -412,10 +414,10 @@ class SimNode:
 
 
 class World(ABC):
-    """The nodes of a simulated group, with their clock, network, checker and digest.
+    """The nodes of a simulated group, with their clock, network, checker and hash of all events.
 
     The arguments are those of the subclass `sim.cluster.Cluster`, which starts the nodes. If
-    `plain` is set, the group has neither witnesses nor neighbour groups.
+    `plain` is set, the group has no witnesses, and shares its nodes with no other Raft groups.
     """
 
     workload: Load
@@ -704,7 +706,7 @@ class World(ABC):
         self.digest_words += (now_us, int(node), len(kind), -1)
 
     def _feed(self) -> None:
-        """Add the buffered events to the digest, and empty the buffer."""
+        """Add the buffered events to the hash that identifies the run, and empty the buffer."""
         words = self.digest_words
         if words:
             self._digest.update(struct.pack(f"<{len(words)}q", *words))

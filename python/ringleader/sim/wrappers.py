@@ -27,7 +27,8 @@ class WrappedNode(Protocol):
     crash_countdown: int
 
     def crash_point(self) -> None:
-        """Count one step towards a scheduled crash, and crash the node if that is due."""
+        """Count down to a scheduled crash at one of the points inside an event where it may strike,
+        and crash the node if the count has run out."""
 
     def run(self, call: Callable[[Any], object], argument: Any) -> None:
         """Run `call(argument)` as an event of the node, unless the node is down."""

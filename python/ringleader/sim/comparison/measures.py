@@ -512,8 +512,8 @@ def _own_lines() -> list[Lines]:
 
 @dataclass(frozen=True)
 class Effort:
-    """The size of a comparison: the commits for each figure, the seeds for each failover, and the
-    rounds of each timing."""
+    """The size of a comparison: how many commits each figure is measured over, how many seeds each
+    failover is run with, and how often each timing is repeated."""
 
     cost_commits: int = 2_000
     latency_commits: int = 5_000

@@ -80,7 +80,7 @@ def find_recovery(found: Comparison, like: CommitLatency) -> Recovery:
 
 def gain(found: Comparison, row: CommitLatency) -> float:
     """Return how many times as fast the median commit of `row` is as that of Raft with majorities
-    in the same geometry."""
+    in the same layout of datacenters."""
     return find_latency(found, "raft", row.geometry).p50_us / row.p50_us
 
 
@@ -261,7 +261,7 @@ def _recovery(found: Comparison) -> str:
 
 
 def _rivals(row: Recovery, title: str, rule: str) -> str:
-    """Describe how competing candidates affect a recovery."""
+    """Describe how much longer a failover takes when several candidates compete in it."""
     alone: list[int] = []
     rivalled: list[int] = []
     for total_us, candidacies in zip(row.total_us, row.candidacies, strict=True):

@@ -59,9 +59,9 @@ class GroupRecord:
 
     Attributes:
         commit, membership: the newest that any replica knew to be committed.
-        first_epoch: the epoch of the first map that had the group.
+        first_epoch: the epoch of the first cluster map that had the group.
         since: the index of the last entry that the present voters inherited from the former ones.
-        alone: the member that a leader has proposed as the only voter during the current move.
+        alone: the member that a leader has proposed as the only voter in the current replica move.
         leaders: the leader of each term.
         cores: the last core of each replica, even if its process has ended.
         entered: for each replica that ever was a member, the commit index before it became one.
@@ -70,7 +70,7 @@ class GroupRecord:
         replica_ids: the replica ids that the group has used.
         rolled_back: the members that lost entries when their disk was rolled back.
         confirmed_out: the replicas whose removal a leader has confirmed.
-        steps: the steps that the current move has reached.
+        steps: the steps that the current replica move has reached.
     """
 
     commit: int = 0
@@ -114,13 +114,13 @@ def with_room(map: ClusterMap, names: tuple[str, ...]) -> list[str]:
 class ClusterChecker:
     """Checks the invariants of a simulated cluster by observing its consensus cores directly.
 
-    It trusts nothing that an agent says.
+    It trusts nothing that the nodes' own membership code reports.
 
     Attributes:
         map: the newest committed cluster map.
-        suspected_us: when a coordinator last regarded each node as down.
-        reported_us: the times at which each process made its reports, by its boot id.
-        on_step: is called when a move reaches a step for the first time.
+        suspected_us: when the leader of the cluster map's group last regarded each node as down.
+        reported_us: the times at which each process made its status reports, by its boot id.
+        on_step: is called when a replica move reaches a step for the first time.
         on_leader: is called with the group and the node of each new leader.
     """
 
@@ -158,7 +158,8 @@ class ClusterChecker:
         return node_of(leaders[max(leaders)]) if leaders else ""
 
     def reach(self, number: int, step: MoveStep, by: NodeId | None = None) -> None:
-        """Record that a group's move has reached a step, unless it has before or is being undone.
+        """Record that the replica move of group `number` has reached a step, unless it has reached
+        that step before or is being undone.
 
         If `by` is given, it must be the move's source for the step LEAD, and its target for any
         other step.
@@ -171,7 +172,8 @@ class ClusterChecker:
             self._reach(number, move, step)
 
     def _reach(self, number: int, move: Move, step: MoveStep) -> None:
-        """Count a step of a move, and call `on_step`."""
+        """Count a step of a replica move for the coverage report, and tell the `on_step` callback,
+        which may inject a fault."""
         self.groups[number].steps.add(step)
         self.coverage[f"step {step.value}: {step.name.lower().replace('_', ' ')}"] += 1
         self.on_step(number, move, step)
@@ -184,7 +186,8 @@ class ClusterChecker:
             self.violate(3, f"{node} has a map of epoch {new.epoch} that was never committed")
 
     def applied(self, node: str, new: ClusterMap) -> None:
-        """Record and check the map that a replica of the map group has after applying a command."""
+        """Record and check the cluster map that a node has after applying a command of the
+        consensus group that stores this map."""
         old = self.map
         if new.epoch != old.epoch + 1:
             self.used(node, new)
@@ -209,7 +212,8 @@ class ClusterChecker:
                 self.coverage[f"jobs {job.state}: {job.kind}"] += 1
 
     def _changed(self, old: GroupDescriptor, new: GroupDescriptor) -> None:
-        """Check a change of one group in the map: its members, its goal, and its move."""
+        """Check a change of one consensus group in the cluster map: of its members, of the nodes
+        planned for its replicas, and of its running replica move."""
         self._check_members(new.number)
         before, after = ((it.source, it.target) if it else None for it in (old.move, new.move))
         if old.move and before != after:
@@ -229,7 +233,8 @@ class ClusterChecker:
             self._begun(new, new.move)
 
     def _check_handed_over(self, group: GroupDescriptor) -> None:
-        """Check that a majority of the new voters holds the log when a move ends."""
+        """Check, when a replica move ends, that a majority of the group's new voters holds the
+        entries that the former voters committed."""
         record, members = self.groups[group.number], [each.member for each in group.replicas]
         held = {id: core.log.last for id, core in record.cores.items()}
         lacking = [id for id in members if held.get(id, 0) < record.since]
@@ -242,7 +247,8 @@ class ClusterChecker:
             )
 
     def _begun(self, group: GroupDescriptor, move: Move) -> None:
-        """Check that a new move respects pauses, limits and zones, and has an unused replica id."""
+        """Check that a new replica move does not begin while moves are paused, keeps the limit on
+        moves per node, shares no more zones than planned, and has an unused replica id."""
         map, record = self.map, self.groups[group.number]
         if map.policy.paused:
             self.violate(3, f"{GroupText(group)}: the move begins during a pause")
@@ -261,7 +267,7 @@ class ClusterChecker:
         self.reach(group.number, MoveStep.MAKE)
 
     def _check_members(self, number: int) -> None:
-        """Check that a group's committed membership agrees with the map."""
+        """Check that a consensus group's committed membership agrees with the cluster map."""
         group, now = self.map.groups.get(number), self.groups[number].membership
         if group is None or not now.voters:
             return
@@ -279,7 +285,8 @@ class ClusterChecker:
     # --- replicas -------------------------------------------------------------------------------
 
     def started(self, number: int, core: Any, disk: str) -> None:
-        """Record that a replica starts, and check that it was not wiped or written off before."""
+        """Record that a replica starts. Check that it has not lost its disk since it became a
+        member, and that its group has not given it up as lost and gone on without its vote."""
         record, id = self.groups.setdefault(number, GroupRecord()), core.id
         if id in record.entered and record.disks.get(id, disk) != disk:
             self.violate(5, f"{id} of {title(number)} begins again on an empty disk")
@@ -354,7 +361,8 @@ class ClusterChecker:
 
 @dataclass(slots=True)
 class GroupText:
-    """Describes a group of the map as text. The text is built only when a failure is printed."""
+    """Describes a consensus group of the cluster map as text. The text is built only when a failure
+    is printed."""
 
     group: GroupDescriptor
 

@@ -174,7 +174,8 @@ class AppendClients:
             site.checker.violate(7, f"{call} is refused")
 
     def _operation(self, call: ClientCall, what: tuple[object, ...], result: object) -> Operation:
-        """Convert a command for the linearizability checker. A failed one stays open until now."""
+        """Convert a client's command to an `Operation` for the linearizability checker. A command
+        that failed may have taken effect at any time until now."""
         returned_us = call.returned_us if call.is_ok else self.site.clock.now_us
         return Operation(call.client, call.key, what, result, call.invoked_us, returned_us)
 

@@ -29,7 +29,7 @@ class Site:
 
     Attributes:
         make_process: creates the `process.Process` of a computer.
-        draft: the map with which the cluster is bootstrapped.
+        draft: the cluster map with which the cluster is bootstrapped.
         is_healed: the faults of the run have ended.
         is_calm: nothing fails in this run.
     """
@@ -103,8 +103,8 @@ class Computer:
     `sim.nemesis` treats it as a `SimNode`.
 
     Attributes:
-        saved_state, saving_state: the agent's durable state, and the state that is being written.
-        orders: every encoded move order that was sent to this node, with its sender.
+        saved_state, saving_state: the durable membership state, and the one being written.
+        orders: each encoded message that ordered this node to move a replica, with its sender.
         rollback: the fault that has rolled back the disk, until the node has noticed that.
         lost: the node never starts again.
         boot: the number of processes that have been started.
@@ -198,7 +198,8 @@ class Computer:
         site.clock.after(down_us + 1, self.start, self.boot)
 
     def wipe(self) -> None:
-        """Erase the disk as for a start with `--refetch`. The old map is kept at random."""
+        """Erase the disk, so that the node must fetch its data from its peers, as with `ringleader
+        serve --refetch`. At random, the node keeps its old cluster map."""
         self.site.checker.note(self.id, "loses its disk")
         self.site.checker.coverage["disks lost"] += 1
         self.disk.wipe()
@@ -214,7 +215,8 @@ class Computer:
         self.start(self.boot)
 
     def counts_down_to_crash(self) -> bool:
-        """Pass one possible crash point, and return whether the process has crashed there."""
+        """Count down to a scheduled crash at one of the points inside an event where it may strike,
+        and return whether the process has crashed there."""
         self.crash_countdown -= 1
         if self.crash_countdown < 0:
             self.site.checker.coverage["crashes inside a turn"] += 1

@@ -30,7 +30,8 @@ def plan(site: Site, end_us: int) -> None:
 
 
 def _start(site: Site, random: Random) -> None:
-    """Copy some random nodes to new addresses, and offer their map to the nodes that they dial."""
+    """Simulate that copies of some random nodes start at new addresses, and offer their cluster map
+    to the original nodes that they connect to."""
     # Stopped nodes are preferred, because then no connection protects the original.
     stopped = [node for node in site.nodes.values() if not node.up and random.randrange(2)]
     source = random.choice(stopped or [*site.nodes.values()])
@@ -59,7 +60,8 @@ def _is_connected(node: Computer, names: Sequence[str]) -> bool:
 
 
 def _offer(node: Computer, offered: ClusterMap) -> None:
-    """Offer a copy's map to a node, with the check that `AdminServer` makes."""
+    """Offer a running node the cluster map of a copied data directory. The node adopts the map
+    unless its addresses conflict with connected peers, as in the real `AdminServer`."""
     if (own := node.process.agent.map) is None:
         return
     node.site.checker.coverage["maps of copies offered"] += 1

@@ -12,7 +12,8 @@ from ringleader.sim.scenarios.cluster.computer import Computer, Site
 
 
 def unfinished(site: Site) -> Iterator[str]:
-    """Yield a description of each move, job or cleanup that the cluster has not finished yet."""
+    """Yield a description of each replica move, admin job or cleanup that the cluster has not
+    finished yet."""
     map = site.checker.map
     if not map.epoch:
         yield "there is no map"
@@ -71,7 +72,8 @@ def _unequal(site: Site, group: GroupDescriptor) -> Iterator[str]:
 
 
 def check_placement(site: Site) -> None:
-    """Check that the map meets its policy after a rebalance, without relying on the planner."""
+    """Check that, after a rebalance, the cluster map has the configured number of replicas, spread
+    over zones and nodes by weight. The check does not rely on the code that plans moves."""
     checker, map = site.checker, site.checker.map
     load = Counter(name for shard in map.shards for name in shard.nodes)
     for shard in map.shards:

@@ -1,4 +1,5 @@
-"""Injects the faults of `sim.nemesis` into a whole cluster, and aims faults at steps of moves."""
+"""Injects the faults of `sim.nemesis` into a whole cluster, and times some faults for a chosen step
+of a replica move."""
 
 from __future__ import annotations
 
@@ -30,7 +31,8 @@ FAILED_US: Final = 10_000_000
 
 
 def in_role(site: Site, role: str, number: int, move: Move) -> Computer | None:
-    """Return the node that is the coordinator, source, target or leader of a group's move."""
+    """Return the node that has a role in the replica move of group `number`: "source", "target",
+    "leader" (of that group), or "coordinator" (the leader of the cluster map's group)."""
     if role in ("source", "target"):
         end = getattr(move, role)
         return site.nodes.get(end.node) if end else None
@@ -38,7 +40,8 @@ def in_role(site: Site, role: str, number: int, move: Move) -> Computer | None:
 
 
 def repeat(node: Computer, order: bytes, delay_us: int) -> None:
-    """Deliver a move order again that was sent to this node earlier."""
+    """Deliver to a node, a second time, an earlier message that ordered it to work on a replica
+    move."""
     frame = Frame(node.orders[order], node.id)
     frame.data.append(order)
     node.site.checker.coverage["old orders repeated"] += 1
@@ -62,7 +65,7 @@ def fail_replica(site: Site, random: Random, until_us: int) -> None:
 
 
 def _group_of(order: bytes) -> int:
-    """Return the group that an encoded move order is about."""
+    """Return the number of the consensus group whose replica an encoded `MoveOrder` moves."""
     return msgspec.msgpack.decode(order, type=MoveOrder).group
 
 
@@ -72,7 +75,8 @@ def _is_in_repair(core: Any) -> bool:
 
 
 class _AsGroup:
-    """Presents the cluster to a `Nemesis` as one group whose leader is the coordinator."""
+    """Presents the cluster to the fault injector `Nemesis` as one consensus group, whose leader is
+    the coordinator (the leader of the cluster map's group)."""
 
     quiet_disk = DiskFaults()
     crash = staticmethod(Computer.crash)
@@ -90,7 +94,8 @@ class _AsGroup:
         self.checker.note(kind, what)
 
     def leader(self) -> Computer | None:
-        """Return the computer of the coordinator, or None if it is not running."""
+        """Return the computer of the node that leads the cluster map's group, or None if it is not
+        running."""
         node = self.site.nodes.get(self.checker.leader(MAP_GROUP))
         return node if node and node.up else None
 
@@ -98,9 +103,9 @@ class _AsGroup:
 class ClusterNemesis(Nemesis):
     """Injects random faults into the simulated cluster.
 
-    A membership change is a random admin request here. Some cancellations, crashes and disk losses
-    wait until a move reaches a chosen step. A new leader may receive an order that was sent long
-    ago.
+    The fault that changes a membership makes a random admin request here. Some crashes, disk losses
+    and cancellations of admin jobs wait until a replica move reaches a chosen step. A group's new
+    leader may receive an old duplicate of the message that ordered a replica move.
     """
 
     def __init__(
@@ -118,14 +123,14 @@ class ClusterNemesis(Nemesis):
         self.site.checker.on_leader = self._repeat_old_order
 
     def _crash(self, decision: Decision, random: Random) -> None:
-        """Crash nodes now, or plan a crash for when a move next reaches a random step."""
+        """Crash nodes now, or plan a crash for when a replica move next reaches a random step."""
         if random.randrange(3):
             super()._crash(decision, random)
         else:
             self._step_crashes[random.choice([*MoveStep])] = random.choice(ROLES), decision.lasts_us
 
     def _on_step(self, number: int, move: Move, step: MoveStep) -> None:
-        """Inject the faults that were waiting for a move to reach this step."""
+        """Inject the faults that were waiting for a replica move to reach this step."""
         if step in self._step_cancels:
             self.operator.cancel_or_pause(self._step_cancels.pop(step))
         if step in self._step_crashes and not self._healed:
@@ -141,9 +146,8 @@ class ClusterNemesis(Nemesis):
             self.site.clock.after(delay_us, lambda _: self._destroy(node, decision, random))
 
     def _repeat_old_order(self, number: int, name: str) -> None:
-        """Deliver one of a group's old move orders to its new leader, if messages may be
-        duplicated.
-        """
+        """Deliver to a group's new leader an old message that ordered one of the group's replica
+        moves, if the faults of this run include duplicated messages."""
         site, random, node = self.site, self._random, self.site.nodes[name]
         if self._healed or not site.faults.network.duplicate_rate:
             return
@@ -152,7 +156,8 @@ class ClusterNemesis(Nemesis):
             repeat(node, random.choice(old), random.randrange(site.election_us))
 
     def _change(self, decision: Decision, random: Random) -> None:
-        """Make a random admin request, and perhaps plan to cancel or pause a job later."""
+        """Make a random admin request. Perhaps also plan to cancel an admin job, or to pause
+        replica moves, when a move next reaches a random step."""
         self.operator.submit_random(random)
         if random.random() < 0.4:
             self._step_cancels[random.choice([MoveStep.LEARN, MoveStep.LEARN, *MoveStep])] = random
@@ -253,7 +258,7 @@ class ClusterNemesis(Nemesis):
             Rollback(random.choice(nodes), decision.lasts_us, random, self._is_spare)
 
     def _lose(self, decision: Decision, random: Random) -> None:
-        """Destroy a disk now, or plan that for when a move next reaches a random step."""
+        """Destroy a disk now, or plan that for when a replica move next reaches a random step."""
         if random.randrange(2):
             step = random.choice([MoveStep.SWAP] * 3 + [*MoveStep])
             self._losses[step] = random.choice(ROLES), decision, random

@@ -1,7 +1,9 @@
-"""Compares the coordinator's "healthy" and "safe to stop" with the real state of the replicas.
+"""Compares the cluster status, with its verdicts "healthy" and "safe to stop", with the real state
+of the replicas.
 
-The coordinator judges by reports, so it cannot know of a fault at once. A replica counts as broken
-here only if its fault began some time before the oldest of these reports, and has lasted since.
+The coordinator (the leader of the cluster map's group) computes the status from the nodes' periodic
+reports, so it cannot know of a fault at once. A replica counts as broken here only if its fault
+began some time before the oldest of these reports, and has lasted since.
 """
 
 from __future__ import annotations
@@ -39,7 +41,8 @@ class HealthCheck:
         site.clock.after(LOOK_US, self._look)
 
     def _coordinator(self) -> Any:
-        """Return the agent of the coordinator, if there is one and its map is the newest."""
+        """Return the membership agent of the node that leads the cluster map's group, or None if
+        there is no such node or its cluster map is not the newest."""
         checker = self.site.checker
         node = self.site.nodes.get(checker.leader(MAP_GROUP))
         agent = node.process.agent if node and node.up else None
@@ -49,7 +52,7 @@ class HealthCheck:
         return agent if is_current else None
 
     def problems(self) -> Iterator[str]:
-        """Yield the problems in the coordinator's status. A settled cluster must have none."""
+        """Yield the problems that the cluster status lists. A settled cluster must have none."""
         agent = self._coordinator()
         for words in agent.status().problems if agent else ["there is no coordinator"]:
             yield f"the status says: {words}"
@@ -81,7 +84,7 @@ class HealthCheck:
             self._check(agent.status(), min(made_us, default=0) - NOTICE_US - 2 * site.election_us)
 
     def _fault(self, number: int, id: NodeId) -> tuple[str, int]:
-        """Return what is wrong with a voter, or "", and the number of its node's process."""
+        """Return what is wrong with a voter, or "", and how often its node has started."""
         node = self.site.nodes.get(node_of(id))
         if node is None or not node.up:
             return "is down", node.boot if node else 0
@@ -116,7 +119,8 @@ class HealthCheck:
         return found
 
     def _check(self, status: ClusterStatus, since_us: int) -> None:
-        """Fail the run if a status hides a broken voter, or calls an unsafe stop safe."""
+        """Fail the run if the cluster status reports no problem although a voter is broken, or
+        calls a node safe to stop although a group needs it for a majority."""
         checker = self.site.checker
         safe = [node.name for node in status.nodes if not node.stop_risks]
         checker.coverage["unhealthy" if status.problems else "healthy"] += 1

@@ -120,7 +120,8 @@ class Operator:
         self.ask(requests.Replace(old, name, _SECRET), partial(self._join, name))
 
     def _join(self, name: str) -> None:
-        """Join with an invited name, and start the new node once the map has it."""
+        """Ask the cluster to admit the invited node `name`, and start that node once the cluster
+        map lists it."""
 
         def start() -> None:
             map = self.site.checker.map
@@ -166,7 +167,8 @@ class Operator:
         return random.choice(choices)
 
     def cancel_or_pause(self, random: Random) -> None:
-        """Cancel a random running job, or pause all moves for a while."""
+        """Cancel a random running admin job, such as a node's removal, or pause all replica moves
+        for a while."""
         jobs = [id for id, job in self.site.checker.map.jobs.items() if job.state == "running"]
         if not jobs or self.site.is_healed:
             return
@@ -198,7 +200,8 @@ class Operator:
                 self._give_up(name)
 
     def _give_up(self, name: str) -> None:
-        """Declare a dead node lost that has one of two replicas, or first add a node if needed."""
+        """Remove a dead node that is one of a group's two voters, and declare it gone for good. If
+        too few nodes would remain for the replicas, add a node instead."""
         map = self.site.checker.map
         old = map.nodes[name]
         if goal.shortage(map.policy.replicas, goal.eligible_nodes(map, [name])):
@@ -208,7 +211,8 @@ class Operator:
             self.ask(requests.Remove(name, is_gone=True))
 
     def _repair_disks(self) -> None:
-        """Let a hung disk go on if a group has no majority without it. No request could help."""
+        """Make each hung disk work again without which some group has no majority, because no admin
+        request could repair that group."""
         groups = self.site.checker.map.groups.values()
         for name, node in self.site.nodes.items():
             if node.disk.hangs_for_good and any(
@@ -237,7 +241,8 @@ def _disk_of(name: str) -> str:
 
 
 def _pairs(group: GroupDescriptor) -> list[set[str]]:
-    """Return each pair of nodes that may be a group's only voters, before, in or after its move."""
+    """Return each pair of nodes that may be a group's only voters before, during or after the move
+    of one of its replicas."""
     both = {each.node for each in placed(group)}
     sets = [{*group.nodes}, both]
     if group.move and group.move.source:

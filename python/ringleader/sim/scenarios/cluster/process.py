@@ -1,4 +1,5 @@
-"""Simulates a running node: the real agent, router, replicas and log on a simulated computer."""
+"""Simulates a running node on a simulated computer, with its real replicas, log, command router and
+membership agent (which keeps the cluster map and carries out replica moves)."""
 
 from __future__ import annotations
 
@@ -57,7 +58,8 @@ class _Driver(Driver):
         return index
 
     def transfer(self, to: NodeId) -> None:
-        """Start a leadership transfer, and tell the checker that a move may be at its step LEAD."""
+        """Start a leadership transfer, and tell the checker, because the transfer may be the step
+        of a replica move in which the source gives up its leadership."""
         super().transfer(to)
         self.checker.reach(self.number, MoveStep.LEAD, self.core.id)
 
@@ -70,7 +72,8 @@ class _Transport:
         self.number = number
 
     def send(self, messages: Sequence[Any]) -> None:
-        """Queue messages for their peers, except snapshot chunks that the throttle takes over."""
+        """Queue consensus messages for their peers. Snapshot chunks that must wait for the rate
+        limit of replica moves are sent later."""
         process, number = self.process, self.number
         for each in messages:
             if isinstance(each, SnapshotChunk) and process.throttle.holds(
@@ -81,9 +84,10 @@ class _Transport:
 
 
 class _Pacer:
-    """Schedules a driver's long work in the simulator, as a `consensus.pacing.Pacer`.
+    """Schedules the steps of a driver's long work, such as saving a snapshot, in the simulator. It
+    implements `consensus.pacing.Pacer`.
 
-    With the fault set `pieces`, a turn often has no time left.
+    With the fault set `pieces`, an event-loop turn often has no time left for another step.
     """
 
     costly = SimPacer.costly
@@ -93,15 +97,17 @@ class _Pacer:
         self.is_tight = computer.site.faults.pieces.paced
 
     def has_time(self) -> bool:
-        """Return whether this turn has time for more work. Under the fault, that is random."""
+        """Return whether this event-loop turn has time for another step of long work. With the
+        fault set `pieces` the answer is random, and otherwise it is True."""
         return not self.is_tight or self.computer.random.random() < 0.5
 
     def soon(self, call: Callable[[], None]) -> None:
-        """Call a function in a later turn, after a short random delay."""
+        """Call a function in a later event-loop turn, after a short random delay."""
         self.computer.later(self.computer.random.randrange(TICK_US if self.is_tight else 500), call)
 
     def read(self, cut: Cut, done: Callable[[list[bytes] | Exception], None]) -> None:
-        """Read the next piece of a snapshot in a later turn, and pass it to `done` in a list."""
+        """Read the next piece of a snapshot in a later event-loop turn, and pass it to `done` in a
+        list, which is empty at the snapshot's end."""
         self.soon(lambda: done([piece] if (piece := cut.read()) else []))
 
 
@@ -115,7 +121,7 @@ def _table(slots: tuple[range, ...]) -> list[int]:
 class Process:
     """One run of a simulated node, from its start to its crash.
 
-    It is the `AgentEnvironment` of its agent, and the clock of its replicas.
+    It is the `AgentEnvironment` of its membership agent, and the clock of its replicas.
 
     Raises:
         StorageError: the log is damaged.
@@ -178,7 +184,8 @@ class Process:
     # --- events ---------------------------------------------------------------------------------
 
     def tick(self, _: int) -> None:
-        """Do the node's periodic work: routing, throttled snapshots, the agent, and timeouts."""
+        """Do the node's periodic work: tick the command router and the membership agent, send the
+        snapshot chunks that the rate limit allows, and time out requests to peers."""
         self.router.tick()
         for number, chunk in self.throttle.release(self.now_s()):
             self.wire.frame(node_of(chunk.to)).messages.append((number, chunk))
@@ -211,7 +218,8 @@ class Process:
                 self.wire.frame(name).claims = claims
 
     def receive(self, frame: Frame) -> None:
-        """Hand the messages of a peer's frame to the replicas, the agent and the router."""
+        """Hand the messages of a peer's frame to the replicas, the membership agent and the command
+        router."""
         sender = frame.sender
         if sender not in self.map.nodes:
             self._exchange_maps(self.site.nodes[sender])
@@ -239,14 +247,16 @@ class Process:
             self.router.learn_claims(sender, frame.claims)
 
     def _exchange_maps(self, other: Computer) -> None:
-        """Give the newer map to both of two nodes that are not peers, as `AdminServer` does."""
+        """Copy the newer cluster map between this node and a node that its map does not list, as
+        the real `AdminServer` does."""
         if other.up and not self.site.network.link(self.name, other.id).cut:
             for giver, taker in ((other, self.computer), (self.computer, other)):
                 if giver.process.map.epoch > taker.process.map.epoch:
                     taker.later(self.site.election_us, taker.process.agent.adopt, giver.process.map)
 
     def turn(self) -> None:
-        """End an event as a real node does: propose, send, write the log, and send again.
+        """End an event-loop turn as a real node does: propose the queued commands, send messages,
+        write the log, and send again.
 
         A planned crash may strike before the first send or before the write.
         """
@@ -272,12 +282,13 @@ class Process:
             computer.crash(self.site.election_us)
 
     def _flush_late(self, replica: Replica) -> None:
-        """Let the next turn propose the commands that a replica has held back."""
+        """Let the next event-loop turn propose the commands that a replica has held back."""
         self._late.remove(replica)
         self._dirty[replica] = None
 
     def _state(self) -> NodeState:
-        """Return the node's health. The agent asks once for each report."""
+        """Return the node's health, which says whether its disk hangs. The membership agent asks
+        once for each status report that it sends."""
         self._reported_us.append(self.site.clock.now_us)
         working = [it for it in self.drivers.values() if it.failed is None and not it.restoring]
         silent_us = TICK_US * max((it.core.disk_silent_ticks for it in working), default=0)
@@ -290,7 +301,7 @@ class Process:
             self.drivers[number].take_snapshot()
 
     def _fail(self, _: StorageError) -> None:
-        """Stop the process at the end of this turn, because its disk has failed."""
+        """Stop the process at the end of this event-loop turn, because its disk has failed."""
         self.checker.coverage["nodes stopped by their disk"] += 1
         self._is_ending = True
 
@@ -325,7 +336,8 @@ class Process:
     # --- the host -------------------------------------------------------------------------------
 
     def send(self, node: str, data: bytes) -> None:
-        """Send an agent's message to a node, and record removals and move orders for the checks."""
+        """Send a message of the membership agent to a node. Record it if it confirms a replica's
+        removal, for the checker, or orders a replica move, so that a fault can repeat it."""
         if b"Out" in data and type(out := messages.decode(data)) is messages.RemovalConfirmed:
             self.checker.groups[out.group].confirmed_out.add(member(node, out.replica_id))
         if b"Order" in data[:12] and node in self.site.nodes:
@@ -337,7 +349,8 @@ class Process:
         return not self.wire.silent(node)
 
     def save(self, saved_state: AgentState, done: Callable[[], None]) -> None:
-        """Write the agent's state, and call `done` once the simulated disk has synced it."""
+        """Write the membership agent's state, such as its cluster map, and call `done` once the
+        simulated disk has synced it."""
 
         def synced(error: StorageError | None) -> None:
             if error is not None:
@@ -420,11 +433,13 @@ class Process:
         return split_log
 
     def _store(self) -> Store:
-        """Return an empty store that follows the feature level of the map."""
+        """Return an empty key-value store that uses the feature level of this node's cluster
+        map."""
         return Store(lambda: self.map.head.level)
 
     def _watched(self, machine: Any) -> Any:
-        """Make the map group's state machine show each applied map to the checker."""
+        """Make the state machine of the cluster map show its map to the checker after each command,
+        and return that machine."""
         execute = machine.execute
 
         def watched(command: bytes) -> Any:
@@ -455,5 +470,5 @@ class Process:
     memory = size
 
     def log(self, event: str, **fields: object) -> None:
-        """Add an event of the agent to the story that is printed if the run fails."""
+        """Add a log event of the membership agent to the trace that is printed if the run fails."""
         self.checker.note(self.name, event, fields)

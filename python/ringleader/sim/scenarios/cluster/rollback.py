@@ -106,10 +106,8 @@ class Rollback:
         return driver.core if own.core.id in driver.core.progress else None
 
     def _is_noticeable(self, real: _Image) -> bool:
-        """Return whether the rollback loses something, and leaders can notice every loss.
-
-        This also fills `_leaders`.
-        """
+        """Return whether restoring the old disk image would lose data, and each group that loses
+        some has a leader that can notice this. Record those leaders in `_leaders`."""
         before, now = self._old.load(), real.load()
         if before.keys() != now.keys():
             return False
@@ -162,14 +160,16 @@ class Rollback:
         return isinstance(message, LossNotice) or (is_heartbeat and message.round > round)
 
     def _receive(self, frame: Frame) -> None:
-        """Deliver only the messages that reveal the loss, and those about quiescence."""
+        """Deliver to the rolled-back node only the messages that reveal its lost entries, and the
+        coalesced heartbeats of idle (quiesced) groups."""
         passed = Frame(frame.sender, frame.to)
         passed.messages = [it for it in frame.messages if self._shows_loss(*it)]
         passed.data = [data for data in frame.data if data.startswith(quiescence.MARK)]
         self.node.run(self.node.process.receive, passed)
 
     def _watch(self, until_us: int) -> None:
-        """Reconnect the node once it knows of all its losses, or crash it at `until_us`."""
+        """Resume the normal ticks and messages of the rolled-back node once each affected replica
+        knows that it lost entries. If `until_us` passes first, crash the node."""
         node, site = self.node, self.site
         if node.rollback is not self:
             return

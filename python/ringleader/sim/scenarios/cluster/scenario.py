@@ -78,7 +78,9 @@ class ClusterScenario:
             self.clock.run(self.clock.now_us + LOOK_US)
 
     def unfinished(self) -> Iterator[str]:
-        """Let the operator intervene, and yield each unfinished request or piece of work."""
+        """Let the simulated operator take any manual steps of recovery, and then yield a
+        description of each unanswered admin request and each unfinished replica move, admin job or
+        cleanup."""
         self.operator.intervene()
         yield from (f"{request} has no answer" for request in self.operator.open.values())
         yield from ending.unfinished(self.site)
@@ -115,7 +117,7 @@ class ClusterScenario:
 
 @dataclass(frozen=True)
 class KillAtStep:
-    """Creates simulated runs in which one node loses power at a chosen step of a move.
+    """Creates simulated runs in which one node loses power at a chosen step of a replica move.
 
     A node is replaced. When a shard's move reaches `step`, the node in `role` loses power. The move
     must finish without another admin request.
@@ -129,7 +131,8 @@ class KillAtStep:
 
 
 class _KillScenario(ClusterScenario):
-    """The run that a `KillAtStep` describes."""
+    """A simulated run that replaces a node, and cuts one node's power at a chosen step of a replica
+    move."""
 
     def __init__(self, settings: Settings, kill: KillAtStep) -> None:
         super().__init__(settings)
@@ -154,7 +157,8 @@ class _KillScenario(ClusterScenario):
         self.finish()
 
     def _on_step(self, number: int, move: Move, step: MoveStep) -> None:
-        """Crash the chosen node when a shard's move first reaches the chosen step."""
+        """Crash the chosen node when the move of a shard's replica first reaches the chosen
+        step."""
         coverage = self.checker.coverage
         node = in_role(self.site, self.kill.role, number, move)
         if node and step == self.kill.step and number != MAP_GROUP and not coverage["kills"]:
@@ -168,8 +172,8 @@ class HungDisk:
 
     Attributes:
         is_replaced: the node is replaced. Otherwise it is removed.
-        step: the step of the first move at which the disk hangs. With None, it hangs before the
-            request.
+        step: the step of the first replica move at which the disk hangs. With None, it hangs before
+            the admin request.
         is_idle: no client writes meanwhile, and each move needs a new snapshot.
     """
 
@@ -182,7 +186,7 @@ class HungDisk:
 
 
 class _HungDiskScenario(ClusterScenario):
-    """The run that a `HungDisk` describes."""
+    """A simulated run in which a node's disk hangs forever, and the node is replaced or removed."""
 
     def __init__(self, settings: Settings, plan: HungDisk) -> None:
         super().__init__(settings)

@@ -1,7 +1,8 @@
 """Simulates the network connections of one process.
 
-Messages of cores and agents travel in frames, which suffer every fault of `sim.network`. A router
-relies on TCP, so its requests and responses arrive once and in order, and wait while a link is cut.
+Consensus and membership messages travel in frames, which suffer every fault of `sim.network`. The
+router, which forwards client commands to other nodes, relies on TCP. So its requests and responses
+arrive once and in order, and wait while a link is cut.
 """
 
 from __future__ import annotations
@@ -53,7 +54,8 @@ class _Pipe:
         self._target.site.clock.after(delay_us, self._arrive)
 
     def _arrive(self, _: None) -> None:
-        """Deliver the oldest item, or try again later if the link is cut or clogged."""
+        """Deliver the oldest queued request or response, or try again later if the network link is
+        cut or holds its messages back."""
         if self._link.cut or self._link.clog is not None:
             self._target.site.clock.after(RETRANSMIT_US, self._arrive)
         elif self._target.boot == self.boot:
@@ -61,11 +63,12 @@ class _Pipe:
 
 
 class Wire:
-    """The network interface of one simulated process: its frames, and its router's calls to peers.
+    """The network interface of one simulated process. It sends frames of messages, and the requests
+    with which the router forwards client commands to peers.
 
     Attributes:
         heard_us: when the last frame from each peer arrived.
-        frames: the frames that this turn will send, by peer.
+        frames: the frames that this event-loop turn will send, by peer.
     """
 
     def __init__(self, computer: Computer) -> None:
@@ -78,7 +81,8 @@ class Wire:
         self._count = 0
 
     def frame(self, to: str) -> Frame:
-        """Return the frame that this turn will send to a peer, and create it if necessary."""
+        """Return the frame of messages that this event-loop turn will send to a peer, and create it
+        if necessary."""
         frame = self.frames.get(to)
         if frame is None:
             frame = self.frames[to] = Frame(self.computer.id, to)
@@ -94,12 +98,12 @@ class Wire:
             self.clock.after(random.randrange(ECHO_US), self._echo, echo)
 
     def _echo(self, frame: Frame) -> None:
-        """Send a delayed duplicate, unless the faults have ended."""
+        """Send a frame again as a delayed duplicate, unless the faults have ended."""
         if not self.computer.site.is_healed:
             self.computer.port.send([frame])
 
     def flush(self) -> None:
-        """Send all frames that this turn has queued."""
+        """Send all frames of messages that this event-loop turn has queued."""
         frames, self.frames = self.frames, {}
         self.computer.port.send([*frames.values()])
 
@@ -135,7 +139,8 @@ class Wire:
             call[0](response)
 
     def give_up(self) -> None:
-        """Fail the calls whose deadline has passed, or whose peer is no longer connected."""
+        """Fail the requests to peers whose deadline has passed, or whose peer is no longer
+        connected."""
         for id, (_, peer, due_us) in [*self._calls.items()]:
             if due_us < self.clock.now_us or not self.connected(peer):
                 self._answer(PeerResponse(id, "lost"))

@@ -33,9 +33,9 @@ class ProtectedService:
     """A simulated resource that the locks protect. Each client is also one of its servers.
 
     Attributes:
-        writes: the claim and the generation of each write that a lock holder has sent to it.
+        writes: for each write sent to it, the lock holder's znode and fencing token (generation).
         highest: for each lock, the highest exclusive generation that it has accepted.
-        believed: for each client, the claim that it believes to hold, and in which session.
+        believed: for each client, the znode by which it believes to hold a lock, and its session.
     """
 
     writes: list[tuple[bytes, int]] = field(default_factory=list)
@@ -70,7 +70,8 @@ class ModelClient(ModelSession):
     operation = waiting
 
     def begin(self, _: None = None) -> None:
-        """Start the client's work from the beginning, and abandon any jobs that it had."""
+        """Start the client's work from the beginning, and close the generators that ran its earlier
+        work."""
         while self._jobs:
             self._jobs.pop().close()
         self._start(self._main())
@@ -80,7 +81,8 @@ class ModelClient(ModelSession):
         self.later(0, partial(self._step, job))
 
     def _step(self, job: Job) -> None:
-        """Run a job up to its next wait, and schedule its continuation."""
+        """Run one of the client's generators until it next waits for replies, a time or an event,
+        and arrange to resume it then."""
         try:
             awaited = next(job)
         except StopIteration:
@@ -108,7 +110,7 @@ class ModelClient(ModelSession):
                 return
 
     def _pause_us(self, units: int) -> int:
-        """Draw a random pause of up to `units` time units."""
+        """Draw a random pause of up to `units * oracle.unit_us` microseconds."""
         return self.random.randrange(units * self.oracle.unit_us)
 
     def _value(self) -> bytes:
@@ -223,8 +225,8 @@ class ModelClient(ModelSession):
         self._jobs.pop()
 
     def _lock(self, prefix: bytes) -> Job:
-        """Take a lock, hold it and release it. Like kazoo, the client finds its claim by the
-        prefix, even after a lost reply."""
+        """Take a lock, hold it and release it. Like kazoo, the client finds its claim (its znode in
+        the lock's queue) by the prefix, even after a lost reply."""
         lock, first = parent(prefix), [write(create(prefix, b"", c.EPHEMERAL))]
         while True:
             yield from self._request_and_wait(*first, listing := read(Op.GET_CHILDREN, lock))
@@ -260,7 +262,8 @@ class ModelClient(ModelSession):
         del believed[self]
 
     def _serve(self) -> Job:
-        """Act as the protected service: check the sequencer of a write that may arrive late."""
+        """Act as the service that a lock protects: take a recent write of a lock holder, which may
+        arrive late, and check its sequencer (fencing token) with the lock service."""
         claim, generation = self.random.choice(self.service.writes[-3:])
         highest, lock = self.service.highest, parent(claim)
         before = highest.get(lock, 0)

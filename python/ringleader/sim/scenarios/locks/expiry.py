@@ -1,7 +1,9 @@
-"""Checks that outages extend a session by their own length: neither by less, nor by much more.
+"""Checks that an outage of the lock service extends each session by the length of the outage:
+neither by less, nor by much more.
 
-The checker watches the messages and commands of all nodes, in true time. The cell *works* between
-two heartbeat confirmations of one leader that follow each other closely, unless its log is stuck.
+The checker watches the messages and commands of all nodes, in true time. The service *works*
+between two closely spaced confirmations of session heartbeats by one leader, unless its log is
+stuck.
 """
 
 from __future__ import annotations
@@ -20,7 +22,8 @@ _DRIFT = 1.1
 
 @dataclass
 class _Allowance:
-    """The least and the most working time of the cell for which a silent session may still live."""
+    """The least and the most time for which a session whose client sends nothing may still live.
+    Outages of the lock service do not count towards that time."""
 
     timeout_s: float
     least_s: float = 0.0
@@ -29,9 +32,11 @@ class _Allowance:
 
 
 class ExpiryChecker:
-    """Checks that a silent session expires neither too early nor much too late, given the outages.
+    """Checks that a session whose client sends nothing expires neither too early nor much too late,
+    given that outages of the lock service extend it.
 
-    `level_us` is when the cluster reaches the feature level that has checkpoints.
+    `level_us` is when the cluster reaches the feature level at which leaders write checkpoints of
+    the sessions' deadlines to the log.
     """
 
     def __init__(
@@ -49,15 +54,16 @@ class ExpiryChecker:
         self._confirmed_us = self._led_us = self._applied = self._proposed = self._proposed_us = 0
 
     def _renew(self, allowance: _Allowance, *, is_confirmed: bool = True) -> None:
-        """Restart a session's longest lifetime, and its shortest if the client got a
-        confirmation."""
+        """Reset the longest time that a session may still live, after a session heartbeat. If the
+        leader confirmed the heartbeat, also reset the shortest time."""
         allowance.most_s = (allowance.timeout_s + self._stall_s + 3 * CELL_HEARTBEAT_S) * _DRIFT
         allowance.has_met_election = False
         if is_confirmed:
             allowance.least_s = allowance.timeout_s / _DRIFT
 
     def on_message(self, message: c.Message) -> None:
-        """Observe a message between nodes. A heartbeat's confirmation renews its sessions."""
+        """Observe a message between nodes. When the leader confirms a node's session heartbeat,
+        renew the expected lifetimes of the sessions that the heartbeat listed."""
         if isinstance(message, c.SessionHeartbeat):
             self._heartbeats[message.round] = message.attachments
         elif isinstance(message, c.HeartbeatAck):
@@ -67,7 +73,8 @@ class ExpiryChecker:
                     self._renew(self._sessions[each], is_confirmed=each not in message.refused)
 
     def _pass_time(self) -> None:
-        """Charge all sessions the time since the last confirmation, and report one that is late."""
+        """Subtract the time since the leader last confirmed a session heartbeat from each session's
+        remaining lifetime, and report a session that should have expired by now."""
         now_us = self.clock.now_us
         passed_s = (now_us - self._confirmed_us) / 1e6
         waited_s = (now_us - self._proposed_us) / 1e6 if self._proposed > self._applied else 0
@@ -82,7 +89,8 @@ class ExpiryChecker:
                     self.violate("expiry", f"the silent session of zxid {attachment} still lives")
 
     def on_propose(self, command: c.Command) -> None:
-        """Note the session expiries and the checkpoints that the current leader proposes."""
+        """Note the session expiries, and the checkpoints of session deadlines, that the current
+        leader proposes."""
         if not isinstance(command, (c.Expire, c.Checkpoint)) or command.term != self.mirror.term:
             return
         if isinstance(command, c.Expire):
@@ -93,8 +101,9 @@ class ExpiryChecker:
     def on_lead(self) -> None:
         """Extend the longest lifetime of each session, because a new leader has taken over.
 
-        An election may add the time since the last checkpoint. The first one also adds the time for
-        which the session was not overdue yet.
+        An election may add the time since the last checkpoint of session deadlines in the log. The
+        first election after a session's renewal also adds the time for which that session was not
+        overdue yet.
         """
         for allowance in self._sessions.values():
             if self._led_us < self.level_us:
@@ -109,7 +118,8 @@ class ExpiryChecker:
 
     def on_run(self, command: c.Command, checkpoint: int) -> None:
         """Track the sessions that an applied command began or ended, and report one that expired
-        too early. `checkpoint` is the number of the last checkpoint in effect."""
+        too early. `checkpoint` is the number of the last applied checkpoint of session deadlines.
+        """
         self._applied, sessions = checkpoint, self.mirror.sessions
         for gone in self._sessions.keys() - sessions.keys():
             if (left_s := self._sessions.pop(gone).least_s) > 0 and isinstance(command, c.Expire):

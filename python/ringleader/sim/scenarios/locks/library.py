@@ -58,7 +58,8 @@ class _Link:
         self.socket.send(data)
 
     def _register(self, socket: Socket, data: bytes) -> None:
-        """Tell the oracle which writes to expect in the log."""
+        """Tell the run's checker which writes the client's bytes contain, so that it expects them
+        in the log."""
         assert socket.connection is not None
         unapplied = self.client.oracle.unapplied.setdefault(socket.connection.attachment, deque())
         frames = jute.Reader(data)
@@ -162,8 +163,9 @@ class LibraryClient:
             link.socket.send(b"", 1)
 
     def _may_misbehave(self) -> bool:
-        """Inject a fault now with the probability `fault_rate`, and return whether it did. Calls
-        and holds are short, so a fault at a random time would seldom meet one."""
+        """Inject a fault into this client with the probability `fault_rate`, and return whether it
+        did. Taking and holding a lock are brief, so a fault at a random time would seldom hit
+        either."""
         oracle = self.oracle
         if (
             oracle.clock.now_us >= oracle.cluster.until_us
@@ -196,7 +198,8 @@ class LibraryClient:
             self._deferred.popleft()()
 
     def begin(self, _: None = None) -> None:
-        """Run the client's job up to its next wait, and schedule its continuation."""
+        """Run the generator of the client's work until it next waits, and arrange to resume it when
+        the awaited signal or timeout comes."""
         if (wait := next(self._job, None)) is None:
             return
         signal, left_s = wait
@@ -213,7 +216,7 @@ class LibraryClient:
         signal.waiters.append(wake := partial(self.soon, resume))
 
     def _pause(self, units: int, signal: Signal | None = None) -> Steps[None]:
-        """Wait for a random time of up to `units` time units, or until the signal is set."""
+        """Wait for a random time of up to `units * unit_s` seconds, or until the signal is set."""
         yield signal or Signal(), self.random.uniform(0, units * self.unit_s)
 
     def _start(self, options: Options) -> Session:
@@ -246,8 +249,8 @@ class LibraryClient:
         self._has_left = True
 
     def _take(self, session: Session) -> Steps[Claim | None]:
-        """Try to take a random lock, and check that the timeout is kept. Return the claim, or None
-        if the attempt timed out or was cancelled."""
+        """Try to take a random lock, and check that the timeout is kept. Return the `Claim` that
+        holds the lock, or None if the attempt timed out or was cancelled."""
         random, oracle = self.random, self.oracle
         timeout = random.choice((None, 0, random.uniform(0, 2)))
         if random.random() < 0.3:
@@ -270,8 +273,9 @@ class LibraryClient:
                 oracle.violate("timeout", f"a timeout of {timeout:.3f} s took {took_s:.3f} s")
 
     def _cancelled(self, steps: Steps[_T], waits: int | None) -> Steps[_T | None]:
-        """Run an operation, and cancel it during the wait that follows its first `waits` waits. If
-        `waits` is None, never cancel it."""
+        """Run an operation of the client library, which is a generator that yields whenever it
+        waits. Let `waits` waits pass, and cancel it during the next one. If `waits` is None, never
+        cancel it."""
         if waits is None:
             return (yield from steps)
         try:
@@ -287,7 +291,8 @@ class LibraryClient:
         return None
 
     def _hold(self, claim: Claim) -> Steps[None]:
-        """Hold a lock for a while, release it, and check that its claim is gone."""
+        """Hold a lock for a while, release it, and check that the client's znode in the lock's
+        queue is gone."""
         oracle, session = self.oracle, claim.session
         oracle.coverage["cell: library locks taken"] += 1
         self._held = claim
@@ -305,8 +310,9 @@ class LibraryClient:
             oracle.violate("release", f"{claim.path!r} is still there after its release")
 
     def _check_loss_reported(self, expired: int) -> None:
-        """Check that a holder knows of its loss when its session expires. A holder that waits must
-        have been woken, and any other must see the loss as soon as it looks."""
+        """Check that a lock holder knows that it has lost the lock when its session expires. A
+        holder that waits must have been woken, and any other must see the loss as soon as it looks.
+        """
         claim = self._held
         if claim is not None and claim.session.id == expired:
             hangs = self.oracle.clock.now_us <= self._hangs_until_us
@@ -315,8 +321,8 @@ class LibraryClient:
                 self.oracle.violate("lost", f"{claim.path!r} expires, and its holder was not told")
 
     def _check_gone(self, session: Session) -> Steps[None]:
-        """Check that a session has left no claim. A withdrawal takes at most two round trips: one
-        to find the claim, and one to delete it."""
+        """Check that a session has left no znode in any lock's queue. Leaving a queue takes at most
+        two round trips: one to find the znode, and one to delete it."""
         for _ in range(2):
             yield from session.ask(calls.sync())
         for path, node in self.oracle.mirror.state.items():

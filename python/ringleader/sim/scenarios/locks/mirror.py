@@ -47,12 +47,14 @@ def parent(path: bytes) -> bytes:
 
 
 def ahead(claim: bytes, claims: Iterable[bytes]) -> list[bytes]:
-    """Return those of a lock's claims that keep `claim` from holding the lock."""
+    """Return the znodes in a lock's queue that keep the znode `claim` from holding the lock: the
+    earlier ones, unless both ask for a shared lock."""
     return [each for each in claims if each[-10:] < claim[-10:] and EXCLUSIVE in each + claim]
 
 
 def sequencer(claim: bytes, generation: int) -> bytes:
-    """Return the virtual path that exists as long as this claim holds its lock."""
+    """Return the virtual znode path that exists as long as the znode `claim` holds its lock. It
+    serves as a fencing token."""
     return b"%b%b-%d%b" % (HELD, b"s" if SHARED in claim else b"x", generation, parent(claim))
 
 
@@ -72,7 +74,7 @@ class MirrorTree(dict[bytes, MirrorZnode]):
         return [each for each in self if each.startswith(below) and parent(each) == path]
 
     def holders(self, lock: bytes) -> list[bytes]:
-        """Return the paths of the claims that hold a lock."""
+        """Return the paths of the znodes in a lock's queue that hold the lock now."""
         claims = self.children(lock)
         return [each for each in claims if self[each].owner and not ahead(each, claims)]
 
@@ -117,7 +119,8 @@ class MirrorSession:
 class CellMirror:
     """A simple second implementation of the lock service's state machine, which keeps its history.
 
-    `steps` has the outcome of each zxid, and `sessions` has the sessions by attachment.
+    `steps` has the outcome of each zxid. `sessions` has each session by its attachment, which is
+    the zxid at which its current connection opened or resumed it.
     """
 
     def __init__(self, cache_ms: int) -> None:
@@ -134,7 +137,8 @@ class CellMirror:
         return len(self.steps) - 1
 
     def is_due(self, path: bytes) -> bool:
-        """Return whether the leader may remove this container, TTL znode or placeholder now."""
+        """Return whether the leader may remove this znode now: an emptied container, an expired TTL
+        znode, or the placeholder that blocks a lock after its holder's session expired."""
         node = self.state[path]
         if node.kind == c.CONTAINER:
             is_left = node.cversion > 0 and not self.state.children(path)
@@ -183,8 +187,8 @@ class CellMirror:
         self.steps.append(Transaction(self.state, self._events, reply))
 
     def delayed(self, session: int) -> list[tuple[bytes, int]]:
-        """Return the claims by which a session holds locks with a lock-delay, each with that
-        delay."""
+        """Return the znodes by which a session holds locks that have a lock-delay, each with that
+        delay in ms. Such a lock stays blocked for the delay after its holder's session expires."""
         return [
             (claim, node.delay_ms)
             for lock, node in self.state.items()

@@ -62,7 +62,7 @@ class CellOracle:
     Attributes:
         unit_us: the time unit of which timeouts, delays and pauses are multiples.
         snapshots: the encoded state after each batch, by its log index.
-        unapplied: for each attachment, the writes that its client has sent and that have not run.
+        unapplied: for each session's connection, the writes that were sent and have not run.
         expired: when each expired session expired.
         finished: for each path, the zxid of its last change whose writer has the reply.
         proposed: the commands of all batches, committed or not.
@@ -101,7 +101,8 @@ class CellOracle:
             self.cluster.checker.violate(5, None, f"{what}: {real!r}, but should be {expected!r}")
 
     def _least_us(self, time_ms: int) -> int:
-        """Return the true time that this duration takes on the fastest clock."""
+        """Return the microseconds of true time in which `time_ms` pass on the fastest drifting
+        clock."""
         return time_ms * 1000 * PPM // (PPM + self.cluster.faults.clock.drift_ppm_max) - 2
 
     def promise(self, session: int, from_us: int, timeout_ms: int) -> None:
@@ -153,8 +154,8 @@ class CellOracle:
                 self.compare(path, nodes.get(path), mirror.state.get(path))
 
     def _check_command(self, command: c.Command, machine: CellStateMachine) -> None:
-        """Check that a write takes effect once and in order, and that a connection attaches
-        once."""
+        """Check that a client's write takes effect once and in order, and that a connection resumes
+        a session at most once."""
         if isinstance(command, c.Write):
             sent = self.unapplied.get(command.attachment)
             if sent and sent[0].operation == command.operation:
@@ -192,7 +193,9 @@ class CellOracle:
                 self._barred_us[claim] = self.clock.now_us + self._least_us(delay_ms)
 
     def _check_lock(self, lock: bytes, machine: CellStateMachine) -> None:
-        """Check that a lock's holders respect the queue, the generations and the lock-delays."""
+        """Check that a lock's holders are first in its queue, that their fencing tokens
+        (generations) never fall, and that none holds it during the lock-delay after an expired
+        holder."""
         names = [*machine.tree.children[lock]]
         for claim, node in holders.holders(machine.tree, lock):
             if node.czxid < self._generations[lock] or ahead(claim.name, names):

@@ -78,7 +78,8 @@ class CheckedCellMachine(CellMachine):
         return results
 
     def run(self, command: c.Command) -> None:
-        """Apply one command, and report it to the oracle if no other replica has applied it yet."""
+        """Apply one command, and report it to the run's checker if no other replica has applied it
+        yet."""
         super().run(command)
         if self._is_first:
             self.oracle.learn(command, self)
@@ -119,19 +120,20 @@ class CellPacket(NamedTuple):
 
 
 class DelayingGroup(CellGroup):
-    """The real consensus group of a cell, with hooks for the simulator: `passes` can delay
-    commands, and `expiry` observes all commands and messages."""
+    """The real consensus group of the lock service, with hooks for the simulator: `passes` can
+    delay commands, and `expiry`, the checker of session expiry, sees all commands and messages."""
 
     passes: Callable[[c.Command], bool]
     expiry: ExpiryChecker
 
     def send(self, node: str, message: c.Message) -> None:
-        """Show a message to the expiry checker, and send it."""
+        """Show a message to the checker of session expiry, and send it."""
         self.expiry.on_message(message)
         super().send(node, message)
 
     def propose(self, commands: Sequence[Any]) -> None:
-        """Show commands to the expiry checker, and propose those that `passes` does not delay."""
+        """Show commands to the checker of session expiry, and propose those that the fault hook
+        `passes` does not delay."""
         for command in commands:
             self.expiry.on_propose(command)
         super().propose([*filter(self.passes, commands)])
@@ -247,7 +249,8 @@ class CellReplica:
             self.oracle.clock.after(self.random.getrandbits(9), self.do, self._turn)
 
     def _tick(self, _: None) -> None:
-        """Take the periodic turn. After a crash of the process alone, close its sockets."""
+        """Run the periodic event-loop turn, and check how long requests have waited. If the process
+        has crashed without a power failure, close its sockets as the kernel would."""
         if self.is_running:
             self.oracle.clock.after(TURN_US, self._tick)
             if self._missed is None:
@@ -277,7 +280,8 @@ class CellReplica:
         self.wake()
 
     def _count_holds(self) -> None:
-        """Count for the coverage report why replies that waited for caches were released."""
+        """Count for the coverage report why the replies to writes stopped waiting for clients'
+        caches: the clients confirmed the invalidation, or their right to cache ran out."""
         before, self._holds = self._holds, {it.zxid: it for it in self.cell.caches.waiting.values()}
         for zxid in before.keys() - self._holds.keys():
             if not before[zxid].sessions:

@@ -87,8 +87,9 @@ class CellWorkload(Workload):
     # --- faults ---------------------------------------------------------------------------------
 
     def _every(self, units: int, fault: Callable[[Random], None]) -> None:
-        """Schedule a fault at random times, on average every `units` time units. Each fault has its
-        own random generator, so that a run with an earlier end begins the same."""
+        """Schedule a fault at random times, on average every `units * oracle.unit_us` microseconds.
+        Each fault has its own random generator, so that a run with an earlier end begins the same.
+        """
         random, most_us = Random(self.random.random()), 2 * units * self.oracle.unit_us
         at_us = 0
         while (at_us := at_us + random.randrange(most_us)) < self.cluster.until_us:
@@ -114,7 +115,8 @@ class CellWorkload(Workload):
         self.world.replicas[self._some_node(random)].pause(random.randrange(most_us))
 
     def stall_leader(self, random: Random) -> None:
-        """Suspend the leader just long enough to count as an outage, or transfer its leadership."""
+        """Suspend the leader just long enough that the lock service counts it as an outage and
+        extends its sessions, or transfer its leadership."""
         if (leader := self.cluster.leader()) is None:
             return
         self.oracle.coverage["cell: short outages"] += 1
@@ -147,7 +149,8 @@ class CellWorkload(Workload):
             clock.at(replica.drop_until_us, lambda _: leader.take_snapshot())
 
     def _isolate(self, random: Random) -> None:
-        """Cut off the leader for so long that the others can expire its clients."""
+        """Cut the leader off from the other nodes for so long that they can expire the sessions of
+        its clients."""
         cluster, network = self.cluster, self.cluster.network
         if (leader := cluster.leader()) is not None:
             cluster.note("is cut off", leader.id, "")

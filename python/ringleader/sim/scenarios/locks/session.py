@@ -36,7 +36,7 @@ class ClientWorld:
 
     Attributes:
         requests: all requests that were sent, each with the number of its client.
-        dead: the attachments of clients that have died.
+        dead: the attachments (ids of sessions' connections) of clients that have died.
     """
 
     oracle: CellOracle
@@ -131,7 +131,7 @@ class ModelSession:
         return it is None or self.clock.now_us - it.heard_us > self.timeout_ms * 2000 // 3
 
     def _keep_alive(self) -> None:
-        """Send the periodic ping, or reconnect if the session is in doubt."""
+        """Send the periodic ping, or reconnect if the connection is lost or pings go unanswered."""
         if self.has_left:
             return
         self.later(2 * self.oracle.unit_us, self._keep_alive)
@@ -173,7 +173,8 @@ class ModelSession:
         self.id, self.caching, self.watches = 0, None, set()
 
     def send(self, requests: list[ModelRequest]) -> None:
-        """Send requests in one packet, and tell the oracle which writes to expect."""
+        """Send requests in one packet, and tell the run's checker which writes to expect in the
+        log."""
         it, oracle = self.connection, self.oracle
         assert it is not None
         for each in requests:

@@ -63,7 +63,8 @@ class StoreModel:
     at: Position = (0, 0)
 
     def begin(self, index: int, now: int) -> None:
-        """Start a batch: advance the time, and expire keys and watches."""
+        """Start the batch of commands at log index `index`: advance the time, and expire keys and
+        WATCHes."""
         self.at = (index, FIRST)
         self.now = max(self.now, now)
         self.expired = sorted(key for key, at in self.expires.items() if at <= self.now)
@@ -78,7 +79,8 @@ class StoreModel:
         return ModelState(self.now, dict(self.data), dict(self.expires))
 
     def watches(self, key: bytes, since: Position) -> bool:
-        """Return whether a key has been watched without a break, and unmodified, since then."""
+        """Return whether a key has been under WATCH without a break, and unmodified, since the log
+        position `since`."""
         return (
             key in self.watched
             and self.modified.get(key, (0, 0)) < since
@@ -93,7 +95,8 @@ class StoreModel:
         return run(*args[1:])
 
     def exec(self, watched: Sequence[tuple[bytes, Position]], commands: Any) -> Any:
-        """Run a transaction's commands, unless a watched key changed after its WATCH's position."""
+        """Run a transaction's commands and return their replies. Return a null array instead if a
+        watched key changed, or its watch ended, after the log position of its WATCH."""
         if not all(self.watches(key, since) for key, since in watched):
             return NULL_ARRAY
         return [self.run(args) for args in commands]

@@ -61,7 +61,8 @@ class PendingPipeline(Protocol):
 
 
 class CommandRecord:
-    """The history of one command sent to a replica. It also serves as the command's waiter.
+    """The history of one command sent to a replica. The replica reports the command's outcome to
+    this object.
 
     Attributes:
         call: its form in a history: the name and arguments without the key, or an EXEC's commands.
@@ -373,7 +374,8 @@ class NodeTime:
 
 
 class CheckedDriver:
-    """Wraps a replica's consensus driver, to name each proposed batch and track its outcome."""
+    """Wraps a replica's consensus driver, to tag each proposed batch of commands with a unique name
+    and track its outcome."""
 
     def __init__(self, replica: CheckedReplica, driver: Driver) -> None:
         self.replica = replica
@@ -397,7 +399,8 @@ class CheckedDriver:
         return self.inner.defers(call)
 
     def propose(self, commands: Sequence[bytes], done: Callable[[Outcome], None]) -> None:
-        """Check a batch's time and commands, and propose it under a unique name."""
+        """Check a batch's timestamp and commands, and propose the batch with a unique name in
+        front, by which the simulator recognizes it when it is applied."""
         replica = self.replica
         workload = replica.workload
         (payload,) = commands
@@ -501,7 +504,8 @@ class CheckedReplica(Replica):
             self.violate(14, f"settled is {self.settled}, of {self.sequence}, {self.queued} queued")
 
     def on_fault(self, waiter: Any, error: Exception) -> None:
-        """Raise a waiter's error, which a real replica only logs, so that the run fails."""
+        """Raise the error of a callback that was given a command's outcome, so that the run fails.
+        A real replica only logs it."""
         raise error
 
     def time_ms(self) -> int:
@@ -533,7 +537,8 @@ class CheckedReplica(Replica):
 
     @staticmethod
     def _dirty(replica: Any) -> None:
-        """Schedule a flush of the replica's queued commands, as a node's next turn would."""
+        """Schedule a flush of the replica's queued commands, as a node's next event-loop turn
+        would."""
         if not replica.flush_due:
             replica.flush_due = True
             workload = replica.workload
@@ -585,7 +590,8 @@ class CheckedReplica(Replica):
                 record.violate(16, f"still waits after {now_s - seen_s:.3f} s (rule 7)")
 
     def poll_and_check(self, _: None) -> None:
-        """Do a node's periodic work, and check that waits end and due keys expire."""
+        """Do the replica's periodic work, and check that no command outlasts its timeout and that
+        keys expire when their TTL has passed."""
         self.poll()
         if self.is_running:
             self.time_out_commands(self.command_timeout_s)
