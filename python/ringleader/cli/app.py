@@ -97,7 +97,8 @@ class App(click.Group):
         write_commands(self, ctx, formatter)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse the arguments, and keep a copy to choose the extra that an error recommends."""
+        """Parse the arguments, and keep a copy, from which an error about a missing package chooses
+        the pip extra to recommend."""
         ctx.meta["ringleader.words"] = list(args)
         return super().parse_args(ctx, args)
 

@@ -1,4 +1,5 @@
-"""Sends admin requests to a cluster, prints their plans, and watches their jobs."""
+"""Sends admin requests to a cluster, prints the replica moves that they cause, and shows the
+progress of that work."""
 
 from __future__ import annotations
 
@@ -152,7 +153,7 @@ class AdminClient:
         return self.seen
 
     def submit(self, request: AdminRequest, would: str = "") -> ChangePlan:
-        """Send an admin request to the cluster, and print and return its plan.
+        """Send an admin request to the cluster, and print and return its plan of replica moves.
 
         Args:
             would: what the request does besides moving replicas. A dry run prints "this would" and
@@ -191,7 +192,8 @@ class AdminClient:
         """Poll the cluster's status and show progress until `pending` reports
         nothing; return that status.
 
-        Only a status from a coordinator that has applied the submitted request counts.
+        A status counts only if it comes from a coordinator (the leader of the cluster map's group)
+        that has applied the submitted admin request.
 
         Raises:
             NotDoneError: the time to wait is over, or the cluster has stopped answering.
@@ -206,7 +208,8 @@ class AdminClient:
             raise
 
     def _watch(self, pending: Pending, bar: Bar) -> ClusterStatus:
-        """Run the polling loop of `watch`, and show the pending work in the progress bar."""
+        """Poll the cluster's status until `pending` finds no unfinished work in it, and return that
+        status. Meanwhile, show that work in the progress bar."""
         heard = printed = began = time.monotonic()
         while True:
             if self._poll():
@@ -229,9 +232,8 @@ class AdminClient:
             time.sleep(POLL_S)
 
     def _poll(self) -> bool:
-        """Fetch the status, and return whether it is from a coordinator that knows
-        of the request.
-        """
+        """Fetch the cluster's status. Return whether it comes from a coordinator (the leader of the
+        cluster map's group) that has applied the submitted admin request."""
         self._unreachable_reason = (
             "no coordinator answers: the work continues once the cluster has elected one"
         )
@@ -246,7 +248,8 @@ class AdminClient:
             return False
 
     def follow(self, id: int) -> None:
-        """Show the progress of the job with this id until the job ends. An id of 0 names no job.
+        """Show the progress of a job (the replica moves or shard splits of one admin request) until
+        it ends. An id of 0 names no job.
 
         Raises:
             NotDoneError: the job is paused, was cancelled or fell short of its goal, the time to

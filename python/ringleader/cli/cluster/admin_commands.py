@@ -111,7 +111,8 @@ def _invitation(client: AdminClient, name: str, join_secret: str, leaving: str =
 
 
 def _set(client: AdminClient, words: Sequence[str]) -> str:
-    """Change a node or the cluster's policy, and wait for the moves that this causes."""
+    """Change the settings of a node or of the cluster, and wait for the replica moves that this
+    causes."""
     request = settings.parse_request(words)
     plan = client.submit(request, f"set {' '.join(words)}")
     placing = ("replicas", "cell_replicas", "weight", "dc", "zone")
@@ -150,7 +151,8 @@ def _drain(client: AdminClient, node: str, time: str) -> str:
 
 
 def _check_safe_to_stop(client: AdminClient, node: str, done: str, safe: str, unsafe: str) -> str:
-    """Wait until every group has an up-to-date majority without a node, and return the last line.
+    """Wait until every consensus group has an up-to-date majority without `node`, and return the
+    last line for the command to print.
 
     The line begins with `done`. It ends with `safe`, or with `unsafe` if it is raised as an error.
 
@@ -193,9 +195,8 @@ def _has_copy_of_key(client: AdminClient) -> bool:
 
 
 def _removed(client: AdminClient, node: str, done: str) -> str:
-    """Return the last line after a node's removal, which tells whether its machine
-    is safe to stop.
-    """
+    """Return the last line to print after a node's removal, which tells whether its machine is safe
+    to stop."""
     if _has_copy_of_key(client) and client.seen.level >= admin_key.LEVEL and not client.dry_run:
         again = f"copy {admin.FILE_NAME} from a node to {client.directory} again"
         client.print_line(f"note: a removal changes the admin key: {again}", "yellow")
@@ -242,9 +243,8 @@ def _rebalance(client: AdminClient) -> str:
 
 
 def _follow_all(client: AdminClient, own: int) -> None:
-    """Watch the job `own` and all other running jobs, because those may do some or
-    all of its work.
-    """
+    """Show the progress of the job `own` (the replica moves of this command's request) until it
+    ends, and of all other running jobs, because those may do some or all of its work."""
     running = {job.id for job in client.watch().jobs if job.state == "running"}
     for id in sorted(running | {own}):
         client.follow(id)
@@ -257,7 +257,8 @@ def _plan(client: AdminClient) -> str:
 
 
 def _pause(client: AdminClient) -> str:
-    """Halt all moves, splits and repairs, and list the moves that were in progress."""
+    """Halt all replica moves, shard splits and repairs, and list the moves that were in
+    progress."""
     client.submit(requests.Pause(), "halt all moves, splits and repairs")
     halted = [move for move in client.watch().moves if move.step != "waits"]
     for line in screens.move_lines(halted):
@@ -266,13 +267,14 @@ def _pause(client: AdminClient) -> str:
 
 
 def _resume(client: AdminClient) -> str:
-    """Continue the moves, splits and repairs after a pause."""
+    """Continue the replica moves, shard splits and repairs after a pause."""
     plan = client.submit(requests.Resume(), "end the pause")
     return "resumed" if plan.changes else "the cluster was not paused"
 
 
 def _cancel(client: AdminClient, job: int) -> str:
-    """Cancel a job, and wait until its moves in progress have ended or are undone."""
+    """Cancel a job (the replica moves or shard splits of one admin request), and wait until its
+    moves in progress have ended or are undone."""
     client.submit(requests.Cancel(job), f"cancel job {job}, and drop its unfinished copies")
     status = client.watch(lambda now: screens.move_lines([m for m in now.moves if m.job == job]))
     found = client.result["job"] = next((each for each in status.jobs if each.id == job), None)

@@ -246,7 +246,8 @@ def _check_free(path: Path) -> None:
 
 
 def read_map(directory: Path) -> KnownLayout | None:
-    """Return where each group's replicas are, according to the cluster map in a data directory.
+    """Return where each consensus group's replicas are, according to the cluster map in a data
+    directory.
 
     A backup from stopped nodes uses this to tell current replicas from former ones. The result is
     None if the directory has no map.
@@ -331,9 +332,8 @@ def _describe(saved: Backup) -> str:
 
 
 def _loss_warning(groups: list[int]) -> str:
-    """Return the warning for groups that were saved from fewer than a majority of
-    their replicas.
-    """
+    """Return the warning that acknowledged writes may be missing, for the consensus groups that
+    were saved from fewer than a majority of their replicas."""
     from ringleader.node.backup.file import name_of
 
     return f"no majority was read of {', '.join(map(name_of, groups))}. {LOSS_WARNING}"

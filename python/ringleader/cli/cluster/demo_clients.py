@@ -61,8 +61,8 @@ def _value_of(key: str, dc: str) -> bytes:
 
 @dataclass
 class Timeline:
-    """The record of a demo: all writes, and the times of the kill, the restart and
-    the new node's join.
+    """The record of a demo: all writes, and the times at which a datacenter was killed, it
+    restarted, and a new node joined.
 
     Times are seconds since the clients began.
     """

@@ -40,9 +40,8 @@ def grow(cluster: LocalCluster, dc: str) -> tuple[str, int]:
 
 @working("moving shards to the new node")
 def _await_moves(client: AdminClient, cluster: LocalCluster, name: str) -> int:
-    """Wait until all jobs have ended and the new node leads a shard; return how
-    many shards it holds.
-    """
+    """Wait until all replica moves have ended and the new node leads a shard, and return how many
+    shards it holds."""
     deadline = time.perf_counter() + GROW_SECONDS
     while time.perf_counter() < deadline and not cluster.ended():
         status = client.status()

@@ -77,7 +77,8 @@ class Download:
             await self._copy_group(specs[self._writer.done])
 
     async def _refresh(self) -> bool:
-        """Ask all nodes where the groups' replicas are, and return whether that has changed."""
+        """Ask all nodes where the replicas of the shards and the lock service are, and return
+        whether that has changed."""
         before = self._config
         for found in await asyncio.gather(*map(self._outline, before.nodes)):
             is_ours = found and (not self._config.epoch or found.cluster_id == self._cluster_id)
@@ -87,9 +88,11 @@ class Download:
         return (self._config.layout, self._config.cell) != (before.layout, before.cell)
 
     async def _outline(self, node: NodeConfig) -> outline.Outline | None:
-        """Ask one node for the cluster's layout, and return None if that fails.
+        """Ask one node which shards exist and where their replicas are, and return None if that
+        fails.
 
-        The failure is not reported here, because `_copy_from` meets it again if it needs the node.
+        The failure is not reported here. If the backup needs a snapshot from this node, that
+        download meets the failure again.
         """
         with suppress(OSError, RespError, FormatError):
             connection = await self._open(node.name, _LAYOUT_TIMEOUT_S)
@@ -119,9 +122,9 @@ class Download:
         return await at(now)
 
     async def _copy_group(self, spec: ShardLayout) -> None:
-        """Copy one group from any of its replicas.
+        """Download the snapshot of one shard, or of the lock service, from any of its replicas.
 
-        Return without a copy if the layout has changed.
+        Return without a snapshot if replicas have moved or shards have split meanwhile.
         """
         failures: dict[str, str] = {}
         names = spec.replicas[::-1]  # the likely leader comes last: it has the most to do

@@ -51,7 +51,8 @@ def cluster_of(
 
 
 def _check_map_has_followed(config: ClusterConfig, name: str, directory: Path) -> None:
-    """Refuse a node that last ran with only new addresses, if its map still has the old ones."""
+    """Refuse a node's data directory if its cluster map has none of the addresses with which the
+    node last ran. The map's old addresses could lead to another cluster."""
     map, used = stored_map(directory), addresses.read(directory).used
     follows_file = map is not None and {"host", "peer_port"} <= set(map.nodes[name].file_fields)
     now = relocation.addresses_of(config.nodes)

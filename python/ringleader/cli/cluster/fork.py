@@ -150,7 +150,8 @@ def _build(
     *,
     allow_empty: bool,
 ) -> Backup:
-    """Back up the copies, restore each new node's directory below `work`, and return the backup.
+    """Make a backup from the copied data directories, restore each new node's directory from it
+    below `work`, and return the backup.
 
     The copies are only read.
     """
@@ -181,7 +182,8 @@ def _build(
 
 
 def _install(config: ClusterConfig, replaced: Sequence[Path], work: Path) -> None:
-    """Replace the copies with the new directories.
+    """Replace the contents of the copied data directories with the new nodes' data, which was built
+    below `work`.
 
     The directories themselves stay, because they may be links or mount points. Each loses its
     identity first and gets the new one last, so that no node starts on a mixture.

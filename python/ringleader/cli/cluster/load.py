@@ -264,9 +264,9 @@ class BenchClient:
         link.transport.write(data)
 
     async def _send_later(self, address: Address, data: bytes) -> None:
-        """Connect to a node and then send a pipeline.
+        """Connect to a node, and then send it a pipeline of commands.
 
-        After a failure, count it and try the next one.
+        If connecting fails, count the error, pause, and go on with the next pipeline.
         """
         try:
             link = await self.link(address, self.kind == "readonly")
@@ -375,9 +375,9 @@ class LoadGenerator:
                 client.left = count // plan.clients + (client.number < count % plan.clients)
 
     def _pipelines(self, owners: Owners | None) -> Iterator[Pipeline]:
-        """Return the stream of pipelines for a slot map.
+        """Return the endless stream of command pipelines, routed by the owners of the hash slots.
 
-        A new map does not restart the random keys.
+        New owners do not restart the sequence of random keys.
         """
         plan = self.plan
         return pipelines(self._random, plan.mix, plan.keys, plan.pipeline, self._value, owners)

@@ -133,9 +133,8 @@ def _parsed(words: Sequence[str]) -> _Given:
 
 
 def _overrides(map: ClusterMap, earlier: Overrides, given: _Given) -> Overrides:
-    """Validate the given addresses as `cluster set` would, and merge them into the
-    earlier overrides.
-    """
+    """Validate the nodes' new addresses as `cluster set` would, and merge them with those of
+    earlier `readdress` commands. The result overrides the addresses in the cluster map."""
     from ringleader.runtime.membership.map import relocation
     from ringleader.runtime.membership.map.cluster_map import PORTS
     from ringleader.runtime.membership.planner import validate

@@ -86,7 +86,8 @@ def status_screen(status: ClusterStatus) -> Iterator[RenderableType]:
 
 
 def _pending_changes(node: ClusterNodeStatus, policy: Policy) -> Iterator[str]:
-    """Yield a line for each thing that will happen to a node without a further command."""
+    """Yield a line for each change that awaits a node without a further command: the end of its
+    drain, the rebuilding of its replicas elsewhere, or the deletion of its former replicas."""
     left_s = policy.repair_after_s - node.down_s
     if node.drained_s:
         yield f"{node.name} is drained for another {duration(node.drained_s)}"
@@ -124,9 +125,8 @@ def _nodes_table(status: ClusterStatus) -> Table:
 
 
 def job_lines(status: ClusterStatus, job: JobStatus) -> list[Text]:
-    """Return the lines that show a job: its title, its progress bar or final state,
-    and its moves.
-    """
+    """Return the lines that show a job (the work of one admin request): its title, its progress bar
+    or final state, and its replica moves."""
     lines = [Text.assemble((f"job {job.id}  {job.title}", "bold"))]
     if job.state == "running":
         lines.append(Text(f"  {_progress(status, job)}"))
@@ -138,7 +138,8 @@ def job_lines(status: ClusterStatus, job: JobStatus) -> list[Text]:
 
 
 def _progress(status: ClusterStatus, job: JobStatus) -> str:
-    """Format the progress bar of a running job, with its counts, its speed and the time left."""
+    """Format the progress bar of a running admin job, with its finished replica moves or shard
+    splits, its speed and the time left."""
     move_bytes = MOVE_SECONDS * status.policy.rate  # an empty shard takes its time, too
     done = job.bytes_done + job.moves_done * move_bytes
     share = done / (job.bytes + job.moves * move_bytes or 1)
@@ -177,7 +178,8 @@ def move_lines(moves: Sequence[MoveStatus]) -> list[Text]:
 
 
 def _direction(move: MoveStatus | PlannedMove) -> str:
-    """Format the nodes of a move as "a > b", or as "new on b" or "off a" if it has only one."""
+    """Format the nodes of a replica move as "a > b", or as "new on b" or "off a" if it only adds or
+    only removes a replica."""
     if move.source and move.target:
         return f"{move.source} > {move.target}"
     return f"new on {move.target}" if move.target else f"off {move.source}"
@@ -202,9 +204,8 @@ def plan_table(plan: ChangePlan) -> Table:
 
 
 def plan_lines(plan: ChangePlan) -> Iterator[str]:
-    """Yield the summary of a plan: its moves, bytes and duration, and the fault
-    tolerance afterwards.
-    """
+    """Yield the summary of a plan of replica moves: their number, bytes and duration, and the
+    cluster's fault tolerance afterwards."""
     when = f"once {plan.invited} joins: " if plan.invited else ""
     if plan.moves:
         targets = {move.target for move in plan.moves}

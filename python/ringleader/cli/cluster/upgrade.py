@@ -84,7 +84,8 @@ def upgrade(
 
 
 def next_to_restart(seen: dict[str, Any], newest: int) -> str | None:
-    """Choose the node to upgrade next: of those with an older release, the one that leads least.
+    """Choose the node to upgrade next: of those with an older release, the one that leads the
+    fewest consensus groups.
 
     The result is None if all nodes are upgraded, or while some group lacks a leader or a voter.
     """

@@ -110,7 +110,8 @@ def _key_path(schema: Any, how: ReadOptions, file: str) -> list[str]:
 def _piece(
     batch: Any, path: list[str], done: int, share: float, file: str, how: ReadOptions
 ) -> Piece:
-    """Wrap a record batch as a `Piece`. `done` rows and `share` of the file were read before it."""
+    """Convert an Arrow record batch to the rows that file readers yield, with the key column at
+    `path`. `done` rows and the fraction `share` of the file were read before it."""
     names = batch.schema.names
     keys = batch.column(names.index(path[0]))
     for field in path[1:]:
@@ -122,6 +123,7 @@ def _piece(
 
 
 def _rows_of(batch: Any) -> int:
-    """Return how many rows fit in a piece, if they are as large as those of `batch`."""
+    """Return how many rows to read at a time within the limits on keys and bytes, if they are as
+    large as those of `batch`."""
     row_bytes = max(1, arrow_bytes(batch) / max(1, len(batch)))
     return int(min(limits.FILE_BATCH_KEYS, max(1, limits.FILE_BATCH_BYTES_MAX // row_bytes)))

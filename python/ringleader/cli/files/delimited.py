@@ -275,7 +275,8 @@ def _hint(head: bytes, first: int, how: ReadOptions) -> str:
 def _blocks(
     texts: Iterator[bytes], line: int, separator: str, file: str, how: ReadOptions
 ) -> Iterator[_Block]:
-    """Cut blocks of whole lines into blocks of whole rows."""
+    """Regroup blocks of CSV lines so that each ends with a whole row, because a quoted cell may
+    span several lines."""
     rest = b""
     for text, following in pairwise(chain(texts, [b""])):
         data = rest + text

@@ -56,7 +56,8 @@ def pieces_of(
     title: Callable[[Any], str] = str,
     known: Iterable[Any] = (),
 ) -> Iterator[Piece]:
-    """Convert batches of rows of Python values to pieces with Arrow columns.
+    """Convert batches of rows of Python values to the chunks that file readers yield, with Arrow
+    columns.
 
     `name` is the key column, and `prefix` precedes row numbers in messages. `known` are the columns
     that exist even without rows, and `title` gives a column's name.

@@ -44,7 +44,8 @@ _FORMULA = b"^[-=+@\t\r]"
 
 @dataclass(frozen=True)
 class WriteOptions:
-    """The options for writing keys and their nodes to a file.
+    """The options for writing the output of `ringleader assign`: each key with the names of the
+    nodes that own it.
 
     A `path` of "-" is standard output. With None, nothing is written.
     """
@@ -138,7 +139,8 @@ def open_sink(how: WriteOptions, first: Batch, stdout: BinaryIO) -> Iterator[Sin
 
 
 def check_output(how: WriteOptions) -> None:
-    """Raise an error if the output file has an unknown type, lacks a package, or is in the way."""
+    """Raise an error if the output file has an unknown type, needs a package that is not installed,
+    or already exists and may not be replaced."""
     path, suffix = how.path, how.suffix
     if path is None or path == "-":
         return
@@ -162,7 +164,8 @@ def check_output(how: WriteOptions) -> None:
 
 
 def _indices(batch: Batch, positions: NDArray[np.uint32]) -> list[Cells]:
-    """Return an Arrow array of node positions for each node column, null where a row has no key."""
+    """Return, for each output column of nodes, an Arrow array of indexes into the node names. An
+    element is null where a row has no key."""
     import pyarrow as pa
 
     valid = None
@@ -206,7 +209,7 @@ class _PlainCsvSink(Sink):
         return b'"%b"' % cell.replace(b'"', b'""') if self._special.search(cell) else cell
 
     def write(self, batch: Batch, positions: NDArray[np.uint32]) -> None:
-        """Write one line for each row: its key and its nodes' names."""
+        """Write one line for each row: its key, and the names of the nodes that own the key."""
         cells = [self._cell(key) if isinstance(key, bytes) else b"%d" % key for key in batch.keys]
         owners = np.array(self._names, dtype=object)[positions].T.tolist()
         rows: Iterator[bytes] = map(self._separator.join, zip(cells, *owners, strict=True))
@@ -217,7 +220,8 @@ class _PlainCsvSink(Sink):
 
 
 class _CsvSink(_PlainCsvSink):
-    """Writes the same CSV or TSV as its base class, but from Arrow arrays."""
+    """Writes keys and the nodes that own them as CSV or TSV, from Arrow arrays. The output equals
+    that of its base class."""
 
     def __init__(self, file: BinaryIO, header: list[str], how: WriteOptions) -> None:
         super().__init__(file, header, how)
@@ -243,7 +247,8 @@ class _CsvSink(_PlainCsvSink):
         self._file.write(cell_view(pa.concat_arrays([self._nodes, *columns]).take(indices)))
 
     def _cells(self, column: Cells) -> Cells:
-        """Convert a column to the text of its CSV cells, quoted and guarded where necessary."""
+        """Convert a column to the text of its CSV cells. Quote them where necessary, and if asked,
+        keep spreadsheets from reading them as formulas."""
         import pyarrow.compute as pc
 
         cells = as_bytes(column)
@@ -263,14 +268,14 @@ class _CsvSink(_PlainCsvSink):
 
 
 class _SheetSink(Sink):
-    """Writes rows and their nodes to an Excel workbook."""
+    """Writes rows to an Excel workbook, each with the nodes that own its key."""
 
     def __init__(self, file: BinaryIO, header: list[str], how: WriteOptions) -> None:
         self._file, self._writer = file, SheetWriter(str(how.path), header)
         self._names = _binaries([name.encode() for name in how.names])
 
     def write(self, batch: Batch, positions: NDArray[np.uint32]) -> None:
-        """Append the rows and their nodes' names to the sheet."""
+        """Append the rows to the sheet, each with the names of the nodes that own its key."""
         columns = [cells for _, cells in batch.columns]
         columns += [self._names.take(column) for column in _indices(batch, positions)]
         for row in zip(*map(self._values, columns), strict=True):
@@ -317,7 +322,8 @@ class _TypedSink(Sink):
             self._writer = pa.ipc.new_file(file, self._schema)
 
     def write(self, batch: Batch, positions: NDArray[np.uint32]) -> None:
-        """Buffer the rows and their nodes, and write a row group when enough are buffered."""
+        """Buffer the rows with the nodes that own their keys, and write a row group when enough are
+        buffered."""
         import pyarrow as pa
 
         columns = [cells for _, cells in batch.columns]

@@ -95,7 +95,8 @@ def read_batches(
 
 
 def _pieces(path: str, how: ReadOptions, stdin: BinaryIO) -> Iterator[tuple[str, Piece]]:
-    """Open a file, and yield its display name with each piece that its format's reader gives."""
+    """Open a file, and yield its display name with each chunk of rows that its format's reader
+    gives."""
     with ExitStack() as opened:
         stream = InputStream(path, stdin, opened)
         format = stream.format(how)
@@ -114,7 +115,8 @@ def _pieces(path: str, how: ReadOptions, stdin: BinaryIO) -> Iterator[tuple[str,
 
 
 def _partitioned(each: Input, how: ReadOptions, stdin: BinaryIO) -> Iterator[tuple[str, Piece]]:
-    """Yield the pieces of a file, adding the columns that only the names of its folders hold."""
+    """Yield a file's rows in chunks, and add the columns whose values are only in the names of its
+    folders, such as `day=1`."""
     if how.column in each.partition:
         try:
             next(_pieces(each.path, replace(how, nulls="refuse", keep_columns=False), stdin))
@@ -144,7 +146,8 @@ def _repeated(value: str | None, count: int) -> Cells:
 
 
 def _batch(piece: Piece, how: ReadOptions, file: str) -> Batch:
-    """Convert a piece to a batch: apply `--key-type` to its keys, and `--nulls` to missing ones."""
+    """Prepare rows that a file reader has yielded for the lookup of their nodes: apply `--key-type`
+    to their keys, and `--nulls` to missing ones."""
     if isinstance(piece.keys, list):
         keys = keys_of(piece, how, file)
         if None not in keys:
@@ -194,9 +197,8 @@ def _present(cells: Cells, missing: NDArray[np.bool_]) -> Cells:
 def _like(
     model: list[tuple[str, Cells]], columns: list[tuple[str, Cells]], how: ReadOptions, file: str
 ) -> list[tuple[str, Cells]]:
-    """Put columns in the order of the first batch, `model`, and in its types if the
-    output has any.
-    """
+    """Put columns in the order of `model`, the columns of the first batch of rows. If the output
+    format stores types, also convert them to the types of `model`."""
     import pyarrow as pa
 
     wanted, names = [name for name, _ in model], [name for name, _ in columns]

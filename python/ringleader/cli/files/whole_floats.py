@@ -54,9 +54,8 @@ class WholeFloats:
         return keys
 
     def _read(self, piece: Piece) -> Cells:
-        """Return a piece's keys without ".0", and record if the file's later keys stay as
-        written.
-        """
+        """Return the keys of some rows, without ".0" if they are read as whole numbers. Also record
+        whether the rest of the file needs no such check."""
         keys, how = piece.keys, self._how
         self._is_settled = how.key_type is None  # the first piece is enough for a note
         is_list = isinstance(keys, list)
@@ -156,7 +155,8 @@ def _are_whole(keys: Cells, *, has_minus: bool) -> bool:
 
 
 def _first_float(piece: Piece) -> str:
-    """Return the place and text of the first key such as 1.0, or "" if the piece has none."""
+    """Return the place and text of the first key such as 1.0 in these rows, or "" if there is
+    none."""
     keys = piece.keys
     if b".0" not in _joined(keys):
         return ""

@@ -154,7 +154,8 @@ def _key(cell: Cell | None, how: ReadOptions, prefix: str, number: int) -> str |
 
 
 def _kept(row: Row, key: int, text: str | None, how: ReadOptions) -> dict[int, Any]:
-    """Return the cells of a row for the output. They keep their number formats only for a sheet."""
+    """Return the cells of a row for the output. They keep their number formats only if the output
+    is an Excel workbook too."""
     cells = {column: cell for column, cell in row.items() if cell.type != "f"}
     if how.to_sheet:
         return cells

@@ -414,7 +414,8 @@ def _show(
 
 
 def _verdict(others: list[Choice], by: By) -> str:
-    """Return a sentence that compares the best placement with the user's."""
+    """Return a sentence that compares the availability of the best placement of replicas with that
+    of the user's."""
     best = others[0]
     own = next(choice for choice in others if choice.given)
     count = f"{len(others):,} placement{'s' * (len(others) > 1)} compared"

@@ -99,9 +99,8 @@ def _key(figure: Figure, height: float) -> None:
 
 
 def _places() -> list[tuple[float, str, str]]:
-    """Return the vertical position, geometry and quorums of each row, with gaps between
-    geometries.
-    """
+    """Return the vertical position, the layout of datacenters and the quorums of each row of a
+    chart, with gaps between layouts."""
     found, at = [], 0.0
     for place in GEOMETRIES:
         for arrangement in place.arrangements:
@@ -112,7 +111,8 @@ def _places() -> list[tuple[float, str, str]]:
 
 
 def _name_places(axes: Axes) -> None:
-    """Label each row with its quorums, and each group of rows with its geometry."""
+    """Label each row of a chart with its quorums, and each group of rows with its layout of
+    datacenters."""
     places = _places()
     axes.set_yticks([at for at, _, _ in places], [quorums for _, _, quorums in places])
     axes.set_ylim(places[-1][0] + 0.6, -1.0)

@@ -111,7 +111,8 @@ def _of(kind: str, **settings: Any) -> Callable[[Sequence[str]], Any]:
 
 
 def _partitions(names: Sequence[str]) -> Any:
-    """Build a table of partitions with one replica, whose partitions may move at any time."""
+    """Build a `Partitions` locator with one replica of each partition, and no minimum time between
+    two moves of a partition."""
     return placement.Partitions(PARTITION_POWER, 1, names, min_move_seconds=0)
 
 

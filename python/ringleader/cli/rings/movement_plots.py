@@ -135,7 +135,8 @@ def _draw_circles(axes: Axes, movement: Movement, colours: Sequence[Colour]) -> 
 
 
 def _paint_moved(image: Any, movement: Movement, palette: Any) -> None:
-    """Paint the moved pieces in their targets' colours, on a pale background."""
+    """Paint the hash ranges that move between two rings, each in the colour of the node that
+    receives it, on a pale background."""
     starts = movement.piece_starts.astype(np.float64) / 2.0**64
     ends = movement.piece_ends.astype(np.float64) / 2.0**64
     targets = np.full(len(starts), -1, dtype=np.int64)
@@ -167,7 +168,8 @@ def _paint_moved(image: Any, movement: Movement, palette: Any) -> None:
 def _flow_groups(
     movement: Movement, colours: Sequence[Colour]
 ) -> tuple[dict[tuple[str, str], int], dict[str, Colour], str]:
-    """Return the flows to draw, the colour of each end, and "nodes" or "datacenters".
+    """Return the amount of moved data for each pair of source and target, the colour of each of
+    these, and whether they are "nodes" or "datacenters".
 
     If there are too many nodes, they are grouped by datacenter, or the smallest as "others".
     """
@@ -201,7 +203,8 @@ def _flow_groups(
 
 
 def _draw_flows(axes: Axes, movement: Movement, colours: Sequence[Colour]) -> None:
-    """Draw a ribbon from each source to each target, as wide as the data that is copied."""
+    """Draw a ribbon from each node that sends data to each node that receives it, as wide as the
+    data that is copied."""
     from matplotlib.patches import PathPatch, Rectangle
     from matplotlib.path import Path as Outline
 

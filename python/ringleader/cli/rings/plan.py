@@ -154,7 +154,8 @@ class _Amounts:
 
 
 def _print(plan: Plan, old: str, new: str) -> None:
-    """Print a plan: its summary, the data per node and per datacenter, and its steps."""
+    """Print a plan for moving data between two rings: its summary, the data per node and per
+    datacenter, and its steps."""
     from ringleader.cli.tables import ascii_only, console
 
     out = console()
@@ -281,7 +282,8 @@ def _dc_table(movement: Movement, amount: _Amounts) -> Any:
 
 
 def _print_steps(out: Console, plan: Plan) -> None:
-    """Print the table of a plan's steps, and a line with their total duration."""
+    """Print the table of the steps in which data moves between two rings, and a line with their
+    total duration."""
     from rich.table import Table
     from rich.text import Text
 
