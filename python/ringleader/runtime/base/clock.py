@@ -119,7 +119,7 @@ class NodeClock:
         return int(self.now_s() * 1000 + self._offset_ms)
 
     def catch_up(self) -> float:
-        """Deliver all elapsed ticks to every consensus driver, and return `now_s()`."""
+        """Deliver all elapsed ticks to every consensus driver, and return the monotonic seconds."""
         now_s = self.now_s()
         if now_s >= self._next_s:
             ticks = int((now_s - self._start_s) / self._tick_s)
@@ -130,7 +130,9 @@ class NodeClock:
         return now_s
 
     def slew(self) -> float:
-        """Move `wall_ms` gradually towards the cluster's time. Call this several times a second.
+        """Move the node's time gradually towards the median of all nodes' system clocks.
+
+        Call this several times a second.
 
         Returns:
             The milliseconds by which the system's clock has jumped since the last call, or 0.
@@ -165,9 +167,10 @@ class NodeClock:
     # --- the clocks of peers ----------------------------------------------------------------------
 
     def advertised_ahead_ms(self) -> int | None:
-        """Return, for peers, roughly how far the system's clock is ahead of `wall_ms`.
+        """Return roughly how many ms the system's clock is ahead of the node's time, to tell peers.
 
-        The result is None while the node's time is only a guess.
+        The node's time follows the median of all nodes' clocks. The result is None while too few
+        clocks have been heard to confirm that time.
         """
         ahead_ms = self._own_ms() - self._offset_ms
         if abs(ahead_ms - self._advertised_ms) > CLOCK_SKEW_MS_MAX / 5:  # each change costs a HELLO
@@ -179,7 +182,8 @@ class NodeClock:
     ) -> None:
         """Record a peer's system clock, which read `wall_ms` at some moment in the last `rtt_ms`.
 
-        `ahead_ms` is the result of the peer's `advertised_ahead_ms()`.
+        `ahead_ms` is how far that clock is ahead of the time that the peer uses, or None if the
+        peer is not sure of its time yet.
         """
         self._decide_time()  # after a stall, the wait begins again
         now_s, own_ms = self.now_s(), self._own_ms()
@@ -210,7 +214,10 @@ class NodeClock:
         return (least_ms + most_ms) / 2 if most_ms - least_ms <= CLOCK_SKEW_MS_MAX else None
 
     def _decide_time(self) -> None:
-        """Set or step the node's time, if the rules in the module's docstring call for it."""
+        """Set the node's time from its peers' clocks at startup, or jump to it if it is far off.
+
+        The module's docstring has the exact rules.
+        """
         now_s, own_ms, fresh = self.now_s(), self._own_ms(), self._fresh()
         times = [each.offset_ms - each.ahead_ms for each in fresh if each.ahead_ms is not None]
         right_ms = self._median_ms(own_ms)

@@ -1,4 +1,4 @@
-"""Gives the long work of all replicas one budget for each turn of the event loop."""
+"""Limits the time that replicas spend on applying and restoring in each event-loop iteration."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from ringleader.limits import REPLICAS_TURN_S, REPLICAS_WAITING_S_MIN, SNAPSHOT_
 
 
 class LoopPacer:
-    """Spreads the long work of a node's replicas, such as applying and restoring, over turns.
+    """Spreads the long work of replicas, such as applying entries, over event-loop iterations.
 
     It implements `consensus.pacing.Pacer` on an asyncio event loop. Replicas that wait run one
-    slice each, in rotation. Within the budget, they get as much time as the rest of the last turn
-    took. A write needs several turns, so a restore that used the whole budget of each would
-    multiply its latency.
+    slice each, in rotation. In each iteration they get as much time as the rest of the last
+    iteration took, up to a budget of `REPLICAS_TURN_S`. A write needs several iterations, so a
+    snapshot restore that used the whole budget of each would multiply its latency.
 
     Args:
         run: runs a call as an event of the node. It must not raise.
@@ -52,14 +52,17 @@ class LoopPacer:
         self._closed = False
 
     def has_time(self) -> bool:
-        """Return whether this turn of the event loop has budget left for long work."""
+        """Return whether replicas may still do long work in this iteration of the event loop.
+
+        Such work, like applying entries or restoring a snapshot, gets `REPLICAS_TURN_S` in total.
+        """
         if self._until_s is None:
             self._begin_turn()
             return True
         return self._now_s() < self._until_s
 
     def soon(self, call: Callable[[], None]) -> None:
-        """Queue a call, to run in a later turn of the event loop that has budget for it."""
+        """Queue a replica's long work, to run in a later event-loop iteration that has time left."""
         self._waiting.append(call)
         if self._until_s is None:
             self._begin_turn()
@@ -77,17 +80,20 @@ class LoopPacer:
             self._thread.submit(work)
 
     def close(self) -> None:
-        """Wait for the snapshot read in progress, and run no further calls."""
+        """Wait for the thread that serializes a snapshot, and run no more of the queued work."""
         self._closed = True
         self._thread.shutdown(cancel_futures=True)
 
     def _begin_turn(self) -> None:
-        """Start the budget of this turn, and schedule its end."""
+        """Start the time allowance for replicas' long work in this iteration of the event loop.
+
+        The allowance is renewed in the next iteration.
+        """
         self._until_s = self._now_s() + REPLICAS_TURN_S
         self._loop.call_soon(self._next_turn)
 
     def _next_turn(self) -> None:
-        """End the last turn's budget, and run queued calls for as long as the new one allows."""
+        """Run replicas' queued work in a new event-loop iteration, until its time limit is reached."""
         self._until_s = None
         now_s = self._now_s()
         until_s = now_s + max(now_s - self._served_s, REPLICAS_WAITING_S_MIN)
@@ -98,7 +104,7 @@ class LoopPacer:
 
 
 def _read_pieces(cut: Cut) -> list[bytes] | Exception:
-    """Return enough pieces of a snapshot to be worth a sync, or the exception that was raised."""
+    """Read enough pieces of a snapshot to be worth an fsync. Return them, or the exception raised."""
     pieces, size = [], 0
     try:
         while size < SNAPSHOT_PIECE_BYTES // 2 and (piece := cut.read()):

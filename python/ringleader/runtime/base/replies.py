@@ -70,7 +70,7 @@ class CommandError(RingleaderError, ValueError):
 
 @final
 class _NullArray:
-    """The type of `NULL_ARRAY`."""
+    """The type of `NULL_ARRAY`, the reply that RESP2 encodes as a null array."""
 
     __slots__ = ()
 
@@ -115,17 +115,24 @@ class ReplyStream:
         raise NotImplementedError
 
     def pieces(self) -> Iterator[bytes | DeferredReply | None]:
-        """Yield the RESP bytes of the items, mixed with the yield points of a scheduler job."""
+        """Yield the long reply's content as bytes of the Redis protocol (RESP), piece by piece.
+
+        Between pieces, a None lets the caller pause for other work, and a `DeferredReply` is a
+        future that the caller must wait for.
+        """
         raise NotImplementedError
 
     def whole(self) -> Reply:
-        """Return the whole reply as an ordinary value. Only local streams support this."""
+        """Return the whole streamed reply as an ordinary value.
+
+        A stream whose data is on another node does not support this.
+        """
         raise NotImplementedError
 
 
 @final
 class StreamHandle(bytes):
-    """Identifies a stream in a reply for another node, which then pulls the stream's pieces."""
+    """Stands in for a long reply that is sent to another node, which then pulls it piece by piece."""
 
     __slots__ = ()
 
@@ -170,7 +177,7 @@ def encode(value: Reply, protocol: int, out: list[bytes]) -> None:
 
 
 def _encode_rare(value: Reply, protocol: int, out: list[bytes]) -> None:
-    """Encode the types of replies that `encode` does not handle on its fast path."""
+    """Append the RESP bytes of a reply of a rare type, which `encode` has no fast path for."""
     kind = value.__class__
     if kind is list or kind is tuple:
         out.append(b"*%d\r\n" % len(value))
@@ -238,7 +245,10 @@ _Ext = msgspec.msgpack.Ext
 
 
 def pack(value: Reply, export: Callable[[ReplyStream], Reply] | None = None) -> bytes:
-    """Encode a reply in msgpack for another node. `export` returns what replaces each stream.
+    """Encode a command's reply in msgpack, to send it to another node.
+
+    `export` is called for each `ReplyStream` (a long reply that is produced on demand) within the
+    reply, and returns the value to send in its place.
 
     Raises:
         TypeError: `value` is not a reply, or is a `Push`.
@@ -307,7 +317,8 @@ def unpack(
 ) -> Reply:
     """Decode a reply that another node encoded with `pack`.
 
-    Tuples come back as lists. `open_remote` returns the stream that replaces each handle.
+    Tuples come back as lists. A long reply arrives as a handle, for which `open_remote` returns a
+    stream that pulls the reply from that node.
 
     Raises:
         FormatError: the bytes are not a packed reply.

@@ -20,9 +20,9 @@ T = TypeVar("T")
 
 @final
 class DeferredReply:
-    """A future for one reply. A job yields it to sleep until the reply arrives.
+    """A future for one reply. A generator run by `Scheduler` yields it to wait for that reply.
 
-    It can serve as a command's waiter.
+    It can be passed wherever a `ReplyWaiter` is expected, to receive a command's reply.
     """
 
     __slots__ = ("is_done", "reply", "wake")
@@ -33,7 +33,7 @@ class DeferredReply:
         self.wake: Callable[[], None] | None = None
 
     def resolve(self, reply: Any) -> None:
-        """Store the reply, and wake the job that sleeps on it, if there is one."""
+        """Store the reply, and resume the scheduled generator that waits for it, if there is one."""
         self.is_done, self.reply = True, reply
         wake, self.wake = self.wake, None
         if wake is not None:
@@ -68,12 +68,15 @@ class Scheduler:
         self._is_due = False
 
     def add(self, job: Job) -> None:
-        """Queue a job. If it raises, only that job ends, and the event loop gets the error."""
+        """Queue a generator to be run in short steps on the event loop.
+
+        If it raises, only that generator ends, and the event loop gets the error.
+        """
         self._jobs.append(job)
         self._schedule()
 
     def _schedule(self) -> None:
-        """Arrange for `_run` to be called, if there are jobs and that is not arranged already."""
+        """Schedule a run of the queued jobs, unless there are none or a run is scheduled already."""
         if self._jobs and not self._is_due:
             self._is_due = True
             if self._call_soon is None:
@@ -82,7 +85,10 @@ class Scheduler:
                 self._call_soon(self._run)
 
     def _run(self) -> None:
-        """Run steps of the queued jobs until none is left or this turn's budget is spent."""
+        """Run the queued generators in rotation, until none is left or their time is used up.
+
+        They get `SCHEDULER_TURN_SECONDS` in each iteration of the event loop.
+        """
         jobs = self._jobs
         ends_s = self.clock_s() + SCHEDULER_TURN_SECONDS
         try:
@@ -96,7 +102,10 @@ class Scheduler:
             self._schedule()
 
     def _step(self, job: Job) -> None:
-        """Run one step of a job, and then queue it again or let it sleep."""
+        """Run a job's generator to its next yield, and then queue it again.
+
+        If it yields an unresolved `DeferredReply`, it is queued only once that is resolved.
+        """
         try:
             deferred = next(job)
         except StopIteration:
@@ -109,10 +118,11 @@ class Scheduler:
 
 @final
 class SerialQueue:
-    """Runs jobs that never sleep one after another, strictly in the order of their arrival.
+    """Runs generators that never wait one after another, strictly in the order of their arrival.
 
-    Most jobs are short and urgent, so they run at once. Whenever they have added up to half of a
-    turn's budget, further jobs run through `scheduler` until this queue is empty.
+    Most are short and urgent, so they run at once. Whenever they have added up to half of
+    `SCHEDULER_TURN_SECONDS`, further ones run in steps through `scheduler`, until this queue is
+    empty.
     """
 
     def __init__(self, scheduler: Scheduler) -> None:
@@ -121,9 +131,9 @@ class SerialQueue:
         self._spent_s = 0.0
 
     def add(self, job: Iterator[None]) -> None:
-        """Run a job at once, or queue it behind those that wait.
+        """Run a generator at once, or queue it behind the generators that are still waiting.
 
-        If the queue is full, its oldest job is first run to its end.
+        If the queue is full, its oldest generator is first run to its end.
         """
         if len(self._jobs) >= SCHEDULER_LANE_JOBS_MAX:
             deque(self._jobs.popleft(), 0)  # slows down the sender
@@ -141,14 +151,14 @@ class SerialQueue:
                 return
 
     def finish(self) -> None:
-        """Run all queued jobs to their end, now."""
+        """Run all queued generators to their end now, without yielding to the event loop."""
         deque(self._steps(), 0)
 
     def _steps(self) -> Job:
-        """Run the queued jobs in order, as one job of the scheduler.
+        """Run the queued generators in order, as one generator that the `Scheduler` drives.
 
         Their short steps are combined into steps of the usual length. Otherwise the scheduler's
-        other jobs would starve this queue.
+        other generators would starve this queue.
         """
         jobs, clock_s = self._jobs, self._scheduler.clock_s
         since_s = clock_s()

@@ -79,7 +79,7 @@ class ListingStream(ReplyStream):
         return self.count
 
     def pieces(self) -> Iterator[bytes | DeferredReply | None]:
-        """Yield the items as RESP bulk strings, with a yield point before each list of them."""
+        """Yield the items as RESP bulk strings. A None before each batch lets the caller pause."""
         for items in self._items:
             yield None
             yield from _bulks(items)
@@ -114,7 +114,7 @@ class StringStream(ReplyStream):
 
 @final
 class PackedStream(ReplyStream):
-    """Streams a list or map of strings that it keeps packed in a single bytes object.
+    """Streams a long reply, a list or map of strings, that it keeps packed in one bytes object.
 
     Millions of separate strings would block the event loop whenever they are freed, or whenever the
     garbage collector visits them.
@@ -150,14 +150,14 @@ class JoinedStream(ReplyStream):
         self._parts = deque(parts)
 
     def counted(self) -> Steps[int]:
-        """Count the items of all parts in steps, and return their total."""
+        """Count the items of all joined streams and lists, with pauses, and return their total."""
         count = 0
         for part in self._parts:
             count += len(part) if isinstance(part, list) else (yield from part.counted())
         return count
 
     def pieces(self) -> Iterator[bytes | DeferredReply | None]:
-        """Yield the RESP bytes of each part in order, and release each part when it is done."""
+        """Yield the RESP bytes of each joined stream or list in order, and release it afterwards."""
         while self._parts:
             part = self._parts.popleft()
             yield from _bulks(part) if isinstance(part, list) else part.pieces()
@@ -192,7 +192,8 @@ def in_pieces(out: list[bytes]) -> Iterator[bytes]:
 def room_after(reply: Reply, room: int = SCHEDULER_STEP_ITEMS) -> int:
     """Return `room` minus the number of items in a reply, at all depths.
 
-    A negative result means that the reply is too long to handle in one step. Counting stops there.
+    A negative result means that the reply is too long to handle without pausing for other work on
+    the event loop. Counting stops there.
     """
     kind = reply.__class__
     if kind not in _NESTED:
@@ -231,15 +232,15 @@ def too_large(size: int, most: int) -> ReplyError:
 
 
 def is_long(reply: Reply, items_max: int = SCHEDULER_STEP_ITEMS) -> bool:
-    """Return whether a reply has too many items or bytes to be copied in one step."""
+    """Return whether a reply has too many items or bytes to be copied without a pause."""
     return room_after(reply, items_max) < 0 or held_bytes(reply) > STREAM_VALUE_BYTES
 
 
 def portions(items: Iterable[Reply]) -> Iterator[list[Reply]]:
-    """Yield the items in lists that each take one step to encode, unless a single item takes more.
+    """Yield the items of a reply in lists that are each quick enough to encode without a pause.
 
-    Each list is released before the next is made. So if the caller keeps no other reference to
-    `items`, a long reply is also freed in steps.
+    Only a list with a single item may take longer. Each list is released before the next is made.
+    So if the caller keeps no other reference to `items`, a long reply is also freed gradually.
     """
     rest, count = deque(items), SCHEDULER_STEP_ITEMS
     del items
@@ -258,9 +259,10 @@ def _head(count: int, kind: bytes, protocol: int) -> bytes:
 
 
 def parts_of(reply: Reply, protocol: int) -> Iterator[list[bytes] | ReplyStream]:
-    """Encode a reply in RESP step by step, and yield each step's bytes as a list.
+    """Encode a reply in the Redis protocol (RESP) a portion at a time, and yield lists of bytes.
 
-    A stream within the reply is yielded as it is, for the caller to encode.
+    A `ReplyStream` (a long reply that is produced on demand) within the reply is yielded as it is,
+    for the caller to encode.
     """
     if isinstance(reply, ReplyStream):
         yield reply

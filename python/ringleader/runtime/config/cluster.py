@@ -99,7 +99,7 @@ class Locks:
         znodes_max, bytes_max, sessions_max: limits for the whole service. Paths and ACLs count as
             bytes, too.
         ephemerals_max, watches_max: limits for one session. All its ephemeral znodes are deleted in
-            one turn of the event loop.
+            one iteration of the event loop.
         clients_max: the limit of connections to one node.
     """
 
@@ -149,13 +149,16 @@ class NodeConfig:
 
     @property
     def placed(self) -> Node:
-        """This node as a `placement.Node`, which the placement algorithms take."""
+        """This node's name, weight, location and address, as the placement algorithms take them."""
         return Node(self.name, self.weight, self.dc, self.zone, f"{self.host}:{self.port}")
 
 
 @dataclass(frozen=True, slots=True)
 class MapPlacement:
-    """The nodes of each group according to a cluster map, and the cluster's original identity."""
+    """The nodes of each consensus group according to the replicated cluster map.
+
+    `identity` holds the settings with which the cluster was bootstrapped.
+    """
 
     layout: Layout
     cell: ShardLayout | None
@@ -273,9 +276,7 @@ class ClusterConfig:
         return replace(group, number=CELL_GROUP, slots=range(0))
 
     def groups_of(self, name: str) -> tuple[ShardLayout, ...]:
-        """Return the groups with a replica on this node: its shards, and perhaps the lock
-        service.
-        """
+        """Return the consensus groups with a replica on a node: shards, and maybe the lock service."""
         cell = (self.cell,) if self.cell and name in self.cell.replicas else ()
         return self.layout.of(name) + cell
 
@@ -330,7 +331,7 @@ class ClusterConfig:
 
     @property
     def patience_ticks(self) -> int:
-        """How long the node tries to execute a command (`limits.patience_ms`), in ticks."""
+        """How long the node retries a client's command before it gives up, in ticks."""
         return max(1, self.limits.patience_ms // self.tick_ms)
 
     @property
@@ -339,8 +340,7 @@ class ClusterConfig:
         return lease_ms(self.election_ms, self.tick_ms)
 
     def quorum_round_trip_ms(self, node: str, round_trips: Mapping[str, float]) -> float:
-        """Return the longest time that `node` would wait for a quorum as leader of any of its
-        groups.
+        """Return the longest wait for a quorum that `node` would have as leader of a group, in ms.
 
         Args:
             round_trips: from `node` to other nodes by name, in ms. Nodes not listed are ignored.
@@ -367,9 +367,7 @@ class ClusterConfig:
         return in_ticks(asked, self.tick_ms)
 
     def timing_warning(self, node: str, round_trips: Mapping[str, float]) -> str | None:
-        """Return a warning if the election timeout is too short for these round trips, else
-        None.
-        """
+        """Return a warning if the election timeout is too short for these round trips, or None."""
         longest = self.quorum_round_trip_ms(node, round_trips)
         return self._timing_warning(longest, f"{node} measures")
 

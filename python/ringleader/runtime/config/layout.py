@@ -159,7 +159,7 @@ def _grouped(nodes: Sequence[Node], key: Callable[[Node], str]) -> dict[str, lis
 
 
 def _children(groups: Mapping[str, Sequence[Node]]) -> list[_Child]:
-    """Return each group of nodes as a `_Child` with their total weight, sorted by name."""
+    """Return the name, total weight and node count of each group of nodes, sorted by name."""
     return [
         _Child(name, math.fsum(node.weight for node in groups[name]), len(groups[name]))
         for name in sorted(groups)
@@ -167,7 +167,9 @@ def _children(groups: Mapping[str, Sequence[Node]]) -> list[_Child]:
 
 
 def _dealt(children: Sequence[_Child], needs: Needs, where: str) -> dict[str, Needs]:
-    """Divide each shard's replicas among the children: evenly within a shard, by weight overall.
+    """Divide each shard's replicas among sibling datacenters, zones or nodes (`children`).
+
+    They are spread evenly within each shard, and by weight over all shards.
 
     Args:
         needs: replicas of each shard; at most the room of all children together.
@@ -213,9 +215,11 @@ def _quotas(
     extras: int,
     total: int,
 ) -> dict[str, int]:
-    """Return how many leftover replicas each child takes, so that its total follows its weight.
+    """Return how many leftover replicas each datacenter, zone or node (`children`) takes.
 
-    If a child has no room for its share, the others take the rest, by their weights.
+    Replicas are left over when those of a shard do not divide evenly. They are assigned so that
+    each child's total follows its weight. If a child has no room for its share, the others take the
+    rest, by their weights.
     """
     fixed = {child.name: sum(dealt[child.name]) for child in children}
     weights = {child.name: Fraction(child.weight) for child in children}

@@ -18,7 +18,10 @@ from ringleader.runtime.config.slots import covers_all_slots
 
 
 class GroupOutline(msgspec.Struct, frozen=True):
-    """The nodes, the range of hash slots and the split generation of one consensus group."""
+    """The nodes and the range of hash slots of one consensus group.
+
+    `generation` rises each time that the group's shard is split.
+    """
 
     replicas: tuple[str, ...]
     slots: tuple[int, int] = (0, 0)
@@ -45,11 +48,11 @@ class Outline(msgspec.Struct, frozen=True):
     cell: GroupOutline | None
 
     def is_newer(self, config: ClusterConfig) -> bool:
-        """Return whether this outline describes the cluster of `config` at a later map version."""
+        """Return whether this describes the cluster of `config` at a later cluster map version."""
         return self.name == config.name and self.epoch > config.epoch
 
     def apply_to(self, config: ClusterConfig) -> ClusterConfig:
-        """Return a copy of `config` with the nodes and shards of this outline."""
+        """Return a copy of `config` with the current nodes and shards that a node has reported."""
         shards = tuple(it.spec(number) for number, it in enumerate(self.shards))
         cell = self.cell.spec(CELL_GROUP) if self.cell else None
         if not cell and config.cell and {*config.cell.replicas} <= {it.name for it in self.nodes}:

@@ -229,7 +229,10 @@ def settings_lines(config: ClusterConfig) -> list[str]:
 def _parsed(
     given: Mapping[str, Any], errors: ConfigErrors, path: str, secrets: bool, is_local: bool
 ) -> ClusterConfig | None:
-    """Read all settings, and add each problem to `errors`. Return None if there is no layout."""
+    """Validate a cluster file's decoded TOML into settings, and add each problem to `errors`.
+
+    Return None if the shards cannot be placed on the nodes.
+    """
     folder = Path(path).absolute().parent
     top = TomlTable(given, "", errors)
     name = top.text(
@@ -515,7 +518,10 @@ def _locks(table: TomlTable, nodes: tuple[NodeConfig, ...]) -> Locks:
 
 
 def _passwords(top: TomlTable, folder: Path, file: str, env: str) -> tuple[str, str]:
-    """Return the clients' first and second password, from a file or from the environment."""
+    """Return the clients' two accepted passwords, from a file or from the environment.
+
+    The second one is "" unless a password is being rotated.
+    """
     if file and env:
         top.error("password_env", "cannot be combined with password_file: remove one of them")
     elif env:
@@ -528,7 +534,10 @@ def _passwords(top: TomlTable, folder: Path, file: str, env: str) -> tuple[str, 
 
 
 def _passwords_in(table: TomlTable, key: str, path: Path) -> tuple[str, str]:
-    """Return the first and second password in a file, or report why it is unusable."""
+    """Return the first and second password in a file, or report why it is unusable.
+
+    The second line is optional. It holds another accepted password, for use during a rotation.
+    """
     found = _check_readable(table, key, str(path))
     if not table.errors:
         try:

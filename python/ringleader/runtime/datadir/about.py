@@ -1,4 +1,4 @@
-"""Defines the state that a node reports to its peers in the last field of its HELLO frame."""
+"""Defines the state that a node reports to its peers in its handshake (the HELLO frame)."""
 
 from __future__ import annotations
 

@@ -61,7 +61,7 @@ OF_ANOTHER_CLUSTER: Final = (
 
 @dataclass(frozen=True, slots=True)
 class _Report:
-    """What a peer's HELLO said about this node's disk.
+    """What a peer said in its handshake (HELLO) about the id of this node's data directory.
 
     Attributes:
         disk: the peer's own disk id. If that changes, the report no longer counts.
@@ -75,7 +75,9 @@ class _Report:
 
 
 class Disks:
-    """Tracks the disk ids of a node and its peers, and decides whether the node may vote.
+    """Tracks the random ids of a node's and its peers' data directories (disk ids).
+
+    From them it decides whether the node may vote: a node that lost its directory must not.
 
     Args:
         directory: the node's data directory, which contains `identity.json`.
@@ -144,7 +146,12 @@ class Disks:
 
     @property
     def state(self) -> str:
-        """This node's admission state: "new", "member", "lost" or "refetching"."""
+        """Whether this node may vote, judged by its data directory: its admission state.
+
+        A "member" votes. A "new" node has an empty directory, and waits for its peers to confirm
+        that. A "lost" node has another directory than its peers remember. A "refetching" node is
+        rebuilding its replicas from its peers.
+        """
         if self.refetch.shards:
             return REFETCHING
         return MEMBER if self.refetch.incarnation or self.is_resuming else self._state
@@ -152,7 +159,7 @@ class Disks:
     # --- reports of peers -------------------------------------------------------------------------
 
     def use_map(self, mapped: Mapping[str, bytes]) -> None:
-        """Take the peers and their disk ids from the cluster map, where b"" is an unknown disk.
+        """Take the peers and the ids of their data directories from the cluster map (b"": unknown).
 
         Nodes that have left are forgotten, so that their names can be used again.
         """
@@ -163,7 +170,7 @@ class Disks:
         self._mapped = mapped
 
     def record_hello(self, peer: str, about: About) -> str:
-        """Record the disk ids in a peer's HELLO. Return the reason to refuse the peer, or "".
+        """Record the data directory ids in a peer's handshake. Return a reason to refuse it, or "".
 
         Raises:
             IdentityError, OSError: the record could not be made durable.
@@ -195,7 +202,11 @@ class Disks:
         return ""
 
     def _is_of_another_cluster(self, peer: str, about: About) -> bool:
-        """Return whether the peer and this node bootstrapped with no disk in common."""
+        """Return whether the peer comes from a separate bootstrap of a cluster with the same name.
+
+        Each node lists the data directory ids of the initial members. The lists of one cluster
+        always overlap.
+        """
         if about.disk and about.disk == self._mapped.get(peer):
             return False
         mine = self.initial_disks
@@ -211,7 +222,7 @@ class Disks:
         return any(peer in replicas for replicas in self.groups)
 
     def _see(self, peer: str, disk: bytes, about: About, is_voting: bool) -> None:
-        """Record the peer's disk id durably, or note a mismatch if another id is recorded."""
+        """Durably record the id of a peer's data directory, or note that it is not the known one."""
         known = self.seen.get(peer)
         self.mismatched.discard(peer)
         if disk == UNKNOWN and known is not None:
@@ -236,8 +247,9 @@ class Disks:
             self.seen, self._together = seen, together
 
     def _record(self, seen: Mapping[str, bytes], together: set[str]) -> None:
-        """Write the peers' disk ids, and which peers were new with this node, to
-        `identity.json`.
+        """Write the ids of the peers' data directories to `identity.json`.
+
+        `together` names the peers whose directories were empty at the same time as this node's.
         """
         peers = {name: id.hex() for name, id in seen.items()}
         changes = {identity.PEERS: peers, identity.NEW_TOGETHER: sorted(together) or None}
@@ -246,7 +258,7 @@ class Disks:
     # --- reports of this node ---------------------------------------------------------------------
 
     def about(self, peer: str) -> dict[str, Any]:
-        """Return the disk-related fields of the HELLO that this node sends to `peer`."""
+        """Return the fields about data directory ids for this node's handshake (HELLO) to `peer`."""
         return {
             "disk": self.id,
             "state": self.state,
@@ -258,14 +270,15 @@ class Disks:
 
     @property
     def initial_disks(self) -> tuple[bytes, ...]:
-        """The disk ids with which this node bootstrapped the cluster; () if it joined or
-        refetched.
+        """The ids of the data directories with which this node bootstrapped the cluster.
+
+        The result is () if the node joined later, or rebuilt its data from peers.
         """
         return () if self.refetch.incarnation else self._initial_disks
 
     @property
     def disputing_peers(self) -> list[str]:
-        """The names of the peers that have recorded another disk id for this node's name."""
+        """The peers that know this node's name with another data directory (another disk id)."""
         return sorted(name for name, report in self._reports.items() if report.your_disk != self.id)
 
     # --- admission --------------------------------------------------------------------------------
@@ -273,8 +286,7 @@ class Disks:
     def vote_blockers(
         self, peers: Mapping[str, About | None], tried: Callable[[str], bool]
     ) -> list[str]:
-        """Return the reasons why this node, which has a new directory, may not vote yet; [] if
-        none.
+        """Return the reasons why this node, which has a new data directory, may not vote yet.
 
         Args:
             peers: the `About` of every other node; None for nodes that are not connected.

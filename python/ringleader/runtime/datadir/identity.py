@@ -81,16 +81,12 @@ class Identity:
 
     @cached_property
     def digest(self) -> str:
-        """The 64 hexadecimal digits that identify the cluster. They are the same on all its
-        nodes.
-        """
+        """The 64 hexadecimal digits that identify the cluster, which are the same on all nodes."""
         return hashlib.sha256(checksummed.canonical(self._fields())).hexdigest()
 
     @cached_property
     def cluster_id(self) -> bytes:
-        """The cluster's id, which peers compare when they connect: the first 16 bytes of
-        `digest`.
-        """
+        """The cluster's 16-byte id, which peers compare when they connect."""
         return bytes.fromhex(self.digest)[:16]
 
     def _fields(self) -> dict[str, Any]:
@@ -148,13 +144,16 @@ class Identity:
         checksummed.write(folder / FILE_NAME, {**fields, CELL: sorted(cell)} if cell else fields)
 
     def log_identity(self, node: str, incarnation: int) -> LogIdentity:
-        """Return the header that ties a write-ahead log to this cluster, node and incarnation."""
+        """Return the header that ties a write-ahead log to this cluster, node and incarnation.
+
+        The incarnation counts how often the node has started over with an empty log.
+        """
         words = f"{self.consensus}, {self.shards} shards, {self.digest}"
         return LogIdentity(self.cluster, node, incarnation=incarnation, layout=words)
 
 
 def _new_disk() -> dict[str, Any]:
-    """Return the fields of a new data directory, with a random disk id."""
+    """Return the `identity.json` fields of a new data directory, including its random disk id."""
     return {_MADE_AT: NEWEST, DISK: os.urandom(DISK_ID_BYTES).hex(), STATE: NEW}
 
 
@@ -206,6 +205,8 @@ def restored(directory: Path) -> bytes | None:
 def log_incarnation(directory: Path) -> int | None:
     """Return the incarnation of a data directory's newest log, or None if no log has begun.
 
+    The incarnation counts how often the node has started over with an empty write-ahead log.
+
     Raises:
         IdentityError: the file is damaged.
         OSError: the file cannot be read.
@@ -217,6 +218,8 @@ def log_incarnation(directory: Path) -> int | None:
 def record_log(directory: Path, incarnation: int) -> None:
     """Record durably that a write-ahead log of this incarnation has begun in the directory.
 
+    The incarnation counts how often the node has started over with an empty log.
+
     Raises:
         IdentityError: the file is damaged.
         OSError: the file cannot be read or written.
@@ -225,8 +228,7 @@ def record_log(directory: Path, incarnation: int) -> None:
 
 
 def level(directory: Path) -> Level:
-    """Load the feature level of a data directory, as an object that saves each later increase
-    there.
+    """Load a data directory's feature level (cluster version), as an object that saves increases.
 
     Raises:
         IdentityError: the file is damaged.
@@ -243,7 +245,9 @@ def level(directory: Path) -> Level:
 
 
 def record_old_cluster(directory: Path) -> None:
-    """Record durably that the cluster was created by a release that has no feature levels.
+    """Record durably that the cluster was created by a release older than feature levels.
+
+    A feature level is what etcd calls the cluster version.
 
     Raises:
         IdentityError: the file is damaged.

@@ -108,7 +108,7 @@ def is_new_cluster(own: Level, peers: Mapping[str, About | None]) -> bool:
 
 
 def bootstrap_level(own: Level, peers: Mapping[str, About | None]) -> int:
-    """Return the feature level that a cluster activates without an operator.
+    """Return the feature level (cluster version) that a new cluster activates without an operator.
 
     That is the highest level known to all the releases that created the nodes' directories. A peer
     that is not connected counts as the first release.

@@ -27,7 +27,7 @@ LISTEN_S: Final = 1.5 * PEER_RETRY_SECONDS_MAX
 
 
 def _mark(directory: Path) -> Path:
-    """Return the path of the marker file, which is beside the data directory."""
+    """Return the path of the file beside the data directory that shows that a cluster exists."""
     return Path(f"{directory.absolute()}.grown")
 
 
@@ -36,10 +36,10 @@ def _content(cluster_id: bytes) -> bytes:
 
 
 def write_marker(directory: Path, cluster_id: bytes) -> None:
-    """Write a file beside the data directory to record that the cluster has outgrown its cluster
-    file.
+    """Record in a file beside the data directory that the cluster has outgrown its cluster file.
 
-    The file survives the loss of the directory. Raises OSError if it cannot be written.
+    The file survives the loss of the directory, and then keeps the node from bootstrapping a second
+    cluster. Raises OSError if it cannot be written.
     """
     if not _is_marked(directory, cluster_id):
         durable.replace(_mark(directory), _content(cluster_id))

@@ -1,6 +1,4 @@
-"""Keeps `refetch.json`, which records the shards that a node must fetch again from other
-replicas.
-"""
+"""Keeps `refetch.json`, which lists the shards that a node must fetch again from its peers."""
 
 from __future__ import annotations
 
@@ -56,7 +54,7 @@ class Refetch:
         self.incarnation = max(self.incarnation, begun)
 
     def _read(self) -> bool:
-        """Load the record from its file. Return False if the file is damaged."""
+        """Load the list of shards to fetch from `refetch.json`. Return False if it is damaged."""
         fields = checksummed.read(self.path)
         if fields is None:
             return False
@@ -70,7 +68,7 @@ class Refetch:
         return True
 
     def begin(self, shards: Iterable[int]) -> None:
-        """Record that the node starts over with an empty log, and must fetch all `shards`.
+        """Record that the node starts over with an empty log, and must fetch `shards` from peers.
 
         The record is durable before the log is touched, so a crash in between cannot make this node
         vote as before.
@@ -87,7 +85,9 @@ class Refetch:
         self._write()
 
     def move_log_aside(self) -> Path | None:
-        """Rename the old log's directory, if `begin` asked for it. Return the new path, or None.
+        """Rename the directory of the old write-ahead log, if the node is starting over without it.
+
+        Return the directory's new path, or None if nothing was renamed.
 
         Raises:
             StorageError: another process uses the log, or the disk fails.
@@ -115,12 +115,15 @@ class Refetch:
         return kept
 
     def add(self, number: int) -> None:
-        """Record durably that one more group must be fetched. Raises StorageError if that fails."""
+        """Record durably that this node must fetch the data of one more group from its peers.
+
+        Raises StorageError if the record cannot be written.
+        """
         self.shards.add(number)
         self._write()
 
     def end(self, number: int) -> None:
-        """Record durably that the shard with this number has been fetched.
+        """Record durably that a shard, whose data this node had lost, has been fetched from peers.
 
         Raises:
             StorageError: the record cannot be written.

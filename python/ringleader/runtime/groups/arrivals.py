@@ -15,7 +15,7 @@ class ArrivalTimes:
     def note(self, last: int, by_s: float, settled: int) -> None:
         """Record that all commands up to sequence number `last` had arrived by `by_s`.
 
-        The marks of the commands up to `settled`, which have an outcome, are dropped.
+        The arrival times of the commands up to `settled`, which have an outcome, are dropped.
         """
         marks = self._marks
         while marks and marks[-1][1] >= by_s:

@@ -1,4 +1,4 @@
-"""Removes expired keys, with one time budget for all shards that a node leads."""
+"""Removes the expired keys of all shards that a node leads, without blocking the event loop."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class KeyExpiry:
             self._scheduler.add(self._expire_all(list(replicas)))
 
     def _expire_all(self, replicas: list[Replica]) -> Job:
-        """Go through the shards repeatedly, until none of them removes many keys."""
+        """Remove expired keys from the shards in repeated passes, until no shard has many left."""
         try:
             is_behind = True
             while is_behind:
@@ -46,7 +46,7 @@ class KeyExpiry:
 
 
 def _expire_shard(replica: Replica) -> Job:
-    """Propose several removals on one shard in a row, until one removes few keys.
+    """Propose several batches in a row that remove a shard's expired keys, until one removes few.
 
     A follower applies a batch when the next one arrives. With only one batch for each shard, it
     would apply those of all shards together at the next heartbeat.

@@ -17,7 +17,7 @@ class ReplicaClock(Protocol):
         ...
 
     def catch_up(self) -> float:
-        """Deliver all elapsed ticks to every consensus driver, and return `now_s()`."""
+        """Deliver all elapsed ticks to every consensus driver, and return the monotonic seconds."""
         ...
 
 

@@ -73,7 +73,7 @@ class LeaderCache:
         return self._claimant(number)
 
     def _is_unaware(self, replica: Replica) -> bool:
-        """Return whether another node's claim knows the shard's leader better than `replica` does.
+        """Return whether a peer's announcement that it leads a shard is newer than `replica` knows.
 
         No leader talks to a replica that is not yet a member of its group, or no longer one.
         """
@@ -85,7 +85,7 @@ class LeaderCache:
         )
 
     def _claimant(self, number: int) -> str | None:
-        """Return the latest node to claim a shard, if it is connected and still claims it."""
+        """Return the node that last announced leading a shard, if it is connected and still does."""
         _, name = self._claims.get(number, (0, ""))
         leads = number in self._led.get(name, ()) and self.peers.connected(name)
         return name if leads else None
@@ -104,7 +104,7 @@ class LeaderCache:
         return claim[1] if claim is not None else self.nodes_of_shard[number][0]
 
     def claimed_term(self, number: int) -> int:
-        """Return the term of the latest claim by a node to lead a shard, or 0 if there was none."""
+        """Return the term in which a node last announced that it leads a shard, or 0 if none has."""
         claim = self._claims.get(number)
         return claim[0] if claim is not None else 0
 

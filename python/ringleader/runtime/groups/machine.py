@@ -22,7 +22,7 @@ class RoutedCommand(Protocol):
 
     @property
     def is_write(self) -> bool:
-        """Return whether the command may change the machine, and so must go through the log."""
+        """Return whether the command may change replicated state, and so must go through the log."""
         ...
 
 
@@ -112,14 +112,14 @@ class ReplicaMachine(ABC):
 
     @property
     def snapshot_size(self) -> int:
-        """Return the approximate bytes of a snapshot, from which moves are planned."""
+        """Return the approximate bytes of a snapshot, from which replica moves are planned."""
         return self.size
 
     # --- expiry --------------------------------------------------------------------------------
 
     @property
     def now(self) -> int:
-        """Return the latest time of any applied batch, in ms since 1970. It never goes back."""
+        """Return the latest timestamp of any applied log entry, in ms since 1970. It never falls."""
         return 0
 
     @property
@@ -129,7 +129,7 @@ class ReplicaMachine(ABC):
 
     @property
     def next_due_ms(self) -> int | None:
-        """Return when the next item expires, or None. An empty batch after that removes it."""
+        """Return when the next item expires, or None. Any log entry stamped later removes the item."""
         return None
 
     def is_due(self, command: Any, args: list[bytes], wall_ms: int) -> bool:

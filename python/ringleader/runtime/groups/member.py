@@ -91,7 +91,7 @@ class GroupMember:
 
     @property
     def restoring(self) -> bool:
-        """Return whether the machine holds only a part of a snapshot, and must not be read."""
+        """Return whether the state machine holds only a part of a snapshot, and must not be read."""
         return self.driver.restoring
 
     @property
@@ -153,7 +153,7 @@ class GroupMember:
         self.driver.transfer(next((id for id in voters if node_of(id) == target), target))
 
     def when_current(self, call: Callable[[], None]) -> None:
-        """Call `call` as soon as a read of the local machine is linearizable.
+        """Call `call` as soon as a read of the local state machine is linearizable.
 
         Under a lease that is at once. If the read index request is refused, `call` is never called.
         """
@@ -168,7 +168,7 @@ class GroupMember:
         self.core.slack_ticks = ticks
 
     def allow_for_large_frame(self, sender: str, ticks: int) -> None:
-        """Extend the timeouts by up to `ticks`, because a very large frame delays heartbeats.
+        """Extend election timeouts by up to `ticks`, as a very large message delays heartbeats.
 
         A leader keeps the extension until `set_election_slack` is called. A follower of the node
         `sender` also postpones its election, until the next heartbeat. No lease is extended.
@@ -202,7 +202,8 @@ class GroupMember:
     def bound_log(self) -> None:
         """Adjust how often snapshots are taken and how many entries are kept after one.
 
-        This keeps the log in proportion to the machine's size. Call it several times a second.
+        This keeps the log in proportion to the state machine's size. Call it several times a
+        second.
         """
         driver, log = self.driver, self.core.log
         driver.snapshot_bytes = max(
@@ -212,16 +213,16 @@ class GroupMember:
         driver.keep_entries = min(SHARD_KEEP_ENTRIES, SHARD_KEEP_BYTES // entry_bytes)
 
     def take_snapshot(self) -> None:
-        """Save the machine's state, so that the log before it can be deleted."""
+        """Save a snapshot of the state machine, so that the log before it can be deleted."""
         self.driver.take_snapshot()
 
     # --- time ----------------------------------------------------------------------------------
 
     def time_ms(self) -> int:
-        """Return the time with which this leader stamps batches, in ms since 1970.
+        """Return the time with which this leader stamps its log entries, in ms since 1970.
 
-        It is the wall clock. While the machine's time is ahead of that, it advances slowly from
-        there.
+        It is the wall clock. If an earlier leader's stamps are ahead of that, the time advances
+        slowly from the last stamp instead.
         """
         wall_ms = self.clock.wall_ms()
         now_ms = self.machine.now
@@ -241,5 +242,5 @@ class GroupMember:
         return due_ms is not None and due_ms <= self.time_ms()
 
     def propose_expiry(self, done: Callable[[Outcome], None]) -> None:
-        """Propose an empty batch, which advances the machine's time and so expires keys."""
+        """Propose an entry without commands, whose timestamp makes the state machine expire keys."""
         self.driver.propose((self.machine.encode(self.time_ms(), []),), done)

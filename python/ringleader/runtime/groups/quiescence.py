@@ -36,14 +36,14 @@ _decode = msgspec.msgpack.Decoder(tuple[int, int, _Bits, _Requests | None]).deco
 
 
 def pack(message: CoalescedHeartbeat | CoalescedResponse) -> bytes:
-    """Encode a coalesced heartbeat or its response as peer data."""
+    """Encode a heartbeat that stands for all idle groups between two nodes, or its response."""
     bits = message.groups.to_bytes((message.groups.bit_length() + 7) // 8, "little")
     requests = message.requests if isinstance(message, CoalescedHeartbeat) else None
     return MARK + msgspec.msgpack.encode((message.boot, message.tick, bits, requests))
 
 
 def unpack(data: bytes) -> CoalescedHeartbeat | CoalescedResponse:
-    """Decode a coalesced heartbeat or its response.
+    """Decode a heartbeat that stands for all idle groups between two nodes, or its response.
 
     Raises:
         FormatError: the bytes are too long, or are not what `pack` makes.
@@ -64,7 +64,7 @@ def unpack(data: bytes) -> CoalescedHeartbeat | CoalescedResponse:
 
 @final
 class NodeQuiescence:
-    """Ticks the drivers of a node's shards, and lets the idle ones quiesce.
+    """Ticks the consensus drivers of a node's shards, and stops ticking idle (quiesced) ones.
 
     The node's clock ticks this object instead of each driver.
 
@@ -95,22 +95,22 @@ class NodeQuiescence:
         self._sent_s: dict[int, float] = {}
 
     def add(self, replica: Replica) -> None:
-        """Tick a replica from now on, and let it quiesce when it is idle."""
+        """Tick a replica from now on, except while its group is idle (quiesced)."""
         self._replicas[replica.number] = replica
         self.quiescer.add(replica.number, replica.driver)
 
     def remove(self, number: int) -> None:
-        """Wake the replica of shard `number`, and stop ticking it."""
+        """Stop managing the ticks of shard `number`, after waking its replica if it is quiesced."""
         self.quiescer.remove(number)
         del self._replicas[number]
 
     def tick(self, count: int = 1) -> None:
-        """Tick the replicas that are awake, and send the coalesced heartbeats that are due."""
+        """Tick the active replicas, and send peers the combined heartbeats of the idle groups."""
         self.quiescer.allow(self._is_allowed())
         self.quiescer.tick(count)
 
     def receive(self, peer: str, data: bytes) -> None:
-        """Handle a peer's coalesced heartbeat or response, which begins with `MARK`.
+        """Handle a peer's combined heartbeat for idle groups, or its response to this node's.
 
         Raises:
             FormatError: the data is invalid.
@@ -120,7 +120,10 @@ class NodeQuiescence:
         self.quiescer.receive(peer, message)
 
     def _send_message(self, peer: str, message: CoalescedHeartbeat | CoalescedResponse) -> None:
-        """Send a coalesced heartbeat or response, and note when each tick's heartbeats left."""
+        """Send a peer one heartbeat for all idle groups, or the response to such a heartbeat.
+
+        The time at which each tick's heartbeats left is recorded.
+        """
         if isinstance(message, CoalescedHeartbeat):
             self._sent_s.setdefault(message.tick, self._clock.now_s())
             if len(self._sent_s) > _HEARTBEATS_KEPT:
@@ -128,7 +131,7 @@ class NodeQuiescence:
         self._send(peer, pack(message))
 
     def _mark_current(self, number: int, tick: int) -> None:
-        """Record that a quiesced leader's state was current when the heartbeats of `tick` left.
+        """Record that an idle group's leader was up to date when the heartbeats of `tick` left.
 
         If the leader is cut off later, it can then still serve READONLY reads up to their lag
         bound.

@@ -34,14 +34,17 @@ class ReadBudget:
         self.is_spent = False
 
     def charge(self, seconds: float) -> None:
-        """Subtract the duration of a read from the budget."""
+        """Count a read's duration against the replica's read time in this event-loop iteration."""
         self._used_s += seconds
         if self._used_s >= SHARD_READS_TURN_S and not self.is_spent and not self._has_time():
             self.is_spent = True
             self._on_spent()
 
     def renew(self) -> bool:
-        """Reset the budget for a new turn, and return whether the previous one was used up."""
+        """Reset the replica's time for costly reads, at the start of an event-loop iteration.
+
+        Return whether the time of the previous iteration was used up.
+        """
         was_spent, self.is_spent, self._used_s = self.is_spent, False, 0.0
         return was_spent
 

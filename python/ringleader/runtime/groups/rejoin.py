@@ -171,7 +171,10 @@ class Rejoin(Protocol):
     is_done: bool
 
     def step(self) -> None:
-        """Take the next step towards rejoining the group. Call this every `PERIOD_S`."""
+        """Take the next step to bring a replica that lost its log back into its group.
+
+        Call this every `PERIOD_S`.
+        """
         ...
 
 
@@ -213,7 +216,7 @@ class QuorumRejoin:
         self._target_index = 0
 
     def step(self) -> None:
-        """Send the next request to the presumed leader, unless one is unanswered."""
+        """Ask the presumed leader to remove or add back this replica, unless a request is pending."""
         if self.is_done or self._is_asking or not self.others:
             return
         target = self.others[self._target_index % len(self.others)]
@@ -224,7 +227,11 @@ class QuorumRejoin:
         self.call(target, PeerRequest(0, self.number, "write", [self.action], 2000), self._answered)
 
     def _answered(self, response: PeerResponse) -> None:
-        """Try another node after a refusal, or go on to the next stage after DONE."""
+        """Handle the response to a request to remove this replica from its group, or add it back.
+
+        After a refusal, another node is tried. A completed removal is followed by the request to be
+        added, and a completed addition ends the rejoin.
+        """
         self._is_asking = False
         if response.status != "done":
             if response.leader in self.others:
@@ -277,7 +284,11 @@ class TwoReplicaRejoin:
         self._is_asking = False
 
     def step(self) -> None:
-        """Ask the other node for its leader or, once the replica runs, check its progress."""
+        """Advance the rejoin of a replica that lost its log, in a group with one other replica.
+
+        Before the local replica runs, this asks the other node whether it knows a leader.
+        Afterwards it tries a linearizable read, which shows whether the replica has caught up.
+        """
         if self.is_done or self._is_asking or not self.is_whole(self.other):
             return
         self._is_asking = True
@@ -288,14 +299,14 @@ class TwoReplicaRejoin:
             self.replica.driver.read(self._read)
 
     def _answered(self, response: PeerResponse) -> None:
-        """Start the local replica if the other node knows no leader."""
+        """Start the empty local replica, if the response shows that the other node knows no leader."""
         self._is_asking = False
         # A node that still leads assumes that this node has its old log, until it steps down.
         if self.replica is None and response.status == "refused" and not response.leader:
             self.replica = self.begin(self.number)
 
     def _read(self, outcome: Outcome) -> None:
-        """Finish if a linearizable read succeeded, which shows that the replica has caught up."""
+        """End the rejoin if a linearizable read succeeded, which shows that the replica caught up."""
         self._is_asking = False
         if outcome.kind == "applied" and not self.is_done:
             self.is_done = True

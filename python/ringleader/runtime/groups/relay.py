@@ -73,7 +73,7 @@ _TOO_MANY: Final = ReplyError(f"TRYAGAIN the leader has {STREAMS_SERVED_MAX} lon
 
 
 def _held_bytes(stream: ReplyStream) -> int:
-    """Return the memory that a stream holds outside the store.
+    """Return the bytes that a streamed reply holds in memory, beyond the store's own data.
 
     An array gets a fixed estimate, because measuring it would take too long.
     """
@@ -84,7 +84,7 @@ def _held_bytes(stream: ReplyStream) -> int:
 
 @final
 class _ExportedStream:
-    """Holds a local stream while another node pulls it.
+    """Holds a long reply on this node while another node pulls it piece by piece.
 
     Each request in `pulls` has a deadline, at which it is answered with whatever is ready.
     Otherwise the reader could not tell a busy node from a lost one.
@@ -110,7 +110,7 @@ class _ExportedStream:
         return self._stream.count
 
     def piece(self, due_s: float) -> Steps[Reply]:
-        """Encode more of the stream until `due_s`. Return [offset, bytes, whether it ended]."""
+        """Encode more of a long reply until `due_s`. Return [offset, bytes, whether it ended]."""
         offset = self._offset
         pieces = []
         for step, piece in enumerate(self._pieces):
@@ -149,7 +149,7 @@ class _Array(ReplyStream):
 
 @final
 class _RemoteStream(ReplyStream):
-    """Reads a stream that another node holds, by pulling its pieces over the peer connection."""
+    """Reads a long reply that another node holds, by pulling its pieces over the peer connection."""
 
     def __init__(self, relay: StreamRelay, peer: str, handle: bytes) -> None:
         if len(handle) != _HANDLE.size or handle[-1] not in b"*%$" + ARRAY:
@@ -170,7 +170,7 @@ class _RemoteStream(ReplyStream):
         return self.count
 
     def pieces(self) -> Iterator[bytes | DeferredReply | None]:
-        """Yield the stream's bytes as they arrive, with a few requests kept in flight."""
+        """Yield a long reply's bytes as they arrive from another node, with a few pulls in flight."""
         relay, peer, pulls = self._relay, self.peer, self.pulls
         relay.on_read(self)
         offset = 0
@@ -220,7 +220,10 @@ class RemoteWaiter:
         self.respond = respond
 
     def resolve(self, reply: Any) -> None:
-        """Pack the reply and send it. A very long string is sent as a stream."""
+        """Encode a forwarded command's reply, and send it back to the node that forwarded it.
+
+        A very long string stays here, for that node to pull in pieces.
+        """
         is_long = reply.__class__ is bytes and len(reply) > PEER_LONG_REPLY_BYTES
         if is_long and self.respond.is_full:
             self.respond(PeerResponse(self.id, "unknown"))  # not packed: the reply would be dropped
@@ -232,7 +235,7 @@ class RemoteWaiter:
 
 @final
 class StreamRelay:
-    """Exports this node's long replies to other nodes, and pulls theirs for this node's clients.
+    """Streams long replies between nodes, from a shard's leader to the node of the client.
 
     Attributes:
         exported: the streams that other nodes may pull, by id.
@@ -263,7 +266,7 @@ class StreamRelay:
         self._due_s = 0.0
 
     def export(self, stream: ReplyStream) -> Reply:
-        """Keep a stream for another node to pull, and return the handle to send in its place.
+        """Keep a long reply for another node to pull, and return the handle to send in its place.
 
         The whole reply is returned instead if the feature level is too low for streams, or if
         keeping it would take too much memory. If too many streams are open, an error reply is
@@ -284,20 +287,21 @@ class StreamRelay:
 
     @property
     def _has_room(self) -> bool:
-        """Return whether there is room to export a reply that could also be sent whole.
+        """Return whether this node can keep one more long reply for another node to pull in pieces.
 
-        Half of the places are reserved for streams that cannot be sent whole.
+        This is for replies that could also be sent whole. Half of the places are reserved for those
+        that cannot.
         """
         has_slot = len(self.exported) < STREAMS_SERVED_MAX // 2
         return has_slot and self._exported_bytes < STREAM_VALUES_BYTES_MAX
 
     def _drop_export(self, id: bytes) -> None:
-        """Forget an exported stream, which frees what it holds."""
+        """Forget a long reply that was kept for another node to pull, which frees its memory."""
         if source := self.exported.pop(id, None):
             self._exported_bytes -= source.held_bytes
 
     def pack(self, reply: Reply) -> bytes:
-        """Encode a reply for another node. Parts that would take long are exported as streams."""
+        """Encode a reply for another node. Long parts stay here, for that node to pull in pieces."""
         if (
             reply.__class__ is list
             and self.level.active >= _ARRAYS_LEVEL
@@ -308,7 +312,7 @@ class StreamRelay:
         return replies.pack(reply, self.export)
 
     def collected(self, stream: ReplyStream) -> Steps[list[Reply]]:
-        """Pull all items of a remote stream of the kind `ARRAY`, and return them as a list.
+        """Pull a long array reply from the node that holds it, and return all its items as a list.
 
         Raises:
             CommandError: the node that holds the stream was lost.
@@ -354,13 +358,16 @@ class StreamRelay:
         return stream
 
     def on_read(self, stream: _RemoteStream) -> None:
-        """Note that a client has begun to read a remote stream, and prefetch for another one."""
+        """Note that a client has begun to read a long reply from a peer, and prefetch the next."""
         self._awaiting_prefetch.pop(stream.id, None)
         self._prefetched.discard(stream)
         self._prefetch()
 
     def _prefetch(self) -> None:
-        """Request the first piece of the oldest unread streams, up to `STREAM_PULLS_AHEAD`."""
+        """Fetch ahead the first piece of the oldest long replies that other nodes hold for clients.
+
+        At most `STREAM_PULLS_AHEAD` replies that no client reads yet are prefetched.
+        """
         while len(self._prefetched) < STREAM_PULLS_AHEAD:
             if (stream := next(self._awaiting_prefetch.values(), None)) is None:
                 return
@@ -369,7 +376,7 @@ class StreamRelay:
             stream.pulls.append(self.ask(stream.peer, _NEXT, stream.id))
 
     def ask(self, peer: str, *args: bytes) -> DeferredReply:
-        """Send a stream request to a peer, and return a `DeferredReply` for its `PeerResponse`."""
+        """Ask a peer about a long reply that it holds, and return a future for its response."""
         deferred = DeferredReply()
 
         def done(response: PeerResponse) -> None:
@@ -383,7 +390,7 @@ class StreamRelay:
         return deferred
 
     def serve(self, request: PeerRequest, respond: Responder) -> None:
-        """Answer another node's STREAM.COUNT, STREAM.NEXT or STREAM.KEEP request."""
+        """Answer another node's request to count, continue or keep a long reply that it pulls."""
         match request.args:
             case [name, *ids] if name == _KEEP:
                 for id in self.exported.keys() & ids:
@@ -399,7 +406,7 @@ class StreamRelay:
                 respond(PeerResponse(request.id, "unknown"))
 
     def _answer_pulls(self, id: bytes, source: _ExportedStream) -> Job:
-        """Answer the queued requests for one exported stream, in order."""
+        """Answer, in order, a peer's queued requests for the length or pieces of a long reply."""
         try:
             while source.pulls:
                 request, respond, due_s = source.pulls[0]
@@ -416,7 +423,7 @@ class StreamRelay:
             self._drop_export(id)
 
     def tick(self, now_s: float) -> None:
-        """Keep alive the remote streams of this node's clients, and drop idle exported streams."""
+        """Keep alive the long replies that peers hold for this node, and drop idle ones held here."""
         if now_s < self._due_s:
             return
         self._due_s = now_s + STREAM_IDLE_SECONDS / 10

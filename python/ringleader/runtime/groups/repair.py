@@ -47,14 +47,14 @@ class RepairMonitor:
         self._seen: dict[tuple[int, str], tuple[int, bool]] = {}
 
     def tick(self, count: int = 1) -> None:
-        """Count `count` ticks, and check the replicas once every `PERIOD_MS`."""
+        """Count `count` ticks, and check every `PERIOD_MS` for replicas that have lost entries."""
         self._due_ticks -= count
         if self._due_ticks <= 0:
             self._due_ticks = self._period_ticks
             self._check()
 
     def _check(self) -> None:
-        """Log the losses and finished repairs since the last check, grouped by node."""
+        """Log which replicas have lost acknowledged entries, or got them back, since the last call."""
         announces = self._level.active >= ANNOUNCED
         before, self._seen = self._seen, {}
         lost: defaultdict[str, list[str]] = defaultdict(list)

@@ -112,7 +112,7 @@ class _Batch:
         self.is_refused = False
 
     def done(self, outcome: Outcome) -> None:
-        """Answer the batch's waiters, or report that it was refused or has an unknown outcome."""
+        """Deliver the replies to a proposed batch of commands, or report it as refused or unknown."""
         if self.ended:
             return  # `time_out_commands` came first
         replica = self.replica
@@ -234,15 +234,16 @@ class Replica(GroupMember):
 
     @property
     def has_wrong_generation(self) -> bool:
-        """Return whether the machine and the router disagree about a split of this shard.
+        """Return whether the state machine and the router disagree about a split of this shard.
 
-        The machine's slots are then not those that are routed here, so commands are refused.
+        The state machine's hash slots are then not those that are routed here, so commands are
+        refused.
         """
         return self.generation != self.machine.generation
 
     @property
     def is_quiesced(self) -> bool:
-        """Return whether the group is quiesced, and no reads are left to count or to answer.
+        """Return whether the idle group has stopped ticking, and has no reads to count or answer.
 
         The node skips the periodic work of such a replica.
         """
@@ -256,7 +257,10 @@ class Replica(GroupMember):
 
     @property
     def projected_sequence(self) -> int:
-        """Return the value that `sequence` would have if all waiting reads were queued now."""
+        """Return the last command's sequence number, as if the reads that wait were queued too.
+
+        Those are the linearizable reads that wait for a read index.
+        """
         return self.sequence + sum(map(len, self._waiting))
 
     def has_unanswered(self, after: int) -> bool:
@@ -269,10 +273,11 @@ class Replica(GroupMember):
     # --- commands ------------------------------------------------------------------------------
 
     def enqueue(self, args: Args, waiter: ReplyWaiter, origin: Origin | None = None) -> int:
-        """Queue a command for the next batch, and return its sequence number.
+        """Queue a command to be proposed in the next log entry, and return its sequence number.
 
-        The result is 0 if the queue is full. Commands take effect in the order of the calls.
-        `origin` is passed to `on_refused`.
+        The result is 0 if the queue is full. Commands take effect in the order of the calls, and
+        `waiter` gets the reply. `origin` is the client's connection, which `on_refused` gets if the
+        command is refused.
         """
         if self._waiting:
             self._order_reads()
@@ -306,7 +311,7 @@ class Replica(GroupMember):
         return self.sequence
 
     def _order_reads(self) -> None:
-        """Move the waiting reads into the queue, so that they cannot see later writes."""
+        """Queue the reads that wait for a read index as log commands, so they see no later writes."""
         if not self._commands:
             self.on_dirty(self)
         for reads in self._waiting:
@@ -405,9 +410,10 @@ class Replica(GroupMember):
         return False
 
     def drain(self) -> bool:
-        """Refuse all commands until `generation` is set again, and return whether none is left.
+        """Refuse new commands before a shard is split, and return whether all earlier ones ended.
 
-        The router drains a replica before it switches to a slot table in which the shard is split.
+        Commands are refused until the router sets `generation` (the shard's split counter) again,
+        which it does when it starts to route by the split.
         """
         self.generation = -1
         if self._waiting:
@@ -448,7 +454,7 @@ class Replica(GroupMember):
         batch.is_new = False
 
     def _refuse_batches(self, batches: list[_Batch]) -> None:
-        """Report these batches to `on_refused`, and then all queued commands."""
+        """Report these proposed batches, and then all queued commands, as never to take effect."""
         self._has_refused_batch = False
         for batch in batches:
             self.meter.commands("write", "refused", len(batch.commands))
@@ -465,7 +471,7 @@ class Replica(GroupMember):
         self.on_refused(self, commands, waiters, origins, since_s)
 
     def _answer(self, waiters: list[ReplyWaiter], replies: list[Any]) -> None:
-        """Give each waiter its reply. If one raises, the others still get theirs."""
+        """Deliver each command's reply to its receiver. If one raises, the others still get theirs."""
         if len(waiters) != len(replies):
             raise MisuseError(f"{len(replies)} replies for {len(waiters)} commands")
         pairs = zip(waiters, replies, strict=True)
@@ -478,7 +484,7 @@ class Replica(GroupMember):
                 self.on_fault(waiter, error)
 
     def on_fault(self, waiter: ReplyWaiter, error: Exception) -> None:
-        """Log that a waiter raised an exception, and try to give it an error reply instead.
+        """Log that delivering a reply to `waiter` raised, and try to deliver an error instead.
 
         The exception is a bug, but no reason to stop the replica.
         """
@@ -531,7 +537,7 @@ class Replica(GroupMember):
     # --- stale reads ---------------------------------------------------------------------------
 
     def read_stale(self, args: Args, waiter: ReplyWaiter, lag_max_s: float) -> Any:
-        """Read the local machine, if it lags the leader by at most `lag_max_s` seconds.
+        """Read the local state machine, if it lags the leader by at most `lag_max_s` seconds.
 
         Returns:
             The reply, or `PENDING` if `waiter` gets it later. The reply is a STALE error if the
@@ -553,21 +559,21 @@ class Replica(GroupMember):
         return PENDING
 
     def _read_local(self, args: Args) -> Any:
-        """Read the local machine, hiding keys that have expired by this node's clock."""
+        """Read the local state machine, hiding keys that have expired by this node's clock."""
         machine, since_s = self.machine, self.clock.now_s()
         reply = machine.read(args, hide_due_ms=self.clock.wall_ms() if machine.expires else None)
         self._budget.charge(self.clock.now_s() - since_s)
         return reply
 
     def _answer_stale(self, args: Args, waiter: ReplyWaiter) -> None:
-        """Answer a waiting stale read, or refuse it if the shard has been split meanwhile."""
+        """Answer a waiting READONLY read, or refuse it if the shard has been split meanwhile."""
         if self.has_wrong_generation:  # the router retries it as an ordinary read
             self.on_refused(self, [args], [waiter], [Origin(0.0)], self.clock.now_s())
         else:
             self._answer([waiter], [self._read_local(args)])
 
     def _probe(self, now_s: float) -> None:
-        """Request a read index, to learn up to which time the local machine is current."""
+        """Request a read index, to learn up to which time the local state machine is current."""
         if now_s < self._probe_due_s:
             return
         self._probe_due_s = now_s + SHARD_PROBE_S
@@ -575,7 +581,10 @@ class Replica(GroupMember):
         self.driver.read(lambda outcome: self._on_probe(asked_s, outcome))
 
     def _on_probe(self, asked_s: float, outcome: Outcome) -> None:
-        """Record the outcome of a probe, and answer or refuse the stale reads that wait."""
+        """Handle the outcome of a read index request that measures how far this replica lags.
+
+        The READONLY reads that wait are answered if the replica is recent enough, and else refused.
+        """
         if outcome.kind == "applied" and asked_s > self.fresh_s:
             self.fresh_s = asked_s
             self._probe_due_s = 0.0
@@ -592,7 +601,11 @@ class Replica(GroupMember):
                 self._answer_stale(args, waiter)
 
     def _answer_fresh_reads(self) -> None:
-        """Answer the stale reads that waited only for an entry's end, or for read budget."""
+        """Answer the waiting READONLY reads for which this replica is recent enough.
+
+        They waited only because an entry was half applied, or because reads had used up their time
+        in an iteration of the event loop.
+        """
         age_s = self.clock.now_s() - self.fresh_s
         waiting, self._stale = self._stale, []
         for item in waiting:
@@ -605,9 +618,9 @@ class Replica(GroupMember):
     def time_out_commands(self, timeout_s: float) -> None:
         """End all commands and reads that have waited here for longer than `timeout_s`.
 
-        Proposed commands go to `on_unknown`, queued commands and linearizable reads go to
-        `on_refused`, and stale reads get an error. Call this as often as `poll`, because the
-        driver's own timeout does not cover the queue.
+        Proposed commands are reported as having an unknown outcome, queued commands and
+        linearizable reads as refused, and READONLY reads get an error. Call this as often as
+        `poll`, because the driver's own timeout does not cover the queue.
         """
         now_s = self.clock.now_s()
         old_s = now_s - timeout_s
@@ -623,7 +636,7 @@ class Replica(GroupMember):
             self._refuse_stale(now_s, timeout_s)
 
     def _refuse_stale(self, now_s: float, timeout_s: float = math.inf) -> None:
-        """Fail the stale reads that have waited for longer than their lag bound or `timeout_s`."""
+        """Fail the READONLY reads that have waited longer than their allowed lag or `timeout_s`."""
         waiting, self._stale = self._stale, []
         for item in waiting:
             _, waiter, lag_max_s, since_s = item
@@ -633,7 +646,7 @@ class Replica(GroupMember):
                 self._stale.append(item)
 
     def _stale_error(self, lag_max_s: float) -> ReplyError:
-        """Count a refused stale read, and return its STALE error."""
+        """Count a READONLY read that this replica lags too far to serve, and return its error."""
         self.meter.commands("stale_read", "refused", 1)
         return stale_error(self.number, self.driver, self.clock.now_s() - self.fresh_s, lag_max_s)
 
@@ -649,10 +662,10 @@ class Replica(GroupMember):
     # --- periodic work -------------------------------------------------------------------------
 
     def poll(self, expires: bool = True) -> None:
-        """Do the periodic work: remove expired keys, and fail stale reads that waited too long.
+        """Remove expired keys, and fail the READONLY reads that have waited too long.
 
         Call this several times a second. A node passes `expires=False`, because its `KeyExpiry`
-        removes the keys of all shards within one budget.
+        removes the expired keys of all shards together.
         """
         if self.driver.restoring:
             self._refuse_stale(self.clock.now_s())

@@ -64,9 +64,9 @@ _GENERATION_SHIFT = 48
 
 
 class _PendingCommand:
-    """Tracks a command that is parked or forwarded, until it is answered or times out.
+    """Tracks a command that waits for a leader or is forwarded, until it is answered or times out.
 
-    It is also the command's waiter if the local replica executes it after all.
+    It also receives the reply if the local replica executes the command after all.
 
     Attributes:
         number: the command's shard.
@@ -123,7 +123,7 @@ class _PendingCommand:
         self.waiter.resolve(reply)
 
     def answered(self, attempt: int, response: PeerResponse) -> None:
-        """Handle the response to a forwarded command: reply to the client, or park it for a retry.
+        """Handle the response to a forwarded command: reply to the client, or queue it for a retry.
 
         The statuses "lost" and "unsent" come from this node, and not from the leader.
         """
@@ -160,10 +160,10 @@ class _PendingCommand:
             router.park(self)
 
     def _with_streams(self, peer: str, packed: bytes) -> Any:
-        """Unpack a reply that may hold stream handles, or return `UNCERTAIN` if it is invalid.
+        """Decode a forwarded command's reply whose long parts must still be pulled from `peer`.
 
-        This is the second attempt, because few replies hold a stream and allowing for one is
-        slower.
+        Return the UNCERTAIN error if the reply is invalid. This is tried only after plain decoding
+        has failed, because it is slower and few replies have such parts.
         """
         try:
             return replies.unpack(packed, partial(self.router.relay.open_remote, peer, self.args))
@@ -172,7 +172,7 @@ class _PendingCommand:
             return UNCERTAIN
 
     def _collect(self, stream: ReplyStream) -> Job:
-        """Pull a long array from the leader, and resolve the waiter with it."""
+        """Pull a long array reply from the leader, and deliver it to the command's client."""
         reply: Any
         try:
             reply = yield from self.router.relay.collected(stream)
@@ -258,8 +258,9 @@ class Router(LeaderCache):
     ) -> None:
         """Route by a newer cluster map, which may have more shards than the previous one.
 
-        `nodes_of_shard` and `generations` are indexed by shard. The new slot table takes effect
-        when the shards that it splits have drained.
+        `nodes_of_shard` and `generations` are indexed by shard. A generation counts a shard's
+        splits. The new table of hash slots takes effect once the split shards have no commands in
+        flight.
         """
         self._has_map = True
         self.nodes_of_shard[:] = [tuple(names) for names in nodes_of_shard]
@@ -284,7 +285,7 @@ class Router(LeaderCache):
             self.local_replicas[replica.number] = None
 
     def _finish_splits(self) -> None:
-        """Switch to the new slot table once the split shards have no commands in flight."""
+        """Route by the split shards' new hash slots, once those shards have no commands in flight."""
         splits = self._splits
         is_drained = splits.drain_replicas()
         forwarded = (each.number for sent in self.in_flight.values() for each in sent.values())
@@ -297,7 +298,7 @@ class Router(LeaderCache):
                 self._park_parts(pending, children)
 
     def _park_parts(self, pending: _PendingCommand, children: list[int]) -> None:
-        """Divide a command among the shards `children`, and park each part."""
+        """Divide a command among the shards `children` of a split, and queue each part for a retry."""
         origin, command = pending.origin, pending.command
         since_s = pending.deadline_s - self.timeout_s
         parts = self._splits.divide(self.commands, command, pending.args, children, pending.waiter)
@@ -374,8 +375,8 @@ class Router(LeaderCache):
     ) -> bool:
         """Try to queue several writes at once on the local leader of a shard.
 
-        After True, each waiter gets its reply later. After False, nothing was done, and the caller
-        must call `execute` for each write.
+        After True, each write's reply goes to its entry in `waiters` later. After False, nothing
+        was done, and the caller must call `execute` for each write.
         """
         replica = self.local_replicas[number]
         if (
@@ -397,10 +398,11 @@ class Router(LeaderCache):
         return self._waits.execute(origin, count, timeout_ms, waiter)
 
     def _send(self, pending: _PendingCommand) -> None:
-        """Send a command to its shard's leader, which may be the local replica, or park it.
+        """Send a command to its shard's leader, which may be the local replica, or hold it back.
 
-        The command is parked while a former leader, here or on another node, has earlier commands
-        of the same connection. They may be refused, and must then be retried first.
+        The command waits if no leader is known, and while a former leader, here or on another node,
+        has earlier commands of the same connection. They may be refused, and must then be retried
+        first.
         """
         number = pending.number
         replica = self.local_replicas[number]
@@ -466,7 +468,7 @@ class Router(LeaderCache):
         )
 
     def next_order(self) -> int:
-        """Return the next number in the order in which parked commands are retried."""
+        """Return the next sequence number, which orders the retries of commands awaiting a leader."""
         self._last_order += 1
         return self._last_order
 
@@ -476,21 +478,23 @@ class Router(LeaderCache):
         self._parked.setdefault(pending.number, []).append(pending)
 
     def _unpark(self, number: int) -> list[_PendingCommand]:
-        """Remove and return the parked commands of a shard, oldest first."""
+        """Remove and return the commands that wait here for a shard's leader, oldest first."""
         commands = self._parked.pop(number)
         self._parked_count -= len(commands)
         return sorted(commands, key=_order)
 
     def end_epoch(self, peer: str, number: int, epoch: int) -> None:
-        """Begin a new epoch of requests for a shard to `peer`, which has refused one of `epoch`.
+        """Let `peer` accept forwarded commands for a shard again, after it has refused one.
 
-        After one refusal, the peer refuses all further requests of that epoch, to keep their order.
+        Forwarded commands carry a counter, the epoch. After one refusal, the peer refuses all
+        further commands of that epoch, to keep their order. This increments the counter, if it is
+        still `epoch`.
         """
         if self._epochs.get((peer, number), 0) == epoch:
             self._epochs[peer, number] = epoch + 1
 
     def tick(self) -> None:
-        """Retry or time out parked commands, finish splits, and check blocked WAITs."""
+        """Retry or time out commands that await a leader, finish shard splits, and check WAITs."""
         now_s = self.clock.now_s()
         self._tick_gap_s, self._ticked_s = now_s - self._ticked_s, now_s
         for peer, commands in self.in_flight.items():
@@ -505,13 +509,13 @@ class Router(LeaderCache):
         self.relay.tick(now_s)
 
     def _give_up(self, peer: str, commands: dict[int, _PendingCommand]) -> None:
-        """Treat the requests to a silent node as lost, if their shard has another leader by now."""
+        """Treat commands forwarded to a silent node as lost, if their shard has a new leader."""
         for pending in list(commands.values()):
             if self.leader_of(pending.number) not in (None, peer):
                 pending.answered(pending.attempt, PeerResponse(0, "lost"))
 
     def _retry(self) -> None:
-        """Send the parked commands whose shard has a leader now, and fail those that timed out."""
+        """Send the commands that await a leader if there is one now, and fail those that timed out."""
         now_s = self.clock.now_s()
         for number in list(self._parked):
             replica = self.local_replicas[number]
@@ -560,8 +564,8 @@ class Router(LeaderCache):
     ) -> None:
         """Retry commands that a local replica has refused, and so has certainly not executed.
 
-        The commands of this node's clients are parked. Forwarded commands go back to their senders.
-        `since_s` is a time by which the commands had arrived.
+        The commands of this node's clients wait here for a leader. Forwarded commands go back to
+        their senders. `since_s` is a time by which the commands had arrived.
         """
         if replica.failed is not None:
             self.remove(replica)

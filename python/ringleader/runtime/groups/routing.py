@@ -18,7 +18,7 @@ from ringleader.runtime.groups.machine import RoutedCommand
 
 @final
 class _Pending:
-    """The type of `PENDING`."""
+    """The type of `PENDING`, the result which means that a command's reply is delivered later."""
 
     __slots__ = ()
 
@@ -157,8 +157,8 @@ class CommandRouter(Protocol):
     ) -> bool:
         """Queue several writes on one shard at once, and return whether that was possible.
 
-        After True, each waiter gets its reply later. After False, nothing was done, and the caller
-        must call `execute` for each write.
+        After True, each write's reply goes to its entry in `waiters` later. After False, nothing
+        was done, and the caller must call `execute` for each write.
         """
         ...
 
@@ -184,7 +184,7 @@ def execute_deferred(
     number: int,
     waiter: ReplyWaiter,
 ) -> Reply:
-    """Execute a command whose shard was chosen in an earlier turn, and may have been split since.
+    """Execute a command that was assigned to a shard earlier, even if that shard has split since.
 
     `old_count` is the number of shards that the cluster had when the shard was chosen.
     """
@@ -236,7 +236,7 @@ class ClusterInfo(Protocol):
 
 @final
 class MappedWaiter:
-    """Transforms a command's reply with the function `change`, and passes it to another waiter."""
+    """Transforms a command's reply with the function `change`, and passes it to another receiver."""
 
     __slots__ = ("_change", "_waiter")
 
@@ -245,11 +245,11 @@ class MappedWaiter:
         self._change = change
 
     def resolve(self, reply: Reply) -> None:
-        """Pass the transformed reply to the wrapped waiter."""
+        """Transform a command's reply with `change`, and pass it on to the wrapped receiver."""
         self._waiter.resolve(self._change(reply))
 
     def answer(self, reply: Reply) -> Reply:
-        """Return the transformed result of `execute`, or `PENDING` if the reply comes later."""
+        """Return a command's immediate reply, transformed by `change`. `PENDING` passes unchanged."""
         return reply if reply is PENDING else self._change(reply)
 
 
@@ -269,11 +269,11 @@ class Gather:
         self._waiting = False
 
     def part(self, index: int) -> GatherPart:
-        """Return the waiter that receives the reply to the part with this index."""
+        """Return the receiver of the reply to part `index` of a command that spans shards."""
         return GatherPart(self, index)
 
     def put(self, index: int, reply: Reply) -> None:
-        """Record the reply to one part, unless it is `PENDING` and so will come later."""
+        """Record one shard's reply to a command that spans shards, unless it is still `PENDING`."""
         if reply is PENDING:
             return
         self._replies[index] = reply
@@ -282,9 +282,10 @@ class Gather:
             self._waiter.resolve(self._merge(self._replies))
 
     def answer(self) -> Reply:
-        """Return the merged reply, or `PENDING` if the waiter will get it when all parts are in.
+        """Return the merged reply of a command that spans shards, if all shards have replied.
 
-        Call this once, after starting all parts.
+        Otherwise return `PENDING`, and the command's `ReplyWaiter` gets the merged reply later.
+        Call this once, after the command was started on all its shards.
         """
         if self._missing_count == 0:
             return self._merge(self._replies)
@@ -294,7 +295,7 @@ class Gather:
 
 @final
 class GatherPart:
-    """Receives the reply to one part of a command, and hands it to the command's `Gather`."""
+    """Receives one shard's reply to a command that spans shards, and passes it on to be merged."""
 
     __slots__ = ("_gather", "_index")
 
@@ -303,5 +304,5 @@ class GatherPart:
         self._index = index
 
     def resolve(self, reply: Reply) -> None:
-        """Record the reply to this part of the command."""
+        """Record one shard's reply to a command that spans several shards."""
         self._gather.put(self._index, reply)

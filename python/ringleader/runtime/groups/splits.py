@@ -1,4 +1,4 @@
-"""Moves a router from one slot table to the next when shards are split.
+"""Moves a router to a new table from hash slots to shards when shards are split.
 
 The commands of a connection must keep their order across a split. So a split shard first *drains*:
 the router parks its new commands until all earlier ones are answered or refused. Then the slot
@@ -19,7 +19,9 @@ from ringleader.runtime.groups.routing import Gather, ReplyWaiter
 
 @final
 class SplitRouting:
-    """Holds the slot table that a router uses, and the next one while split shards drain.
+    """Holds a router's table from hash slots to shards, and the next table during a split.
+
+    The next table takes effect once the commands in flight on the split shards have ended.
 
     Attributes:
         shard_of_slot: the shard of each of the 16384 slots. It is only changed in place.
@@ -40,23 +42,36 @@ class SplitRouting:
         self._next: tuple[Sequence[int], Sequence[int]] = (), ()
 
     def begin(self, shard_of_slot: Sequence[int], generations: Sequence[int]) -> None:
-        """Remember the next slot table, and mark the shards that it splits as draining."""
+        """Prepare to route by a new table from hash slots to shards, in which shards are split.
+
+        The shards whose generation (split counter) differs are marked as draining: they take no new
+        commands until the table is switched.
+        """
         self._next = shard_of_slot, generations
         self.draining = {at for at, old in enumerate(self.generations) if generations[at] != old}
 
     def generation_of(self, number: int) -> int:
-        """Return the generation by which a shard is routed, or -1 if it takes no commands now."""
+        """Return a shard's generation (split counter) in the routing table that is in use.
+
+        The result is -1 if the shard takes no commands now, because it is being split.
+        """
         is_routed = number < len(self.generations) and number not in self.draining
         return self.generations[number] if is_routed else -1
 
     def drain_replicas(self) -> bool:
-        """Drain the local replicas of the split shards, and return whether all are empty."""
+        """Make the local replicas of the shards being split refuse new commands.
+
+        Return whether all their earlier commands have an outcome.
+        """
         replicas = (self._local_replicas[number] for number in sorted(self.draining))
         are_empty = [replica.drain() for replica in replicas if replica is not None]
         return all(are_empty)
 
     def switch(self) -> dict[int, list[int]]:
-        """Put the next slot table into use, and return the `children` of each split shard."""
+        """Start routing by the new table from hash slots to shards, after a split.
+
+        Return, for each split shard, the shards that now hold its slots, including itself.
+        """
         numbers, self.draining = sorted(self.draining), set()
         old_count = len(self.generations)
         self.shard_of_slot[:], self.generations[:] = self._next
@@ -81,10 +96,11 @@ class SplitRouting:
         children: list[int],
         waiter: ReplyWaiter,
     ) -> list[tuple[int, Args, ReplyWaiter]]:
-        """Divide a command among `children`, and return each part's shard, arguments and waiter.
+        """Divide a command among the shards `children`, into which its shard has been split.
 
-        `waiter` gets the merged reply when all parts are answered. If the command cannot be
-        divided, `waiter` gets the error at once, and there are no parts.
+        Return the shard number, the arguments and the reply's receiver for each part. `waiter` gets
+        the merged reply when all parts are answered. If the command cannot be divided, `waiter`
+        gets the error at once, and there are no parts.
         """
         try:
             parts, merge = table.divided(command, args, self.shard_of_slot, children)

@@ -68,7 +68,7 @@ class ReplicationWaits:
         return PENDING
 
     def check(self) -> None:
-        """Answer the blocked WAITs that are satisfied or have timed out.
+        """Answer the blocked WAITs whose writes have reached enough followers, or that timed out.
 
         They are examined only if a follower has advanced, a deadline has passed, or
         `WAITS_PERIOD_S` has elapsed.
@@ -112,5 +112,9 @@ class ReplicationWaits:
 
 
 def _may_rise(targets: _Targets, matches: _Matches) -> bool:
-    """Return whether the answer to a WAIT can still grow. Only a leader hears from followers."""
+    """Return whether more followers can still be counted as holding the writes of a WAIT.
+
+    That needs this node to lead every shard in `targets`, because only a leader hears from
+    followers.
+    """
     return bool(targets) and all(number in matches for number, _ in targets)

@@ -163,8 +163,9 @@ class TlsListener:
             self._loop.call_soon(self._begin)
 
     def _begin(self) -> None:
-        """Begin a few queued handshakes. At the limit, cancel the oldest, unless it has just
-        begun.
+        """Begin a few of the queued TLS handshakes.
+
+        If too many are in progress, the oldest one is cancelled, unless it has only just begun.
         """
         self._begins = False
         now_s = self._loop.time()

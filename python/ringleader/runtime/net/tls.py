@@ -23,8 +23,9 @@ class TlsContexts(NamedTuple):
 
     @classmethod
     def of(cls, tls: Tls) -> TlsContexts:
-        """Load the certificates and build all contexts. Raises ClusterFileError for unusable
-        files.
+        """Load the certificates, and build the TLS contexts of all ports and of peer connections.
+
+        Raises ClusterFileError if a file cannot be used.
         """
         return cls(client_port(tls), locks_port(tls), peer_port(tls), peer_dial(tls))
 
