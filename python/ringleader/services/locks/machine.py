@@ -322,7 +322,7 @@ class CellStateMachine:
         del self.attached[session.attachment]
 
     def _reap(self, command: c.Reap) -> None:
-        """Remove a container, TTL znode or lock-delay placeholder, unless it was created anew or is
+        """Remove a container, TTL znode or lock-delay placeholder, unless it was re-created or is
         no longer due for removal."""
         tree, path = self.tree, command.path
         # A lock-delay is measured by the leader's steady clock: the log's time can jump ahead.
