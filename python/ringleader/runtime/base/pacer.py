@@ -62,7 +62,7 @@ class LoopPacer:
         return self._now_s() < self._until_s
 
     def soon(self, call: Callable[[], None]) -> None:
-        """Queue a replica's long work, to run in a later event-loop iteration that has time left."""
+        """Queue a replica's long work, to run in a later event-loop iteration with time left."""
         self._waiting.append(call)
         if self._until_s is None:
             self._begin_turn()
@@ -93,7 +93,7 @@ class LoopPacer:
         self._loop.call_soon(self._next_turn)
 
     def _next_turn(self) -> None:
-        """Run replicas' queued work in a new event-loop iteration, until its time limit is reached."""
+        """Run replicas' queued work in a new event-loop iteration, up to its time limit."""
         self._until_s = None
         now_s = self._now_s()
         until_s = now_s + max(now_s - self._served_s, REPLICAS_WAITING_S_MIN)
@@ -104,7 +104,7 @@ class LoopPacer:
 
 
 def _read_pieces(cut: Cut) -> list[bytes] | Exception:
-    """Read enough pieces of a snapshot to be worth an fsync. Return them, or the exception raised."""
+    """Read enough pieces of a snapshot to be worth an fsync. Return them, or the exception."""
     pieces, size = [], 0
     try:
         while size < SNAPSHOT_PIECE_BYTES // 2 and (piece := cut.read()):

@@ -132,7 +132,7 @@ class ReplyStream:
 
 @final
 class StreamHandle(bytes):
-    """Stands in for a long reply that is sent to another node, which then pulls it piece by piece."""
+    """Stands in for a long reply that is sent to another node, which then pulls it in pieces."""
 
     __slots__ = ()
 

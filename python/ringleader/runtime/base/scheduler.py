@@ -33,7 +33,7 @@ class DeferredReply:
         self.wake: Callable[[], None] | None = None
 
     def resolve(self, reply: Any) -> None:
-        """Store the reply, and resume the scheduled generator that waits for it, if there is one."""
+        """Store the reply, and resume the scheduled generator that waits for it, if any."""
         self.is_done, self.reply = True, reply
         wake, self.wake = self.wake, None
         if wake is not None:
@@ -76,7 +76,7 @@ class Scheduler:
         self._schedule()
 
     def _schedule(self) -> None:
-        """Schedule a run of the queued jobs, unless there are none or a run is scheduled already."""
+        """Schedule a run of the queued jobs, unless there are none or one is scheduled already."""
         if self._jobs and not self._is_due:
             self._is_due = True
             if self._call_soon is None:

@@ -157,7 +157,7 @@ class JoinedStream(ReplyStream):
         return count
 
     def pieces(self) -> Iterator[bytes | DeferredReply | None]:
-        """Yield the RESP bytes of each joined stream or list in order, and release it afterwards."""
+        """Yield the RESP bytes of each joined stream or list in order, and then release it."""
         while self._parts:
             part = self._parts.popleft()
             yield from _bulks(part) if isinstance(part, list) else part.pieces()

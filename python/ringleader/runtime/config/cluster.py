@@ -276,7 +276,7 @@ class ClusterConfig:
         return replace(group, number=CELL_GROUP, slots=range(0))
 
     def groups_of(self, name: str) -> tuple[ShardLayout, ...]:
-        """Return the consensus groups with a replica on a node: shards, and maybe the lock service."""
+        """Return the consensus groups with a replica on a node: shards and the lock service."""
         cell = (self.cell,) if self.cell and name in self.cell.replicas else ()
         return self.layout.of(name) + cell
 

@@ -222,7 +222,7 @@ class Disks:
         return any(peer in replicas for replicas in self.groups)
 
     def _see(self, peer: str, disk: bytes, about: About, is_voting: bool) -> None:
-        """Durably record the id of a peer's data directory, or note that it is not the known one."""
+        """Durably record the id of a peer's data directory, or note that it has changed."""
         known = self.seen.get(peer)
         self.mismatched.discard(peer)
         if disk == UNKNOWN and known is not None:
@@ -258,7 +258,7 @@ class Disks:
     # --- reports of this node ---------------------------------------------------------------------
 
     def about(self, peer: str) -> dict[str, Any]:
-        """Return the fields about data directory ids for this node's handshake (HELLO) to `peer`."""
+        """Return the ids of data directories for this node's handshake (HELLO) to `peer`."""
         return {
             "disk": self.id,
             "state": self.state,

@@ -85,7 +85,7 @@ class LeaderCache:
         )
 
     def _claimant(self, number: int) -> str | None:
-        """Return the node that last announced leading a shard, if it is connected and still does."""
+        """Return the node that last announced leading a shard, if connected and still leading."""
         _, name = self._claims.get(number, (0, ""))
         leads = number in self._led.get(name, ()) and self.peers.connected(name)
         return name if leads else None
@@ -104,7 +104,7 @@ class LeaderCache:
         return claim[1] if claim is not None else self.nodes_of_shard[number][0]
 
     def claimed_term(self, number: int) -> int:
-        """Return the term in which a node last announced that it leads a shard, or 0 if none has."""
+        """Return the term in which a node last announced that it leads a shard, or else 0."""
         claim = self._claims.get(number)
         return claim[0] if claim is not None else 0
 

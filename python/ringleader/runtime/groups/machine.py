@@ -22,7 +22,7 @@ class RoutedCommand(Protocol):
 
     @property
     def is_write(self) -> bool:
-        """Return whether the command may change replicated state, and so must go through the log."""
+        """Return whether the command may change replicated state, and must go through the log."""
         ...
 
 
@@ -119,7 +119,7 @@ class ReplicaMachine(ABC):
 
     @property
     def now(self) -> int:
-        """Return the latest timestamp of any applied log entry, in ms since 1970. It never falls."""
+        """Return the latest timestamp of an applied log entry, in ms since 1970. It never falls."""
         return 0
 
     @property
@@ -129,7 +129,7 @@ class ReplicaMachine(ABC):
 
     @property
     def next_due_ms(self) -> int | None:
-        """Return when the next item expires, or None. Any log entry stamped later removes the item."""
+        """Return when the next item expires, or None. Any log entry stamped later removes it."""
         return None
 
     def is_due(self, command: Any, args: list[bytes], wall_ms: int) -> bool:

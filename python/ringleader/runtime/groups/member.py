@@ -91,7 +91,7 @@ class GroupMember:
 
     @property
     def restoring(self) -> bool:
-        """Return whether the state machine holds only a part of a snapshot, and must not be read."""
+        """Return whether the state machine holds only part of a snapshot, and must not be read."""
         return self.driver.restoring
 
     @property
@@ -242,5 +242,5 @@ class GroupMember:
         return due_ms is not None and due_ms <= self.time_ms()
 
     def propose_expiry(self, done: Callable[[Outcome], None]) -> None:
-        """Propose an entry without commands, whose timestamp makes the state machine expire keys."""
+        """Propose an empty log entry, whose timestamp makes the state machine expire keys."""
         self.driver.propose((self.machine.encode(self.time_ms(), []),), done)

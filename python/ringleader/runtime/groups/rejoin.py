@@ -216,7 +216,7 @@ class QuorumRejoin:
         self._target_index = 0
 
     def step(self) -> None:
-        """Ask the presumed leader to remove or add back this replica, unless a request is pending."""
+        """Ask the presumed leader to remove or re-add this replica, unless a request is pending."""
         if self.is_done or self._is_asking or not self.others:
             return
         target = self.others[self._target_index % len(self.others)]
@@ -299,14 +299,14 @@ class TwoReplicaRejoin:
             self.replica.driver.read(self._read)
 
     def _answered(self, response: PeerResponse) -> None:
-        """Start the empty local replica, if the response shows that the other node knows no leader."""
+        """Start the empty local replica, if the other node answers that it knows no leader."""
         self._is_asking = False
         # A node that still leads assumes that this node has its old log, until it steps down.
         if self.replica is None and response.status == "refused" and not response.leader:
             self.replica = self.begin(self.number)
 
     def _read(self, outcome: Outcome) -> None:
-        """End the rejoin if a linearizable read succeeded, which shows that the replica caught up."""
+        """End the rejoin if a linearizable read succeeded, as the replica has then caught up."""
         self._is_asking = False
         if outcome.kind == "applied" and not self.is_done:
             self.is_done = True

@@ -149,7 +149,7 @@ class _Array(ReplyStream):
 
 @final
 class _RemoteStream(ReplyStream):
-    """Reads a long reply that another node holds, by pulling its pieces over the peer connection."""
+    """Reads a long reply that another node holds, by pulling its pieces from that node."""
 
     def __init__(self, relay: StreamRelay, peer: str, handle: bytes) -> None:
         if len(handle) != _HANDLE.size or handle[-1] not in b"*%$" + ARRAY:
@@ -170,7 +170,7 @@ class _RemoteStream(ReplyStream):
         return self.count
 
     def pieces(self) -> Iterator[bytes | DeferredReply | None]:
-        """Yield a long reply's bytes as they arrive from another node, with a few pulls in flight."""
+        """Yield a long reply's bytes as they arrive from a peer, with a few pulls in flight."""
         relay, peer, pulls = self._relay, self.peer, self.pulls
         relay.on_read(self)
         offset = 0
@@ -301,7 +301,7 @@ class StreamRelay:
             self._exported_bytes -= source.held_bytes
 
     def pack(self, reply: Reply) -> bytes:
-        """Encode a reply for another node. Long parts stay here, for that node to pull in pieces."""
+        """Encode a reply for a peer. Long parts stay here, for that peer to pull in pieces."""
         if (
             reply.__class__ is list
             and self.level.active >= _ARRAYS_LEVEL
@@ -423,7 +423,7 @@ class StreamRelay:
             self._drop_export(id)
 
     def tick(self, now_s: float) -> None:
-        """Keep alive the long replies that peers hold for this node, and drop idle ones held here."""
+        """Keep alive the long replies that peers hold for this node, and drop idle local ones."""
         if now_s < self._due_s:
             return
         self._due_s = now_s + STREAM_IDLE_SECONDS / 10

@@ -54,7 +54,7 @@ class RepairMonitor:
             self._check()
 
     def _check(self) -> None:
-        """Log which replicas have lost acknowledged entries, or got them back, since the last call."""
+        """Log which replicas have lost or regained acknowledged entries since the last call."""
         announces = self._level.active >= ANNOUNCED
         before, self._seen = self._seen, {}
         lost: defaultdict[str, list[str]] = defaultdict(list)

@@ -112,7 +112,7 @@ class _Batch:
         self.is_refused = False
 
     def done(self, outcome: Outcome) -> None:
-        """Deliver the replies to a proposed batch of commands, or report it as refused or unknown."""
+        """Deliver the replies to a proposed batch, or report it as refused or uncertain."""
         if self.ended:
             return  # `time_out_commands` came first
         replica = self.replica
@@ -311,7 +311,7 @@ class Replica(GroupMember):
         return self.sequence
 
     def _order_reads(self) -> None:
-        """Queue the reads that wait for a read index as log commands, so they see no later writes."""
+        """Send the reads that await a read index through the log, ahead of later writes."""
         if not self._commands:
             self.on_dirty(self)
         for reads in self._waiting:
@@ -471,7 +471,7 @@ class Replica(GroupMember):
         self.on_refused(self, commands, waiters, origins, since_s)
 
     def _answer(self, waiters: list[ReplyWaiter], replies: list[Any]) -> None:
-        """Deliver each command's reply to its receiver. If one raises, the others still get theirs."""
+        """Deliver each command's reply to its receiver, even if another receiver raises."""
         if len(waiters) != len(replies):
             raise MisuseError(f"{len(replies)} replies for {len(waiters)} commands")
         pairs = zip(waiters, replies, strict=True)

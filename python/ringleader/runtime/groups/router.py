@@ -285,7 +285,7 @@ class Router(LeaderCache):
             self.local_replicas[replica.number] = None
 
     def _finish_splits(self) -> None:
-        """Route by the split shards' new hash slots, once those shards have no commands in flight."""
+        """Switch to the new table of hash slots once the split shards have no commands pending."""
         splits = self._splits
         is_drained = splits.drain_replicas()
         forwarded = (each.number for sent in self.in_flight.values() for each in sent.values())
@@ -298,7 +298,7 @@ class Router(LeaderCache):
                 self._park_parts(pending, children)
 
     def _park_parts(self, pending: _PendingCommand, children: list[int]) -> None:
-        """Divide a command among the shards `children` of a split, and queue each part for a retry."""
+        """Divide a command among the shards `children` of a split, and queue the parts."""
         origin, command = pending.origin, pending.command
         since_s = pending.deadline_s - self.timeout_s
         parts = self._splits.divide(self.commands, command, pending.args, children, pending.waiter)
@@ -468,7 +468,7 @@ class Router(LeaderCache):
         )
 
     def next_order(self) -> int:
-        """Return the next sequence number, which orders the retries of commands awaiting a leader."""
+        """Return the next number for ordering the retries of commands awaiting a leader."""
         self._last_order += 1
         return self._last_order
 
@@ -515,7 +515,7 @@ class Router(LeaderCache):
                 pending.answered(pending.attempt, PeerResponse(0, "lost"))
 
     def _retry(self) -> None:
-        """Send the commands that await a leader if there is one now, and fail those that timed out."""
+        """Send the commands that await a leader if there is one now, and fail overdue ones."""
         now_s = self.clock.now_s()
         for number in list(self._parked):
             replica = self.local_replicas[number]

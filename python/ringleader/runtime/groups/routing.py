@@ -236,7 +236,7 @@ class ClusterInfo(Protocol):
 
 @final
 class MappedWaiter:
-    """Transforms a command's reply with the function `change`, and passes it to another receiver."""
+    """Transforms a command's reply with the function `change`, and passes the result on."""
 
     __slots__ = ("_change", "_waiter")
 
@@ -249,7 +249,7 @@ class MappedWaiter:
         self._waiter.resolve(self._change(reply))
 
     def answer(self, reply: Reply) -> Reply:
-        """Return a command's immediate reply, transformed by `change`. `PENDING` passes unchanged."""
+        """Return a command's immediate reply, transformed by `change`. `PENDING` is unchanged."""
         return reply if reply is PENDING else self._change(reply)
 
 

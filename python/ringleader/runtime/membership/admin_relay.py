@@ -1,4 +1,4 @@
-"""Relays admin requests. Any node accepts them, and the coordinator answers them."""
+"""Relays admin requests from any node to the coordinator, the leader of the cluster map's group."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ CALLS_MAX: Final = 256
 
 @dataclass(slots=True)
 class _PendingCall:
-    """A request that waits for the coordinator until `until_s`, and is resent at `again_s`."""
+    """An admin request that awaits the coordinator until `until_s`, and is resent at `again_s`."""
 
     call: AdminCall
     is_change: bool
@@ -48,7 +48,10 @@ class _PendingCall:
 
 
 class AdminRelay:
-    """Forwards admin requests to the coordinator, and answers them on the coordinator."""
+    """Forwards admin requests to the coordinator, the node that leads the cluster map's group.
+
+    On that node, it answers them.
+    """
 
     def __init__(self, gossip: MapGossip, liveness: NodeLiveness, boot: int, send: Send) -> None:
         self._gossip = gossip
@@ -68,7 +71,7 @@ class AdminRelay:
         return bool(self._statuses)
 
     def submit(self, data: bytes, respond: Respond) -> None:
-        """Queue an encoded `AdminEnvelope` for the coordinator.
+        """Queue an encoded admin request for the leader of the cluster map's consensus group.
 
         `respond` is called exactly once with the encoded reply, even if no coordinator answers.
         """
@@ -82,12 +85,15 @@ class AdminRelay:
         self._waiting[call.id] = _PendingCall(call, is_change, respond, until_s, now_s)
 
     def on_answer(self, answer: AdminAnswer) -> None:
-        """Pass the coordinator's answer to the caller that is waiting for it."""
+        """Pass the coordinator's answer to a forwarded admin request on to its waiting caller."""
         if answer.boot == self._boot and answer.id in self._waiting:
             self._waiting.pop(answer.id).respond(answer.reply)
 
     def run(self) -> None:
-        """Send or resend pending requests, time out late ones, and work on statuses briefly."""
+        """Forward pending admin requests to the coordinator, again if due, and time out late ones.
+
+        This also continues to compute requested cluster statuses for a moment.
+        """
         for waiting in list(self._waiting.values()):
             now_s = self._liveness.host.now_s()
             if now_s >= waiting.until_s:
@@ -141,7 +147,11 @@ class AdminRelay:
             confirm(coordinator.driver, confirmed)
 
     def _give_up(self, waiting: _PendingCall) -> None:
-        """Answer a call without the coordinator: with this node's own status, or with "later"."""
+        """Answer an admin request to which the cluster's coordinator has not replied in time.
+
+        A request for the status gets this node's own view. A request for a change is told to try
+        later.
+        """
         map = self._gossip.map
         if not waiting.is_change:
             self._statuses.append((report.status(map, self._liveness), waiting.respond))
@@ -170,7 +180,7 @@ def _decide(
     respond: Respond,
     forget: Callable[[], object],
 ) -> None:
-    """Queue the edit of the map that an admin request asks for, and respond with the outcome.
+    """Queue the cluster map edit that an admin request asks for, and respond with the outcome.
 
     If the edit's outcome is unknown, call `forget` instead, so that a repeated call is decided
     again.

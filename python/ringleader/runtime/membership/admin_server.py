@@ -122,12 +122,15 @@ class AdminServer:
             }
 
     def close(self) -> None:
-        """Cancel the map exchanges that this node has started. Call this after the peers stop."""
+        """Cancel the exchanges of cluster maps that this node has started.
+
+        Call this after the connections to peers have been closed.
+        """
         for task in self._exchanges.values():
             task.cancel()
 
     def _serve_admin(self, call: RpcCall, request: bytes) -> None:
-        """Pass an admin request to the agent, but refuse changes that a removed node asks for."""
+        """Serve an operator's admin request, but refuse changes that a removed node asks for."""
         if (name := self._removed(call)) and decoded(request, AdminEnvelope).request:
             why = f"{name} was removed, and its certificate changes nothing: use another node"
             self._agent.host.log("refused a request", host=call.host, why=why)
@@ -137,9 +140,10 @@ class AdminServer:
             self._agent.admin(self._with_rotations(request, call.key), call.reply)
 
     def _with_rotations(self, request: bytes, key: bytes) -> bytes:
-        """Add to a request which admin key the caller proved, so that the coordinator can check it.
+        """Stamp an admin request with the version of the admin key that its caller has proved.
 
-        The key may have been rotated since the call began.
+        The coordinator checks that version, because the key may have been rotated since the call
+        began.
         """
         head = self._map.head
         try:
@@ -149,7 +153,7 @@ class AdminServer:
         return encode(replace(received, rotations=head.rotations if key == head.key else -1))
 
     def _serve_watch(self, call: RpcCall, request: bytes) -> None:
-        """Answer with the cluster's status, whatever the request says."""
+        """Answer an operator's read-only RPC with the cluster's status, whatever it asks."""
         self._enter()
         self._agent.admin(encode(AdminEnvelope()), call.reply)
 
@@ -162,7 +166,11 @@ class AdminServer:
     # --- joining nodes --------------------------------------------------------------------------
 
     def _serve_join(self, call: RpcCall, request: bytes) -> None:
-        """Answer an empty join request with the terms, and handle any other as an application."""
+        """Serve the RPC of an invited machine that wants to join the cluster.
+
+        An empty request is answered with the invited name and the cluster's ports and TLS setting.
+        Any other request asks to add the machine as a node.
+        """
         name = self._invited.get(call.key)
         if name is None:  # the invitation was withdrawn after the call began
             self._deny(call, _WRONG_SECRET)
@@ -177,7 +185,7 @@ class AdminServer:
             call.reply(encode(JoinTerms(name, call.host, ports, config.tls.clients)))
 
     def _admit(self, call: RpcCall, name: str, received: JoinApplication) -> None:
-        """Ask the coordinator to add a joining node to the map, and send that node the result."""
+        """Have a joining node added to the cluster map, and send that node the result."""
 
         def done(reply: AdminReply) -> None:
             if reply.outcome == "refused":
@@ -202,7 +210,7 @@ class AdminServer:
         )
 
     def _deny(self, call: RpcCall, why: str) -> None:
-        """Log why a join is refused, and tell the caller."""
+        """Log why a machine's request to join the cluster is refused, and tell that machine."""
         self._agent.host.log("refused a join", host=call.host, why=why)
         call.reply(encode(JoinDenied(why)))
 
@@ -218,13 +226,13 @@ class AdminServer:
             await asyncio.gather(*(self._exchange(node, pause_s=0) for node in others))
 
     def _on_map_mismatch(self, node: PeerNode) -> None:
-        """Start an exchange of maps with a node, unless one is in progress."""
+        """Start to compare and exchange cluster maps with a node, unless that is in progress."""
         if node.name not in self._exchanges:
             task = self._exchanges[node.name] = self._peers.loop.create_task(self._exchange(node))
             task.add_done_callback(lambda _: self._exchanges.pop(node.name))
 
     async def _exchange(self, node: PeerNode, pause_s: float = _EXCHANGE_AGAIN_S) -> None:
-        """Compare maps with one node, transfer the newer one, and then wait for `pause_s`."""
+        """Compare cluster maps with one node, transfer the newer one, and wait for `pause_s`."""
 
         async def offer(own: _MapExchange) -> _MapExchange:
             address, key = (node.host, node.peer_port), self._map.head.admin_key
@@ -240,7 +248,7 @@ class AdminServer:
         await asyncio.sleep(pause_s)
 
     def _serve_map(self, call: RpcCall, request: bytes) -> None:
-        """Answer another node's call to compare maps. Ignore its map if that cannot be trusted."""
+        """Answer a node's RPC to compare cluster maps, and ignore its map if it is untrusted."""
         other = decoded(request, _MapExchange)
         if self._removed(call):  # a removed node only learns of its removal
             request = encode(_MapExchange(other.epoch))
@@ -264,7 +272,7 @@ class AdminServer:
         return bool(relocation.conflicting_peers(offered, self._map, now, is_up))
 
     def _answer(self, data: bytes) -> _MapExchange:
-        """Adopt the other node's map if it is acceptable, and return this node's next message."""
+        """Adopt a peer's cluster map if it is acceptable, and return the message to send back."""
         other = decoded(data, _MapExchange)
         if other.map and not self._is_removed(other):
             offered, this = cluster_map.decode(other.map), self._own_message()
@@ -278,7 +286,7 @@ class AdminServer:
         return self._own_message(cluster_map.encode(shown))
 
     def _is_removed(self, other: _MapExchange) -> bool:
-        """Return whether the sender of a map counts as removed from the cluster.
+        """Return whether the node that offers a cluster map counts as removed from the cluster.
 
         An unknown sender does not, because it may have joined while this node was away. A sender
         without a name does, once the feature level requires names.
@@ -288,6 +296,9 @@ class AdminServer:
         return self._map.removed.get(other.name) in (other.disk, "")
 
     def _own_message(self, map: bytes = b"") -> _MapExchange:
-        """Return a message with this node's epoch, name and disk id, and the given encoded map."""
+        """Return a message for comparing cluster maps: this node's map version, name and disk id.
+
+        It carries the encoded `map` if one is given.
+        """
         disks = self._peers.disks
         return _MapExchange(self._map.epoch, map, self._peers.name, disks.id.hex() if disks else "")

@@ -111,9 +111,9 @@ class Agent:
         self.replicas.start()
 
     def bootstrap(self, initial_map: ClusterMap) -> None:
-        """Set the map that this node proposes as the cluster's first, should it become coordinator.
+        """Set the cluster map that this node proposes as the first, if it comes to lead its group.
 
-        The proposal of the map group's first leader wins.
+        The proposal of the first leader of the cluster map's consensus group wins.
         """
         self._initial_map = initial_map
 
@@ -126,9 +126,10 @@ class Agent:
         self.gossip.adopt(map)
 
     def tick(self) -> None:
-        """Do the periodic work: follow the map group, advance splits, report, and coordinate.
+        """Do this node's periodic work for cluster membership. Call this every `PERIOD_S`.
 
-        Call this every `PERIOD_S`.
+        It adopts the newest cluster map, advances shard splits, and reports this node's status to
+        its peers. If the node leads the cluster map's group, it also drives the replica moves.
         """
         self._follow_map_group()
         if self.splitter:
@@ -141,13 +142,16 @@ class Agent:
 
     @property
     def has_work(self) -> bool:
-        """Return whether a plan or a status is being computed, so that `work` should be called."""
+        """Return whether a cluster map update or a cluster status is still being computed in steps.
+
+        If so, `work` should be called.
+        """
         return self.admin_relay.has_work or bool(
             self.coordinator and self.coordinator.editor.has_work
         )
 
     def work(self) -> None:
-        """Continue computing plans and statuses for a few milliseconds.
+        """Continue to compute cluster map updates and cluster statuses for a few milliseconds.
 
         Each tick does this too, so further calls only make the work finish sooner.
         """
@@ -158,7 +162,10 @@ class Agent:
             self._read_inbox()
 
     def receive(self, node: str, data: bytes) -> None:
-        """Handle a message from another node's agent. Raise FormatError if it is malformed."""
+        """Handle another node's message about cluster membership or replica moves.
+
+        Raises FormatError if it is malformed.
+        """
         self._handle(node, messages.decode(data))
         self._read_inbox()
 
@@ -170,7 +177,7 @@ class Agent:
         self.admin_relay.submit(request, respond)
 
     def submit(self, request: AdminRequest, done: Callable[[AdminReply], None]) -> None:
-        """Submit an admin request of this node to the coordinator, and pass the reply to `done`."""
+        """Submit this node's own admin request to the cluster, and pass the reply to `done`."""
         data = msgspec.msgpack.encode(AdminEnvelope(request))
         self.admin(data, lambda reply: done(msgspec.msgpack.decode(reply, type=AdminReply)))
 
@@ -185,25 +192,25 @@ class Agent:
     def replica_states(self, drivers: Mapping[int, Driver]) -> ReplicaStates:
         """Return the health of the given replicas of this node, and which replicas are missing.
 
-        The caller passes the drivers because the agent does not own them before the cluster has a
-        map.
+        The caller passes the drivers, because this object does not own them before there is a
+        cluster map.
         """
         return self._inspector.look(drivers, self.map, self.replicas.lost(), self.host.now_s())
 
     def _send(self, node: str, message: messages.Message) -> None:
-        """Send a message to a node's agent, which may be this one."""
+        """Send a membership message to a node, which may be this one."""
         if node == self.host.name:
             self._inbox.append(message)
         else:
             self.host.send(node, messages.encode(message))
 
     def _read_inbox(self) -> None:
-        """Handle the messages that this agent has sent to itself."""
+        """Handle the membership messages that this node has sent to itself."""
         while self._inbox:
             self._handle(self.host.name, self._inbox.popleft())
 
     def _handle(self, node: str, message: messages.Message) -> None:
-        """Dispatch a message to the part of the agent that is responsible for it."""
+        """Dispatch a node's message about membership or replica moves to its handler."""
         match message:
             case messages.NodeReport():
                 self.liveness.record(node, message)
@@ -243,7 +250,10 @@ class Agent:
                 self.admin_relay.on_answer(message)
 
     def _follow_map_group(self) -> None:
-        """Adopt the map that the local replica has applied, and start or stop coordinating."""
+        """Adopt the cluster map that the local replica of its consensus group has applied.
+
+        This also starts or stops coordinating replica moves, which that group's leader does.
+        """
         driver: Any = self.replicas.drivers.get(MAP_GROUP)
         if driver is not None:
             self.adopt(map_of(driver))
@@ -262,7 +272,7 @@ class Agent:
                 )
 
     def _publish(self, map: ClusterMap) -> None:
-        """Adopt a map that this node has just committed, and push it to the other nodes."""
+        """Adopt a cluster map that this node has just committed, and push it to the other nodes."""
         old = self.map or map
         since = self.gossip.epoch
         if map.epoch < since:
@@ -277,7 +287,7 @@ class Agent:
                 self.host.log("moved", group=title(group.number), source=source, target=target)
 
     def _use(self, map: ClusterMap) -> None:
-        """Pass a newer cluster map to the node and to the parts of the agent."""
+        """Pass a newer cluster map to the node, and to its trackers of peers and replicas."""
         self.liveness.use(map)
         self.host.use_map(map)
         self.replicas.use(map)
@@ -286,11 +296,15 @@ class Agent:
         self._note_change()
 
     def _note_change(self) -> None:
-        """Make the next tick send a report, even if none is due."""
+        """Make the next tick send this node's status report to its peers, even if none is due."""
         self._has_changed = True
 
     def _report(self) -> None:
-        """Update the leadership preferences, send due notices, and report to all nodes."""
+        """Send this node's periodic status report to all nodes.
+
+        Before that, it updates the replicas' election priorities, reports lost replicas, and asks
+        whether former replicas may be deleted.
+        """
         host, replicas, map = self.host, self.replicas, self.map
         self._has_changed = False
         self._report_due_s = host.now_s() + REPORT_PERIOD_S

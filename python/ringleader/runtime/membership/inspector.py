@@ -93,7 +93,10 @@ class Inspector:
         return found
 
     def _counts(self, fault: Fault, core: Any, group: GroupDescriptor | None) -> bool:
-        """Return whether a fault must be reported. A joining or leaving replica need not serve."""
+        """Return whether a replica's fault must be reported as a health problem.
+
+        A replica that is joining or leaving its group need not be able to serve.
+        """
         if fault.kind in (state.FAILED, state.DAMAGED) or (group and self._name in group.nodes):
             return True
         if group is None or group.on(self._name) is None:

@@ -72,7 +72,7 @@ class JoinApplication(Struct):
 
 
 class JoinAccepted(Struct, tag="Welcome"):
-    """The reply to a successful join: the encoded map with the new node, and its settings."""
+    """The reply to a successful join: the cluster map with the new node, and its settings."""
 
     map: bytes
     settings: bytes
@@ -170,7 +170,9 @@ class JoinClient:
     def _ask(
         self, request: bytes, kind: type[_T], on_refusal: Callable[[], None] | None = None
     ) -> _T:
-        """Send a request, and retry it for up to `TIMEOUT_S` while the refusal is transient.
+        """Send a request of the join protocol, and retry it while the cluster says to try again.
+
+        Retries end after `TIMEOUT_S`.
 
         `on_refusal` is called only if the request has certainly had no effect.
         """

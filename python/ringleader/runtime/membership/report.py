@@ -154,11 +154,11 @@ class ClusterStatus(Struct, frozen=True):
 
 
 def assess(map: ClusterMap, liveness: NodeLiveness, epoch: int) -> Steps[ClusterHealth]:
-    """Judge from the nodes' last reports whether the cluster is healthy, and which may stop.
+    """Judge from the nodes' last reports whether the cluster is healthy, and which nodes may stop.
 
-    A stop counts as safe only on the strength of nodes that have saved the map of `epoch`. A drain
-    creates a new epoch, so the reports of such nodes are newer than the drain, and their disks have
-    worked since.
+    Whether a stop is safe is judged only by nodes that have saved version `epoch` of the cluster
+    map. Draining a node creates a new version, so the reports of such nodes are newer than the
+    drain, and their disks have worked since.
     """
     away = {
         name: f"{name} has not saved the newest cluster map"
@@ -239,7 +239,7 @@ def status(
 
 
 class _Tally:
-    """Accumulates the per-node and per-job totals of a status, one group at a time."""
+    """Sums the replicas of each node and the moves of each admin job, for the cluster's status."""
 
     def __init__(
         self,
@@ -270,7 +270,10 @@ class _Tally:
     def add(
         self, group: GroupDescriptor, size: int, track: TrackedMove | None, now_s: float
     ) -> None:
-        """Count a group's replicas and remaining moves, and list its current or next move."""
+        """Count a group's replicas and remaining replica moves for the cluster's status.
+
+        Its current or next move is listed there too.
+        """
         if group.number < MAP_GROUP:
             self.held.update(group.nodes)
             self.wanted.update(goal.planned_nodes(group))
@@ -294,7 +297,7 @@ class _Tally:
     def node(
         self, node: NodeDescriptor, report: NodeReport | None, down_ms: int | None, now_ms: int
     ) -> ClusterNodeStatus:
-        """Return a node's status, after all groups have been added."""
+        """Return a node's entry in the cluster's status. Call this after counting all groups."""
         name = node.name
         states = {
             "down": down_ms is not None,
@@ -326,7 +329,10 @@ class _Tally:
         )
 
     def job(self, job: AdminJob, rate: float, now_ms: int) -> JobStatus:
-        """Return a job's progress and estimated remaining time, once all groups are added."""
+        """Return the progress and remaining time of an admin job, such as adding a node.
+
+        Call this after all groups have been counted.
+        """
         done, left, bytes_left = job.moves_done, self.moves_left[job.id], self.bytes_left[job.id]
         note = job.note
         if (job.kind, job.state) == ("split", "running"):
@@ -353,7 +359,7 @@ class _Tally:
     def _moving(
         self, group: GroupDescriptor, size: int, track: TrackedMove | None, now_s: float
     ) -> MoveStatus:
-        """Return the status of a group's move in progress, with the reason if it is waiting."""
+        """Return the status of a group's replica move in progress, with the reason if it waits."""
         move = group.move
         assert move is not None
         source, target = (each.node if each else "" for each in (move.source, move.target))
@@ -405,7 +411,7 @@ class _Tally:
         return ""
 
     def _obstacle(self, group: GroupDescriptor, target: str) -> str:
-        """Return why a group cannot move now (no majority, target down, or a pause), or ""."""
+        """Return why a group cannot move a replica (no majority, target down, paused), or ""."""
         down = [name for name in group.nodes if name not in self.up]
         if not goal.has_quorum(
             self.map, group.nodes, goal.Observations(down=dict.fromkeys(down, 0))
@@ -416,7 +422,7 @@ class _Tally:
         return "paused" if self.map.policy.paused else ""
 
     def _queue(self, group: GroupDescriptor, source: str, target: str) -> str:
-        """Return why a move that nothing blocks outright has not begun yet."""
+        """Return why a planned replica move is still queued, such as a busy target node."""
         if why := self.load.obstacle(group.number, target):
             self.full.setdefault(target, why)
             return f"{target} has no room"

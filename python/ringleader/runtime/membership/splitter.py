@@ -18,7 +18,7 @@ Reports: TypeAlias = Callable[[], Mapping[str, NodeReport]]
 
 
 class Splitter(Protocol):
-    """Carries out one node's share of the splits that the cluster map orders.
+    """Carries out one node's share of the shard splits that the cluster map orders.
 
     Attributes:
         prepared: the numbers of the parent and the child whose split need not wait for this node
@@ -28,16 +28,22 @@ class Splitter(Protocol):
     prepared: tuple[int, int] | None
 
     def use(self, map: ClusterMap) -> None:
-        """Follow a newer cluster map."""
+        """Take note of a newer cluster map, which says which shard is to be split."""
 
     def step(self) -> None:
-        """Continue the split that is under way. Clients wait, so each report triggers this."""
+        """Continue the shard split that is under way on this node.
+
+        Clients wait for the split, so this is called whenever a node's status report arrives.
+        """
 
     def tick(self) -> None:
-        """Do periodic work: continue the split, prepare the next, and clean up after the last."""
+        """Continue the current shard split, prepare the next one, and clean up after the last one.
+
+        This is called periodically.
+        """
 
     def child_status(self) -> dict[int, bool]:
-        """Report whether the new shard runs here (True) or cannot start here (False).
+        """Report whether the new shard of a split runs here (True) or cannot start here (False).
 
         The key is the new shard's number. The result is empty while neither is the case.
         """

@@ -56,7 +56,7 @@ def settings(config: ClusterConfig, directory: Path) -> bytes:
 
 
 def has_joined(directory: Path, key: bytes) -> bool:
-    """Return True if a directory has already joined with this secret, and False if it is free to.
+    """Return True if a data directory has joined a cluster with this key, or False if it is unused.
 
     Raises:
         IdentityError: the directory is in use for something else.

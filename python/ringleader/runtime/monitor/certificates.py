@@ -163,7 +163,7 @@ def _advise_for_clients(
 
 
 def _client(settings: Tls) -> ssl.SSLContext:
-    """Return a client context that trusts `tls.ca`, or without one the certificate itself."""
+    """Return a TLS client context that trusts `tls.ca`, or else the node's own certificate."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.load_verify_locations(settings.ca or settings.cert)

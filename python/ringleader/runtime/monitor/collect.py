@@ -144,8 +144,11 @@ def merge_statuses(
     answers: Mapping[str, LocalNodeStatus | str],
     pids: Mapping[str, int] | None = None,
 ) -> dict[str, Any]:
-    """Merge the nodes' answers into the status of the cluster, as the module describes it. An
-    answer is a node's status, or the reason why there is none."""
+    """Merge the nodes' answers into one status of the cluster's nodes, shards and lock service.
+
+    An answer is a node's status, or the reason why there is none. The module's docstring lists the
+    keys of the result.
+    """
     steps = merge_statuses_in_steps(config, answers, pids)
     try:
         while True:
@@ -328,8 +331,10 @@ def _locks(
 
 
 def problems(status: Mapping[str, Any]) -> list[str]:
-    """Return a message for each problem in the result of `collect_status`. Groups without a leader
-    come first, because they stop clients."""
+    """Return a message for each problem in a cluster's status, as `collect_status` returns it.
+
+    Groups without a leader come first, because they stop clients.
+    """
     found = (
         [f"no leader for {describe_groups(status['leaderless'])}"] if status["leaderless"] else []
     )
@@ -337,5 +342,5 @@ def problems(status: Mapping[str, Any]) -> list[str]:
 
 
 def is_serving(status: Mapping[str, Any]) -> bool:
-    """Return whether the result of `collect_status` shows no problem other than refused writes."""
+    """Return whether a cluster's status has no problem except writes refused for lack of room."""
     return bool(status["serving"])

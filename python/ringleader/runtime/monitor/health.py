@@ -220,14 +220,15 @@ def _replica_states(status: LocalNodeStatus) -> ReplicaStates:
 
 
 def known_lag(lag: Mapping[str, int], last: int, targets: Container[str] = ()) -> dict[str, int]:
-    """Return a leader's `lag` without the replicas that seem to lack all entries up to `last`.
+    """Return how many entries each follower lacks, omitting those whose position is unknown.
 
-    A new leader knows no position until a replica answers, and that is no lag. Only the `targets`
-    of moves do lack the whole log, until their copy has arrived.
+    A new leader knows no position until a replica answers, so that replica seems to lack all
+    entries up to `last`. Only the `targets`, to which replicas are being moved, do lack the whole
+    log, until their copy has arrived.
     """
     return {name: count for name, count in lag.items() if count < last or name in targets}
 
 
 def probe(status: LocalNodeStatus, least: Severity) -> list[str]:
-    """Return the reasons why a node fails the probe for problems of at least this severity."""
+    """Return why a node fails an HTTP health check for problems of at least this severity."""
     return verdict.probe(node_state(status), status.get("lagging", []), least)

@@ -192,8 +192,7 @@ class _Connection(asyncio.Protocol):
             self._task.cancel()
 
     def eof_received(self) -> bool:
-        """Keep the connection open after the client's EOF while the console's response is
-        pending."""
+        """Keep the connection open after the client's EOF if a web console response is pending."""
         return self._task is not None
 
     def abort(self) -> None:
@@ -232,7 +231,7 @@ class _Connection(asyncio.Protocol):
             self._send(method, *_failure(error))
 
     def _request(self, target: str, fields: Sequence[bytes]) -> HttpRequest:
-        """Parse the header lines of a request for the console."""
+        """Parse the header lines of an HTTP request for the web console."""
         assert self._transport is not None
         pairs = (field.decode("latin-1").partition(":") for field in fields)
         headers = {name.lower(): value.strip(" \t") for name, _, value in pairs}
@@ -240,7 +239,7 @@ class _Connection(asyncio.Protocol):
         return HttpRequest(target, headers, about("peername"), about("sockname"))
 
     async def _send_later(self, method: str, make: Callable[[], Awaitable[HttpResponse]]) -> None:
-        """Wait for the console's response, and send it if the connection is still open."""
+        """Wait for the web console's response, and send it if the connection is still open."""
         try:
             answer = await make()
         except Exception as error:

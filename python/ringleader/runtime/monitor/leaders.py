@@ -52,7 +52,7 @@ class LeaderChangeLogger:
         self.use(specs)
 
     def use(self, specs: Iterable[ShardLayout]) -> None:
-        """Set the groups to observe, and keep what is known of those that were observed before."""
+        """Set the consensus groups whose leader changes are logged, keeping their known leaders."""
         known, self._groups = self._groups, {}
         for spec in specs:
             group = self._groups[spec.number] = known.get(spec.number) or _Group(spec)

@@ -155,7 +155,7 @@ class _Collector:
         yield from self._wal(status)
 
     def _node(self, status: LocalNodeStatus) -> Iterator[Metric]:
-        """Yield the metrics of the process, and its view of the cluster's level and map."""
+        """Yield the metrics of the process, the active feature level and the cluster map."""
         about = InfoMetricFamily(
             "ringleader_node", "The node's name, datacenter, release and algorithm."
         )

@@ -40,12 +40,15 @@ class Scrubber:
         self._stopped = threading.Event()
 
     def start(self) -> None:
-        """Start checking in a daemon thread, so that a disk that hangs blocks neither the event
-        loop nor the exit."""
+        """Start to verify the checksums of the node's snapshot files periodically.
+
+        This runs in a daemon thread, so that a disk that hangs blocks neither the event loop nor
+        the exit.
+        """
         threading.Thread(target=self._run, name="scrub", daemon=True).start()
 
     def stop(self) -> None:
-        """Ask the checking thread to end, without waiting for it."""
+        """Ask the thread that verifies snapshot files to end, without waiting for it."""
         self._stopped.set()
 
     def _run(self) -> None:

@@ -34,7 +34,7 @@ def reserve_bytes(total: int, sizes: Iterable[int]) -> int:
 
 
 def low_bytes(total: int, reserve: int) -> float:
-    """Return the free space below which a node warns."""
+    """Return the free disk space, in bytes, below which a node warns."""
     return max(total * LOW_PART, 2 * reserve)
 
 
@@ -60,12 +60,15 @@ class DiskMonitor:
         self.probe_error = ""
 
     def start(self, directory: Path) -> None:
-        """Start measuring in a daemon thread, so that a disk that hangs blocks neither the event
-        loop nor the exit."""
+        """Start to measure the free space of the directory's disk, and to probe that it works.
+
+        This runs in a daemon thread, so that a disk that hangs blocks neither the event loop nor
+        the exit.
+        """
         threading.Thread(target=self._measure, args=[directory], name="space", daemon=True).start()
 
     def stop(self) -> None:
-        """Ask the measuring thread to end, without waiting for it."""
+        """Ask the thread that monitors the disk to end, without waiting for it."""
         self._stopped.set()
 
     def note_sync(self) -> None:
@@ -74,15 +77,14 @@ class DiskMonitor:
 
     @property
     def silent_s(self) -> float:
-        """The seconds for which a probe of the disk has been unanswered, or 0 below
-        `PROBE_S_MAX`."""
+        """The seconds for which a test write to the disk has hung, or 0 below `PROBE_S_MAX`."""
         if (probing_s := self._probing_s) is None:
             return 0.0
         waited_s = time.monotonic() - max(probing_s, self._synced_s)
         return waited_s if waited_s >= PROBE_S_MAX else 0.0
 
     def _measure(self, directory: Path) -> None:
-        """Measure periodically until `stop` is called."""
+        """Measure the free disk space and probe the disk periodically, until `stop` is called."""
         while not self._stopped.is_set():
             self.measure(directory)
             self._stopped.wait(POLL_PERIOD_S)
@@ -109,8 +111,11 @@ class DiskMonitor:
         self._probing_s, self.probe_error = None, ""
 
     def update(self, sizes: Iterable[int]) -> None:
-        """Update `is_low` and `is_short` from the last measurement, and log a change. `sizes` are
-        the sizes of the node's replicas, whose snapshots need room."""
+        """Decide from the last measurement whether disk space is low or nearly used up.
+
+        This sets `is_low` and `is_short`, and logs a change. `sizes` are the sizes of the node's
+        replicas, whose snapshots need room.
+        """
         if (usage := self.usage) is None:
             return
         free, total = usage

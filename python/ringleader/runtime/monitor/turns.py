@@ -39,8 +39,11 @@ class SlowTurns:
         self._begin()
 
     def start(self) -> None:
-        """Install the SIGALRM handler that samples the stack, if that signal is free. Without it,
-        slow turns are found but not explained."""
+        """Start to watch for slow iterations of the event loop.
+
+        If SIGALRM is free, this installs a handler that samples the stack. Without it, slow
+        iterations are found but not explained.
+        """
         if (
             hasattr(signal, "setitimer")
             and threading.current_thread() is threading.main_thread()
@@ -53,7 +56,7 @@ class SlowTurns:
         self._begin()
 
     def stop(self) -> None:
-        """Cancel the alarm, and stop sampling the stack."""
+        """Stop sampling the stack during slow event-loop iterations, and cancel the alarm."""
         if self._has_alarm:
             self._has_alarm = False
             signal.setitimer(signal.ITIMER_REAL, 0)
@@ -61,8 +64,10 @@ class SlowTurns:
             atexit.unregister(self.stop)
 
     def beat(self) -> None:
-        """Log a slow turn if this call comes late, and start timing the next one. The node calls
-        this at every tick."""
+        """Log that the event loop was blocked if this call comes late, and restart the timing.
+
+        The node calls this at every tick.
+        """
         took_s = time.monotonic() - self._begun_s
         if took_s > SLOW_S:
             self.count += 1
@@ -78,7 +83,7 @@ class SlowTurns:
         self._begin()
 
     def _begin(self) -> None:
-        """Start timing a turn, and set the alarm for its first stack sample."""
+        """Start timing an event-loop iteration, and set the alarm for its first stack sample."""
         if self._has_alarm:
             signal.setitimer(signal.ITIMER_REAL, self._idle_s + SAMPLE_S)
         self._begun_s = self._sampled_s = time.monotonic() + self._idle_s

@@ -104,7 +104,7 @@ class ClusterHealth:
         return [it.text for it in self.nodes[node] if it.severity > Severity.WARNING]
 
     def warnings(self, node: str) -> list[str]:
-        """Return the warnings of a node."""
+        """Return a node's warnings: the findings that leave the cluster healthy."""
         return [it.text for it in self.nodes[node] if it.severity == Severity.WARNING]
 
     def refusals(self, node: str) -> list[str]:
@@ -202,7 +202,10 @@ def own_faults(state: NodeState, lags: Iterable[int]) -> dict[int, Fault]:
 
 
 def probe(state: NodeState, lags: Iterable[int], least: Severity) -> list[str]:
-    """Return why a node fails the probe for problems of at least this severity."""
+    """Return why a node fails an HTTP health check for problems of at least this severity.
+
+    `lags` has the groups whose leaders say that the node's replica lags.
+    """
     faults = own_faults(state, lags)
     unled = [number for number, fault in faults.items() if fault.kind == kinds.LEADERLESS]
     found = node_problems(state, {n: it for n, it in faults.items() if it.kind != kinds.LEADERLESS})
@@ -268,8 +271,12 @@ def _assess_group(
     out: Container[str],
     unfit: Mapping[str, str],
 ) -> None:
-    """Add one group to `health`. `faults` has the nodes that are up, and is corrected by what the
-    leader knows. A deposed leader may still claim the group, so the worst claim counts."""
+    """Judge one consensus group: record its faulty replicas and its risk of losing a quorum.
+
+    The results go into `health`. `faults` has the nodes that are up, and is corrected by what the
+    leader knows. A deposed leader may still claim to lead the group, so the worst of the leaders'
+    reports counts.
+    """
     behind: dict[str, float] = {}
     voters: list[Sequence[str]] = []
     for leader in leaders:

@@ -119,7 +119,10 @@ def ask(
 
 
 def _rewritten_key(directory: Path, refused: bytes) -> bytes:
-    """Return the next key that a node writes into its directory, or b"" if none comes soon."""
+    """Wait briefly for a node to write a rotated admin key to `admin.key`, and return the key.
+
+    Return b"" if the file still has the key `refused`.
+    """
     end_s = time.monotonic() + _REWRITE_S
     while not is_copy(directory) and time.monotonic() < end_s:
         if (key := _read(directory / FILE_NAME).key) != refused:
@@ -129,7 +132,7 @@ def _rewritten_key(directory: Path, refused: bytes) -> bytes:
 
 
 def _ask(file: _File, purpose: str, key: bytes, request: bytes, seconds: float) -> bytes:
-    """Send the request to each node in the file with one key and purpose, until one answers."""
+    """Send an admin RPC to each node listed in `admin.key`, and return the first reply."""
     context = peer_dial(file.tls)
     refusals, failures = [], []
     for address in file.nodes:

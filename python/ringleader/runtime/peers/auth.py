@@ -88,17 +88,17 @@ class Credentials:
         return made
 
     def set_passwords(self, *passwords: str) -> None:
-        """Use these passwords for new connections. Empty ones are skipped."""
+        """Authenticate new peer connections with these passwords. Empty ones are skipped."""
         encoded = [each.encode(errors="surrogateescape") for each in passwords]
         self._of_passwords = self._generators(b"password ", encoded)
 
     def set_key(self, key: bytes) -> None:
-        """Use this admin key for new connections."""
+        """Authenticate new peer connections with this admin key, the cluster's shared secret."""
         if key != self._key:
             self._key, self._of_key = key, self._generators(b"key ", [key])
 
     def _generators(self, kind: bytes, secrets: Sequence[bytes]) -> list[bytes]:
-        """Derive a CPace generator from each secret that is not empty."""
+        """Derive from each non-empty secret the base point of a password key exchange (CPace)."""
         if self._is_unused:
             return []
         return [cpace.generator(secret, kind + self._channel) for secret in secrets if secret]
@@ -110,7 +110,10 @@ class Credentials:
 
     @property
     def generators(self) -> list[bytes]:
-        """The CPace generator of each secret: first that of the admin key, then the passwords'."""
+        """The base point of the password key exchange (CPace) for each of this node's secrets.
+
+        That of the admin key comes first, then those of the passwords.
+        """
         return self._of_key + self._of_passwords
 
 
@@ -160,8 +163,10 @@ class Handshake:
         return self._prove(value) if self._is_dialler else self._answer(value)
 
     def _answer(self, challenge: c.Challenge) -> bytes:
-        """Return the acceptor's CHALLENGE frame, with its shares and a tag for each pair of
-        shares.
+        """Answer a caller's first authentication frame, and return the CHALLENGE frame to send.
+
+        The frame has this side's public key-exchange (CPace) shares, one for each secret, and a
+        proof for each pair of one share from each side.
         """
         shares = self._make_shares()
         pairs = [self._tags(own, other) for other in challenge.shares for own in self._parties]
@@ -169,7 +174,7 @@ class Handshake:
         return c.frame(c.CHALLENGE, c.Challenge(shares, [of_acceptor for _, of_acceptor in pairs]))
 
     def _prove(self, answer: c.Challenge) -> bytes:
-        """Check the acceptor's tags, and return the dialler's PROOF frame."""
+        """Check the called node's proof of a shared secret, and return the caller's PROOF frame."""
         if len(answer.tags) != len(self._parties) * len(answer.shares):
             raise FormatError("a challenge is not answered with one tag for each pair of shares")
         pairs = [self._tags(own, other) for own in self._parties for other in answer.shares]
@@ -185,7 +190,11 @@ class Handshake:
         return [party.share for party in self._parties]
 
     def _tags(self, own: cpace.Party, other: bytes) -> tuple[bytes, bytes]:
-        """Return the dialler's tag and the acceptor's tag for one pair of shares."""
+        """Return the caller's and the called node's proofs of knowing the same secret.
+
+        They are derived from one key exchange (CPace) between `own` and the other side's public
+        share `other`.
+        """
         first, second = (own.share, other) if self._is_dialler else (other, own.share)
         dialler = cpace.Message(first, b"dialler")
         acceptor = cpace.Message(second, b"acceptor " + self._acceptor.encode())

@@ -82,8 +82,8 @@ class Authenticator:
 
         A node without a password proves its key too, because its peer may have a password.
 
-        A node that has missed the rise of the level learns of it only on a connection that it has
-        dialled, because it dials every caller back. So it also proves itself on demand.
+        A node that has missed the rise of the feature level learns of it only on a connection that
+        it has dialled, because it dials every caller back. So it also proves itself on demand.
         """
         is_expected = self._level.active >= auth.LEVEL or name in self._insisting
         return (is_expected and bool(self.credentials.generators)) or self.needs_proof
@@ -113,8 +113,10 @@ class Authenticator:
         ]
 
     def on_dialled(self, peer: Peer, link: Link[Peer]) -> None:
-        """Send the first frame, a CHALLENGE or a HELLO, on a connection that this node has
-        dialled.
+        """Send the first frame on a connection that this node has dialled.
+
+        That is a CHALLENGE if the nodes must authenticate first, and otherwise the HELLO that
+        identifies this node.
         """
         if self._begins_with_challenge(peer.name):
             self._challenge(peer, link)
@@ -122,7 +124,7 @@ class Authenticator:
             self._send_hello(peer, link)
 
     def on_ready(self, peer: Peer, link: Link[Peer]) -> None:
-        """Authenticate an outgoing connection after the HELLOs, if that has not happened before.
+        """Authenticate an outgoing connection whose ends are identified, unless that was done.
 
         The connection then stays open when a higher feature level makes authentication mandatory.
         """
@@ -162,7 +164,9 @@ class Authenticator:
         link.write([link.handshake.challenge()], peer.delay_seconds)
 
     def _answer_next(self) -> None:
-        """Answer one queued challenge per turn of the loop, so that a flood cannot stall the
+        """Answer the next queued request of a caller to authenticate.
+
+        Only one is answered in each iteration of the event loop, so that a flood cannot stall the
         node.
         """
         while self._challenges:
@@ -174,7 +178,11 @@ class Authenticator:
                 return
 
     def _continue(self, link: Link[Peer], kind: int, value: Any) -> None:
-        """Pass a frame to the link's handshake. At its end, refuse the link or send the HELLO."""
+        """Process the next frame of a connection's authentication, and send the answer.
+
+        When the authentication ends, the connection is refused if it failed. Otherwise a node that
+        has dialled goes on to identify itself with its HELLO frame.
+        """
         handshake, peer = link.handshake, link.peer
         assert handshake is not None
         try:

@@ -270,7 +270,10 @@ def frames(kind: int, values: Sequence[Any]) -> tuple[list[bytes], list[Any]]:
 
 
 def _put_frame(kind: int, values: Sequence[Any], made: list[bytes], too_large: list[Any]) -> None:
-    """Append one frame with these values to `made`, or the values to `too_large`."""
+    """Encode requests or responses as one frame, and append that to `made`.
+
+    If they do not fit into a frame, they are appended to `too_large` instead.
+    """
     control = _encoder.encode(values)
     if HEAD_BYTES + len(control) > PEER_FRAME_BYTES_MAX:
         too_large += values

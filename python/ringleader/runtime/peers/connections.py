@@ -114,7 +114,7 @@ class Connections(Dialer):
 
     @abstractmethod
     def _on_connect(self, peer: Peer, link: Link[Peer]) -> None:
-        """Handle a verified outgoing connection, which has become `peer.out`."""
+        """Handle an outgoing connection to a peer that has been verified, and is now in use."""
 
     # --- changes of membership -------------------------------------------------------------------
 
@@ -183,7 +183,7 @@ class Connections(Dialer):
     # --- HELLO and BYE --------------------------------------------------------------------------
 
     def _about(self, peer: Peer) -> About:
-        """Return the state that this node reports to `peer` in its HELLO."""
+        """Return the feature level, disk id and other state that this node reports to `peer`."""
         level, disks = self.level, self.disks
         more = {} if disks is None else disks.about(peer.name)
         more |= {"no_room": self.no_room, "second_port": self._own.second_port}
@@ -196,7 +196,7 @@ class Connections(Dialer):
         )
 
     def _send_hello(self, peer: Peer, link: Link[Peer]) -> None:
-        """Send this node's HELLO on a connection, and remember which state it reported."""
+        """Send the HELLO frame that identifies this node, and remember which state it reported."""
         link.told = self._about(peer)
         hello = c.Hello(
             protocol=c.PROTOCOL,
@@ -212,7 +212,9 @@ class Connections(Dialer):
         link.write([c.frame(c.HELLO, hello)], peer.delay_seconds)
 
     def announce(self) -> None:
-        """Send a new HELLO to each connected peer that has not seen this node's current state.
+        """Tell the connected peers of a change in this node's state, such as its feature level.
+
+        Each peer that has not seen the current state gets a new HELLO frame.
 
         The HELLO precedes all messages that are still queued. Releases without feature levels are
         skipped, because they refuse a second HELLO.
@@ -324,8 +326,10 @@ class Connections(Dialer):
             self.announce()
 
     def _finds_prior_cluster(self, link: Link[Peer], hello: c.Hello) -> bool:
-        """Return whether this node stops because the sender's map has another disk under its
-        name.
+        """Return whether this node must stop because it lost its disk and began a second cluster.
+
+        The evidence is that the sender of `hello` has another cluster map, and knows another data
+        directory under this node's name.
         """
         about = hello.about
         if self.disks is None or hello.to != self.name or about.map in (b"", self._map_label):
@@ -342,7 +346,7 @@ class Connections(Dialer):
         return self.on_prior_cluster(evidence, is_peer)
 
     def _record_about(self, peer: Peer, about: About) -> tuple[str, str]:
-        """Record the state in a peer's HELLO durably, before anything else is read from the peer.
+        """Durably record a peer's feature level and disk id, before anything else is read from it.
 
         Returns the reason and text of a refusal, or two empty strings.
         """
@@ -388,12 +392,15 @@ class Connections(Dialer):
         self.announce()
 
     def _outdated_text(self, name: str, about: About) -> str:
-        """Return the refusal for a peer that does not know the active feature level."""
+        """Return the text that refuses a peer whose release lacks the active feature level."""
         level = self.level.active
         return f"{name!r} knows levels up to {about.knows}, and {level} is active: upgrade it"
 
     def _check_hello(self, link: Link[Peer], hello: c.Hello, peer: Peer | None) -> tuple[str, str]:
-        """Return the reason and text with which to refuse this HELLO, or two empty strings."""
+        """Return the reason and text for refusing the node that this HELLO frame identifies.
+
+        Both are empty if the node is acceptable.
+        """
         config = self.config
         if hello.protocol != c.PROTOCOL:
             return "version", f"speaks protocol {hello.protocol}, not {c.PROTOCOL}"

@@ -230,7 +230,7 @@ class Dialer(ABC):
             peer.delay_seconds = round_trip_ms / 2000 if node.dc != dc else 0.0
 
     def _drop(self, peer: Peer, bye: c.Bye, but: Link[Peer] | None = None) -> None:
-        """Stop dialling a former peer, and close all its connections except `but`."""
+        """Stop dialling a node that left the cluster, and close its connections except `but`."""
         if (task := self._dialling.pop(peer, None)) is not None:
             task.cancel()
         for link in [link for link in self._links if link.peer is peer and link is not but]:

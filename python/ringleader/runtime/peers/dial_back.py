@@ -47,10 +47,10 @@ class DialBack:
         return True
 
     def released(self, link: Link[Peer], hello: Hello) -> list[tuple[Link[Peer], Hello]]:
-        """Resume and return the paused connections, with their HELLOs, that this HELLO verifies.
+        """Resume the paused incoming connections whose caller `hello` verifies, and return them.
 
-        A HELLO on a connection that this node dialled verifies the callers with the same name and
-        incarnation.
+        A caller is verified when this node dials the caller's configured address, and the same
+        process answers there with `hello`. Each connection is returned with its own HELLO frame.
         """
         if not link.dialled or link.peer is None or link.peer.name != hello.name:
             return []
@@ -67,14 +67,17 @@ class DialBack:
         self._held.pop(link, None)
 
     def _read_on(self, link: Link[Peer]) -> bool:
-        """Resume reading from a paused connection. Return False if it is closing or not paused."""
+        """Resume reading from an incoming connection that was paused to verify its caller.
+
+        Return False if the connection is closing, or was not paused.
+        """
         if self._held.pop(link, None) is None or link.transport.is_closing():
             return False
         link.transport.resume_reading()
         return True
 
     def _give_up(self, link: Link[Peer], peer: Peer) -> None:
-        """Refuse a paused connection whose caller has not answered at its address in time."""
+        """Refuse an incoming connection whose caller did not answer in time when dialled back."""
         if self._read_on(link):
             where = f"{peer.node.host} port {peer.node.peer_port}"
             self._refuse(

@@ -108,7 +108,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
     # --- called by asyncio --------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Set the options of the new socket, and report the connection to the owner."""
+        """Set the options of the new socket, and report the connection to the `LinkOwner`."""
         self.transport = transport
         if self.done.done():  # given up while it was being made
             self.transport.abort()
@@ -122,7 +122,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         self.owner.on_link(self)
 
     def connection_lost(self, error: Exception | None) -> None:
-        """Discard delayed writes, and report the end of the connection to the owner, only once."""
+        """Discard unsent writes, and report the end of the connection to the `LinkOwner`, once."""
         if self.done.done():
             return
         self._closing = True
@@ -138,7 +138,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         return bytearray(_IGNORED_BYTES) if self._closing else self._frames.room()
 
     def buffer_updated(self, nbytes: int) -> None:
-        """Decode the frames that the received bytes complete, and pass each to the owner."""
+        """Decode the frames that the received bytes complete, and pass each to the `LinkOwner`."""
         if self._closing:
             return
         frames = self._frames
@@ -172,7 +172,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
     # --- called by the owner --------------------------------------------------------------------
 
     def introduce(self, peer: P, name: str) -> None:
-        """Attach the connection to its peer and mark it as ready, after a valid HELLO."""
+        """Attach the connection to its peer and mark it as ready, once the peer is identified."""
         self.peer = peer
         self.ready = True
         self._frames.introduce(name, self.owner.name)
@@ -198,7 +198,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         return self._closing
 
     def queued_bytes(self) -> int:
-        """Return how many written bytes are still delayed, or wait for the socket."""
+        """Return how many written bytes wait for the socket, or for a simulated latency to pass."""
         if self._closing:
             return 0
         return self._held_bytes + int(self.transport.get_write_buffer_size())
@@ -228,7 +228,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
             self.transport.writelines(pieces)
 
     def _release(self) -> None:
-        """Send the delayed writes that are due, and set a timer for the next one."""
+        """Send the writes whose simulated latency has passed, and set a timer for the next one."""
         self._timer = None
         now = time.monotonic()
         pieces: list[bytes] = []
@@ -242,7 +242,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
             self._timer = self.loop.call_later(self._held[0][0] - now, self._release)
 
     def _forget_held(self) -> None:
-        """Discard all delayed writes."""
+        """Discard all writes that are being delayed to simulate network latency."""
         self._held.clear()
         self._held_bytes = 0
         if self._timer is not None:

@@ -120,7 +120,7 @@ class MessageLayout:
 
 
 def _is_part(name: str) -> bool:
-    """Return whether the message field of this name travels in the frame's tail."""
+    """Return whether a message field of this name is sent as raw bytes at the end of a frame."""
     return name in _BYTES or name in ("block", "payloads")
 
 
@@ -216,7 +216,7 @@ class MessagesWriter:
         self.bytes += size + _MESSAGE_BYTES
 
     def _add_with_parts(self, group: int, word: int, layout: MessageLayout, message: Any) -> None:
-        """Queue a message that has byte strings, payloads or a block in any position."""
+        """Queue a consensus message of any layout that has byte strings or log entries."""
         ints = [group, word, *layout.numbers(message)]
         tail: list[bytes] = []
         for name in layout.parts:
@@ -346,7 +346,7 @@ def read_messages(
 
 
 class _Tail:
-    """Reads byte strings from a frame's tail, with bounds checks.
+    """Reads the raw byte strings at the end of a frame (its tail), with bounds checks.
 
     Each method except `take` reads a description from `ints` at `at`, stores the result in `value`,
     and returns the position of the next description.
@@ -360,7 +360,7 @@ class _Tail:
         self.value: Any = None
 
     def take(self, size: int) -> bytes:
-        """Return the next `size` bytes of the frame's tail."""
+        """Return the next `size` bytes of the raw byte strings at the end of a frame."""
         start, end = self.at, self.at + size
         if size < 0 or end > len(self.data):
             raise FormatError(f"a string of {size} bytes is outside the frame's tail")
@@ -388,7 +388,7 @@ class _Tail:
         return at + 2
 
     def payloads(self, ints: list[int], at: int) -> int:
-        """Read the counted byte strings that `ints[at:]` describes into `value`, as a tuple."""
+        """Read a list of byte strings, which `ints[at:]` describes, from a frame into `value`."""
         count = ints[at] if at < len(ints) else -1
         at += 1
         if not 0 <= count <= min(BLOCK_ENTRIES_MAX, (len(ints) - at) // 2):

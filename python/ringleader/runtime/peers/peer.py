@@ -169,8 +169,8 @@ class Responder:
     """Sends the responses to the requests of one process of one peer, at most one for each.
 
     Requests for a shard are executed in the order in which they were sent. After a refusal, all
-    requests of that epoch or an earlier one are refused too. The caller begins a new epoch only
-    when it has seen the refusal.
+    requests with the same or a lower epoch are refused too. The epoch is a counter that the sender
+    raises only when it has seen the refusal.
     """
 
     __slots__ = ("_incarnation", "_peer", "_refused", "_respond")
@@ -185,22 +185,29 @@ class Responder:
         self._incarnation = incarnation
 
     def __call__(self, response: PeerResponse) -> None:
-        """Queue a response to the peer. While `is_full`, a reply longer than
+        """Queue the response to a peer's request.
+
+        While the peer has too many unread responses, a reply longer than
         `limits.PEER_LONG_REPLY_BYTES` is replaced by the status "unknown".
         """
         self._respond(self._peer, self._incarnation, response)
 
     def refuse(self, id: int, shard: int, epoch: int, leader: str = "") -> None:
-        """Queue the response that a request was not executed, with a hint at the `leader`.
+        """Queue the response that a forwarded command was not executed, naming the `leader`.
 
-        Later requests of the same shard and epoch must be refused too, which keeps their order.
+        Later commands for the same shard must be refused too, which keeps their order, until the
+        peer has seen this refusal and raised its counter `epoch`.
         """
         if epoch > self._refused.get(shard, -1) and shard < SHARDS_MAX:
             self._refused[shard] = epoch
         self(PeerResponse(id, "refused", b"", leader))
 
     def refuses(self, shard: int, epoch: int) -> bool:
-        """Return whether a request must be refused because an earlier one for its shard was."""
+        """Return whether a peer's forwarded command must be refused, as an earlier one was.
+
+        That keeps the order of a shard's commands. `epoch` is a counter that the peer raises once
+        it has seen the refusal.
+        """
         return epoch <= self._refused.get(shard, -1)
 
     @property

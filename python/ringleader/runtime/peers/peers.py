@@ -185,7 +185,7 @@ class Peers(Connections):
         self._ticking = self.loop.call_later(PEER_PING_SECONDS, self._tick)
 
     async def stop(self) -> None:
-        """Send what is queued, and close all peer connections. Unanswered calls end as "lost"."""
+        """Send what is queued, and close all peer connections. Pending requests end as "lost"."""
         if self._is_stopping:
             return
         self._requests.finish()
@@ -263,9 +263,9 @@ class Peers(Connections):
     def call(self, peer_name: str, request: PeerRequest, done: Done) -> bool:
         """Queue a request to a peer, and set `request.id`. Return False if it cannot be queued.
 
-        `done` is called exactly once, in a later turn of the loop, with the peer's response. If the
-        connection breaks or the budget runs out, the status is "unsent" (certainly not executed) or
-        "lost" (possibly executed).
+        `done` is called exactly once, in a later iteration of the event loop, with the peer's
+        response. If the connection breaks or the request's timeout (`budget_ms`) passes, the status
+        is "unsent" (certainly not executed) or "lost" (possibly executed).
 
         Raises:
             NodeNotFound: there is no such peer.
@@ -288,8 +288,8 @@ class Peers(Connections):
     def flush(self) -> None:
         """Write all queued messages, requests and responses to their peers' connections.
 
-        Call this once at the end of each turn of the loop that queued something. The cost is
-        O(peers with a non-empty queue).
+        Call this once at the end of each iteration of the event loop that queued something. The
+        cost is O(peers with a non-empty queue).
         """
         dirty, self._dirty = self._dirty, []
         for peer in dirty:
@@ -350,13 +350,13 @@ class Peers(Connections):
         link.write(pieces, peer.delay_seconds)
 
     def _mark(self, peer: Peer) -> None:
-        """Make the next `flush` write this peer's queues."""
+        """Note that this peer has queued data, which the next `flush` must write to its socket."""
         if not peer.is_dirty:
             peer.is_dirty = True
             self._dirty.append(peer)
 
     def _find_room(self, peer: Peer) -> bool:
-        """Update `peer.room`, because the socket may have drained, and return whether more fits."""
+        """Recompute the free space in a peer's send queue, and return whether more fits."""
         if peer.out is None:
             return False
         peer.room = self._queue_bytes_max - peer.out.queued_bytes()
@@ -384,7 +384,10 @@ class Peers(Connections):
     def _serve(
         self, peer: Peer, respond: Responder, requests: list[PeerRequest], came_s: float
     ) -> Iterator[None]:
-        """Pass a peer's requests to `on_requests` in steps. Refuse them while responses pile up."""
+        """Pass a peer's forwarded commands on for execution, and yield after every few.
+
+        The commands are refused while too many responses to that peer are unsent.
+        """
         for start in range(0, len(requests), PEER_STEP_REQUESTS):
             some = requests[start : start + PEER_STEP_REQUESTS]
             if (waited_s := self.loop.time() - came_s) > PEER_PING_SECONDS:
@@ -448,8 +451,9 @@ class Peers(Connections):
         return self._peer(peer_name).skew_ms
 
     def abouts(self) -> dict[str, About | None]:
-        """Return the state that each peer last reported in its HELLO; None for unreachable
-        peers.
+        """Return the feature level, disk id and other state that each peer last reported.
+
+        The value is None for a peer that is unreachable.
         """
         return {
             peer.name: None if peer.out is None else peer.about for peer in self._peers.values()
@@ -555,9 +559,7 @@ class Peers(Connections):
         return self._bulk_ms if self.loop.time() < self._bulk_until_s else 0
 
     def on_bulk(self, source: Link[Peer] | None, size: int) -> None:
-        """Note that a very large frame delays heartbeats. `source` is None if this node sends
-        it.
-        """
+        """Note that a very large frame delays heartbeats. `source` is None if it is being sent."""
         bulk_ms = size // PEER_BULK_BYTES_PER_MS
         if bulk_ms >= self.bulk_ms:
             self._bulk_ms = bulk_ms
@@ -577,7 +579,7 @@ class Peers(Connections):
         self._on_peer(peer.name, True)
 
     def _on_disconnect(self, peer: Peer) -> None:
-        """Drop the peer's queued messages, fail its calls, and report that it is unreachable."""
+        """Drop the peer's queued messages, fail the requests to it, and report it unreachable."""
         peer.room = 0
         peer.counters.messages_dropped += peer.writer.count
         peer.writer.take()
@@ -588,7 +590,9 @@ class Peers(Connections):
     # --- time -----------------------------------------------------------------------------------
 
     def _tick(self) -> None:
-        """Ping the peers, close silent connections and expire calls, every `PEER_PING_SECONDS`.
+        """Ping the peers, close silent connections, and time out unanswered requests.
+
+        This runs every `PEER_PING_SECONDS`.
 
         A stall of the loop counts as one tick, so pending input is read before a peer is considered
         silent.
@@ -649,7 +653,7 @@ class Peers(Connections):
     # --- outcomes -------------------------------------------------------------------------------
 
     def _deliver(self, outcomes: list[tuple[Done, PeerResponse]]) -> Iterator[None]:
-        """Pass responses to the callbacks of their calls, a few in each step."""
+        """Pass peers' responses to the callbacks of their requests, and yield after every few."""
         for start in range(0, len(outcomes), PEER_STEP_REQUESTS):
             for done, response in outcomes[start : start + PEER_STEP_REQUESTS]:
                 try:
@@ -661,7 +665,7 @@ class Peers(Connections):
             yield None
 
     def _settle(self, peer: Peer, number: int, status: c.ResponseStatus) -> None:
-        """End a call for which no response will come, with the status "unsent" or "lost"."""
+        """End a request to a peer that will get no response, with the status "unsent" or "lost"."""
         call = peer.calls.pop(number, None)
         if call is None:
             return
@@ -678,7 +682,7 @@ class Peers(Connections):
         self.loop.call_soon(self._settle, peer, number, status)
 
     def _lose_calls(self, peer: Peer) -> None:
-        """End all calls to a peer: those that were sent as "lost", and queued ones as "unsent"."""
+        """End all requests to a peer: sent ones as "lost", and queued ones as "unsent"."""
         unsent, peer.requests = peer.requests, []
         for request in unsent:
             self._settle_soon(peer, request.id, "unsent")

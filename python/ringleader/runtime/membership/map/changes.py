@@ -96,7 +96,10 @@ def changed(old: ClusterMap, change: MapChange) -> ClusterMap | None:
 
 
 def _check_disks(old: ClusterMap, change: MapChange) -> None:
-    """Raise FormatError if a change adds an invalid disk id. Ids already in the map may stay."""
+    """Raise FormatError if a change of the cluster map adds an invalid data directory (disk) id.
+
+    Ids that are in the map already may stay.
+    """
     known = {"", *(it.disk for it in old.nodes.values())}
     known.update(it.disk for it in old.invitations.values())
     entries: list[tuple[str, NodeDescriptor | Invitation | None]]

@@ -395,7 +395,7 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
         return replace(self, nodes=self.nodes | {node.name: node for node in nodes})
 
     def with_jobs(self, *jobs: AdminJob) -> ClusterMap:
-        """Return a copy of the map with these jobs added or replaced."""
+        """Return a copy of the map with these admin jobs (long operations) added or replaced."""
         return replace(self, jobs=self.jobs | {job.id: job for job in jobs})
 
     def with_new_move(
@@ -426,20 +426,20 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
         return self.with_groups(replace(group, move=move, next_replica_id=replica_id))
 
     def with_step(self, number: int, step: MoveStep, now_ms: int) -> ClusterMap:
-        """Return a copy of the map in which a group's move has reached this step."""
+        """Return a copy of the map in which a group's replica move has reached this step."""
         group, move = self._moving(number)
         return self.with_groups(replace(group, move=replace(move, step=step, since_ms=now_ms)))
 
     def with_undo_requested(self, number: int) -> ClusterMap:
-        """Return a copy of the map in which a group's move is marked to be rolled back."""
+        """Return a copy of the map in which a group's replica move is marked to be rolled back."""
         group, move = self._moving(number)
         return self.with_groups(replace(group, move=replace(move, undo=True)))
 
     def with_move_routed(self, number: int) -> ClusterMap:
-        """Return a copy of the map in which a group's move has finished.
+        """Return a copy of the map in which a group's replica move has finished.
 
-        The target becomes a current replica, and the source awaits deletion. Call this only after
-        the group has swapped its voters.
+        The new replica becomes a current one, and the old one awaits deletion. Call this only after
+        the group has exchanged the two as voters.
         """
         group, move = self._moving(number)
         swapped = [move.target if each == move.source else each for each in group.replicas]
@@ -456,9 +456,10 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
         return new.with_jobs(replace(job, moves_done=job.moves_done + 1)) if job else new
 
     def with_move_undone(self, number: int) -> ClusterMap:
-        """Return a copy of the map in which a group's move has been rolled back.
+        """Return a copy of the map in which a group's replica move has been rolled back.
 
-        The target then awaits deletion. Call this only when the target is not a learner.
+        The new replica on the move's target then awaits deletion. Call this only when that replica
+        is not a learner.
         """
         group, move = self._moving(number)
         pending_deletes = (
@@ -473,7 +474,7 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
         return self.with_groups(replace(group, pending_deletes=pending_deletes))
 
     def _moving(self, number: int) -> tuple[GroupDescriptor, Move]:
-        """Return a group and its move, which must exist."""
+        """Return a group and its replica move in progress, which must exist."""
         group = self.groups[number]
         assert group.move is not None
         return group, group.move

@@ -45,15 +45,15 @@ class MapEditor:
 
     @property
     def has_work(self) -> bool:
-        """Return whether an edit is being computed or can start now."""
+        """Return whether an edit of the cluster map is being computed, or can start now."""
         return self._running is not None or (bool(self._edits) and not self._is_proposing)
 
     def add(self, edit: Edit, done: Done) -> None:
-        """Queue an edit of the map. `done` is told whether the edit is known to be applied."""
+        """Queue an edit of the cluster map. `done` is told whether it is known to be applied."""
         self._edits.append((edit, done))
 
     def run(self) -> None:
-        """Compute queued edits for at most `SLICES_PER_TURN` steps of about a millisecond."""
+        """Compute queued cluster map edits for a few milliseconds, and propose finished ones."""
         for _ in range(SLICES_PER_TURN):
             if not self.has_work:
                 return
@@ -63,7 +63,7 @@ class MapEditor:
                 self._running = None
 
     def _edit(self, edit: Edit, done: Done) -> Steps[None]:
-        """Compute one edit, and propose the difference unless the map stays the same."""
+        """Compute one edit of the cluster map, and propose the difference unless there is none."""
 
         def decided(outcome: Outcome) -> None:
             self._is_proposing = False

@@ -83,7 +83,7 @@ def _spec(number: int, slots: range, nodes: tuple[str, ...], generation: int) ->
 
 
 def _node(node: NodeDescriptor, in_file: NodeConfig | None, is_local: bool) -> NodeConfig:
-    """Return a node's configuration from the map, except for fields that follow the file."""
+    """Return a node's settings from the cluster map, except those taken from the cluster file."""
     file_fields = node.file_fields if in_file and not is_local else ()
     fields = {key: getattr(in_file if key in file_fields else node, key) for key in ADDRESS + PLACE}
     fields["locks_port"] = fields["locks_port"] or LOCKS_PORT

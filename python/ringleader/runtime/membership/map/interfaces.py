@@ -41,7 +41,7 @@ class AgentState(msgspec.Struct, frozen=True):
 
 
 class AgentEnvironment(Protocol):
-    """Gives the membership agent its node's clock, network, disk and replicas.
+    """Provides a node's clock, network, disk and replicas to its membership logic, the `Agent`.
 
     No method blocks. A callback `done` is called at once or later, and never after a failure. The
     agent relies on leases, so the node reports all elapsed ticks to the drivers before each call.
@@ -64,16 +64,22 @@ class AgentEnvironment(Protocol):
         """Return the milliseconds since 1970."""
 
     def send(self, node: str, data: bytes) -> None:
-        """Send data to the agent of another node. It may be lost, late or repeated."""
+        """Send a membership message to another node. It may be lost, late or repeated."""
 
     def is_up(self, node: str) -> bool:
         """Return whether another node is connected, answers, and is not stopping."""
 
     def save(self, state: AgentState, done: Callable[[], None]) -> None:
-        """Replace the agent's durable state atomically. No second call comes before `done`."""
+        """Store the cluster map and the list of local replicas atomically, and then call `done`.
+
+        No second call comes before `done`.
+        """
 
     def use_map(self, map: ClusterMap) -> None:
-        """Route and connect by this cluster map. It is committed, but may not be saved here yet."""
+        """Route requests and connect to peers by this cluster map, which is committed.
+
+        It may not be saved on this node yet.
+        """
 
     def start_replica(
         self,
@@ -93,10 +99,10 @@ class AgentEnvironment(Protocol):
         """Stop a group's replica if it runs, and durably delete its log and snapshots, if any."""
 
     def size(self, group: int) -> int:
-        """Return the approximate bytes of a snapshot of a service's running replica."""
+        """Return the approximate bytes of a snapshot of this node's running replica of a group."""
 
     def memory(self, group: int) -> int:
-        """Return the approximate bytes that a service's running replica takes in memory."""
+        """Return the approximate bytes that the running replica of a group takes in memory."""
 
     def log(self, event: str, **fields: object) -> None:
         """Write an informational line to the node's log."""

@@ -20,7 +20,7 @@ REMEDY: Final = "start this node with --config and --refetch, or use `ringleader
 
 
 class _File(msgspec.Struct):
-    """The JSON in `map.json`: an encoded `AgentState` in `kept`, and its SHA-256 in `check`."""
+    """The JSON in `map.json`: the encoded cluster map and replica list, and their SHA-256."""
 
     format: Literal[1]
     check: str

@@ -79,7 +79,10 @@ def conflicting_peers(
 
 
 def active_overrides(overrides: Overrides, map: ClusterMap) -> Overrides:
-    """Return the address overrides that still apply, because the map still has the old value."""
+    """Return the addresses from `ringleader readdress` that still override the cluster map.
+
+    An override applies for as long as the map has the value that it replaced.
+    """
     left = {
         name: {key: pair for key, pair in fields.items() if getattr(node, key, None) == pair[0]}
         for name, fields in overrides.items()
@@ -89,13 +92,16 @@ def active_overrides(overrides: Overrides, map: ClusterMap) -> Overrides:
 
 
 def new_values(overrides: Overrides, map: ClusterMap, name: str) -> dict[str, Any]:
-    """Return the overridden fields of a node's address, with their new values."""
+    """Return the host and ports that `ringleader readdress` has overridden for a node, by field."""
     fields = active_overrides({name: overrides.get(name, {})}, map).get(name, {})
     return {key: new for key, (_, new) in fields.items()}
 
 
 def overridden(map: ClusterMap, overrides: Overrides) -> ClusterMap:
-    """Return a copy of the map with the address overrides applied. Never store or send it."""
+    """Return a copy of the cluster map with the addresses that `ringleader readdress` has set.
+
+    Never store or send that copy.
+    """
     for name in active_overrides(overrides, map):
         node, fields = map.nodes[name], new_values(overrides, map, name)
         file_fields = tuple(key for key in node.file_fields if key not in fields)

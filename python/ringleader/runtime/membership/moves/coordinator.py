@@ -56,7 +56,7 @@ BEGINS_PER_EDIT: Final = 16
 
 
 class Coordinator:
-    """Plans and drives the cluster's replica moves during one term as leader of the map group.
+    """Plans and drives all replica moves, during one term as leader of the cluster map's group.
 
     Args:
         driver: this node's replica of the map group.
@@ -99,7 +99,7 @@ class Coordinator:
         self._full: set[str] = set()
 
     def observed(self, map: ClusterMap) -> goal.Observations:
-        """Return the planner's inputs besides the map, such as sizes and nodes that are down."""
+        """Return what planning replica moves needs besides the map: sizes, dead nodes and more."""
         liveness = self._liveness
         return goal.Observations(
             self.host.wall_ms(),
@@ -117,9 +117,10 @@ class Coordinator:
         )
 
     def tick(self, initial_map: ClusterMap | None) -> None:
-        """Run one round: send orders for the moves in progress, and queue an update of the map.
+        """Drive the cluster's replica moves once. The leader of the cluster map's group calls this.
 
-        If the cluster has no map yet, `initial_map` is proposed as the first.
+        It orders the leader of each moving group to take the next step, and queues an update of the
+        cluster map. If the cluster has no map yet, `initial_map` is proposed as the first.
         """
         map = map_of(self.driver)
         self.progress.use(map, self.host.now_s())
@@ -131,15 +132,16 @@ class Coordinator:
             self.editor.add(partial(self._reconcile, initial_map), self._edited)
 
     def approve_write_off(self, number: int, lost: ReplicaDescriptor) -> None:
-        """Permit the other replicas of a group to form a quorum without a lost replica.
+        """Permit the other replicas of a group to form a quorum without one whose data is lost.
 
-        Replicas on nodes that were declared lost get no permission, because the lost replica may
-        have gone on without them. Only a map that is confirmed after the loss tells which nodes
-        these are.
+        Replicas on nodes that an operator has declared lost get no permission, because the lost
+        replica may have gone on without them. Only a cluster map that a quorum confirms after the
+        loss tells which nodes these are.
 
         The lost replica's successor on the same node gets the permission too. It may have the
-        longest log during the swap, and then only it can be elected. It gets none if a node was
-        declared lost, because it would then regard the replica on that node as a quorum.
+        longest log while the two are exchanged as voters, and then only it can be elected. It gets
+        none if a node was declared lost, because it would then regard the replica on that node as a
+        quorum.
         """
 
         def confirmed() -> None:
@@ -154,11 +156,15 @@ class Coordinator:
         confirm(self.driver, confirmed)
 
     def _edited(self, is_done: bool) -> None:
-        """Allow the next round to queue another update of the map."""
+        """Note that the queued update of the cluster map has ended, so another may be queued."""
         self._is_editing = False
 
     def _send_orders(self, terms: dict[int, int], reports: dict[str, NodeReport]) -> None:
-        """Ask each move's target to create its replica, or the group to take the next step."""
+        """Send the next request of each replica move in progress.
+
+        It asks the target node to create an empty replica or, once that exists, the group's leader
+        to take the move's next step.
+        """
         map = map_of(self.driver)
         for group, move in map.moves():
             number = group.number
@@ -172,7 +178,10 @@ class Coordinator:
                 self._send(move.target.node, CreateReplica(number, move.target.replica_id, boot))
 
     def _reconcile(self, initial_map: ClusterMap | None, old: ClusterMap) -> Steps[ClusterMap]:
-        """Return the next map: record the progress of moves and splits, and begin due moves."""
+        """Return the updated cluster map, with the progress of replica moves and shard splits.
+
+        The moves that are due are begun in it.
+        """
         if not old.epoch:
             return initial_map or old
         map, reports, now_s = old, self._liveness.up(), self.host.now_s()
@@ -218,7 +227,7 @@ class Coordinator:
         return map
 
     def _note_pending_deletes(self, map: ClusterMap, now_s: float) -> None:
-        """Record since when each leaving node has made no progress in deleting its replicas."""
+        """Record for each leaving node when its set of replicas to delete last changed."""
         before, self._pending_deletes = self._pending_deletes, {}
         for name in sorted(map.leaving):
             groups = map.groups.items()
@@ -232,9 +241,9 @@ class Coordinator:
             self._pending_deletes[name] = before[name] if is_same else (pending_deletes, now_s)
 
     def _log_lack_of_room(self, map: ClusterMap, load: ProjectedUsage) -> Steps[None]:
-        """Log once for each node that moves are waiting because it has no room.
+        """Log, once for each node, that replica moves wait because it lacks memory or disk space.
 
-        A repair starts by itself, so no operator has seen the warnings of its plan.
+        Replicas of a dead node are rebuilt without a request, so no operator has seen a warning.
         """
         full: dict[str, str] = {}
         waiting = (group for group in map.groups.values() if group.goal and not group.move)
@@ -250,7 +259,7 @@ class Coordinator:
     def _recorded(
         self, map: ClusterMap, group: GroupDescriptor, move: Move, reports: dict[str, NodeReport]
     ) -> ClusterMap:
-        """Return the map with a move's progress recorded, or marked for rollback if it is stuck."""
+        """Return the cluster map with a replica move's progress, or its rollback if stuck."""
         number, target = group.number, move.target
         report = reports.get(target.node) if target else None
         if move.step == MoveStep.MAKE:
@@ -287,7 +296,10 @@ class Coordinator:
         return map
 
     def _begun(self, map: ClusterMap, moves: list[tuple[int, str, str]]) -> ClusterMap:
-        """Return the map with these moves (group, source, target) begun, except postponed ones."""
+        """Return the cluster map in which these replica moves have begun, except postponed ones.
+
+        Each move is (group number, source node, target node).
+        """
         due = [move for move in moves if move[0] not in self.postponed]
         for number, source, target in due[:BEGINS_PER_EDIT]:
             usable = partial(_has_own_ballots, map.groups[number])
@@ -306,7 +318,7 @@ def _is_lost(number: int, replica: ReplicaDescriptor, reports: dict[str, NodeRep
 
 
 def _replacements(map: ClusterMap, reports: dict[str, NodeReport]) -> list[tuple[int, str, str]]:
-    """Return the moves that replace lost replicas with new ones on the same nodes."""
+    """Return the (group, source, target) moves that rebuild lost replicas on their own nodes."""
     found: dict[int, str] = {}
     for node, report in sorted(reports.items()):
         if not report.lost:

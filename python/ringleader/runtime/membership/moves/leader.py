@@ -1,5 +1,4 @@
-"""Acts for the groups that this node leads: executes moves, confirms removals, transfers
-leadership.
+"""Executes replica moves, confirms removals and transfers leadership in the groups led here.
 
 A group's leader checks the conditions of each step of a move itself. Two rules fence off a deposed
 coordinator:
@@ -76,7 +75,7 @@ def confirm(driver: Driver, then: Callable[[], None]) -> None:
 
 @dataclass(slots=True)
 class _MoveState:
-    """What a group's leader remembers about one move during one term.
+    """What a group's leader remembers during one term about the move of one of its replicas.
 
     Attributes:
         cut: the log index that a snapshot must cover before the copy starts.
@@ -99,10 +98,11 @@ class _MoveState:
 
 
 class MoveExecutor:
-    """Executes the coordinator's orders to move replicas, in the groups that this node leads.
+    """Carries out the steps of replica moves in the groups that this node leads.
 
-    It also confirms removals, writes off lost replicas, and steers leadership. `drivers` holds the
-    replicas that run on this node, by group.
+    The orders come from the coordinator, the leader of the cluster map's group. It also confirms to
+    former members that they were removed, lets a group of two go on without a lost replica, and
+    steers leadership. `drivers` holds the replicas that run on this node, by group.
 
     Attributes:
         disk_hangs: this node's disk does not respond. The agent sets it.
@@ -124,10 +124,11 @@ class MoveExecutor:
         self._priority_inputs: dict[int, object] = {}
 
     def execute_order(self, node: str, order: MoveOrder, map: ClusterMap) -> None:
-        """Take the next step of a move, and report the progress to the coordinator on `node`.
+        """Take the next step of a replica move, as ordered by the cluster's coordinator on `node`.
 
-        Nothing happens unless a quorum confirms that this node leads the group, or if an order from
-        a later map epoch has arrived.
+        The progress is reported back to that node. Nothing happens unless a quorum confirms that
+        this node leads the moving group, or if an order based on a later version of the cluster map
+        has arrived.
         """
         number = order.group
         driver = self._drivers.get(number)
@@ -179,9 +180,10 @@ class MoveExecutor:
     def update_leadership(self, map: ClusterMap) -> None:
         """Give the local replicas their election priorities from the cluster map.
 
-        During a move no replica is preferred, because a new leader would restart the copy. This
-        also hands over leadership if this node is drained or its hung disk blocks a move, and
-        writes off the replicas on nodes that were declared lost.
+        While a group moves a replica, none is preferred, because a new leader would restart the
+        copy. This also hands over leadership if an operator has drained this node, or if its hung
+        disk blocks a move. And it lets groups of two form a quorum without a node that was declared
+        lost.
         """
         drained = {name for name, node in map.nodes.items() if node.drained_until_ms}
         gone = {name for name, node in map.nodes.items() if node.is_gone}
@@ -223,7 +225,9 @@ class MoveExecutor:
                 return
 
     def _step(self, driver: Driver, order: MoveOrder, map: ClusterMap) -> MoveOrderReply | None:
-        """Work out the next step of a move, take it if the order names this term, and report it.
+        """Work out the next step of a replica move, and return a report for the coordinator.
+
+        The step is taken only if the coordinator's order names this leader's current term.
 
         Return None during a membership change or a leadership transfer.
         """
@@ -272,7 +276,7 @@ class MoveExecutor:
         )
 
     def _act(self, driver: Driver, due: NextStep, state: _MoveState) -> None:
-        """Start the leadership transfer or the membership change that a step calls for."""
+        """Start the leadership transfer or membership change that a replica move needs next."""
         if due.transferee is not None:
             driver.transfer(due.transferee)
         elif due.change and (due.step != MoveStep.LEARN or _compacted(driver, state.cut)):

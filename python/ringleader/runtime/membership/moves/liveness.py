@@ -40,7 +40,7 @@ class NodeLiveness:
         self.reports = {name: each for name, each in self.reports.items() if name in map.nodes}
 
     def record(self, node: str, report: NodeReport) -> None:
-        """Store a node's report, unless a later report of the same process has arrived already."""
+        """Store a node's periodic status report, unless a later one of its process has arrived."""
         last = self.reports.get(node)
         if last is None or last.boot != report.boot or last.sequence < report.sequence:
             self.reports[node] = report
@@ -63,7 +63,7 @@ class NodeLiveness:
         return {name: report.state or _partial_state(report) for name, report in self.up().items()}
 
     def capacity(self) -> Capacity:
-        """Return the reported sizes and limits that tell which nodes have room for replicas."""
+        """Return the nodes' last reported memory limits and disk space, and the sizes of groups."""
         up = self.up()
         states = {name: report.state for name, report in up.items() if report.state}
         stored = {name: report.bytes for name, report in up.items()}
@@ -96,7 +96,10 @@ class NodeLiveness:
         return min((it.setup.patience_ms for it in self.reports.values() if it.setup), default=0)
 
     def coordinator(self) -> str | None:
-        """Return the live node that claims to lead the map group in the highest term, or None."""
+        """Return the live node that claims to lead the cluster map's group in the highest term.
+
+        The result is None if no node does.
+        """
         terms = {name: report.term for name, report in self.up().items() if report.term}
         return max(terms, key=terms.__getitem__, default=None)
 

@@ -41,7 +41,7 @@ from ringleader.runtime.membership.moves.messages import (
 
 
 def placed(group: GroupDescriptor) -> list[ReplicaDescriptor]:
-    """Return a group's current replicas, followed by the target of its move if there is one."""
+    """Return a group's current replicas, followed by the new one that a move is adding, if any."""
     target = group.move.target if group.move else None
     return [*group.replicas, target] if target else [*group.replicas]
 
@@ -87,7 +87,7 @@ class LocalReplicas:
                 self._begin(number)
 
     def use(self, map: ClusterMap) -> None:
-        """Save a newer cluster map, and start the shards of any split that this node has missed."""
+        """Save a newer cluster map, and start the new shards of any split that this node missed."""
         old, self._map = self._map, map
         if old and len(map.groups) > len(old.groups):
             self._note_children(old, map)
@@ -119,19 +119,22 @@ class LocalReplicas:
         self._save(done)
 
     def keep(self, number: int, replica_id: int, done: Callable[[], None]) -> None:
-        """Turn a reserved log, which is now complete, into a running replica, and call `done`."""
+        """Record that the first log of a new replica is complete, start it, and call `done`.
+
+        The writing of that log was announced with `reserve`.
+        """
         del self.held[number]
         self.hold(number, replica_id, (), done)
 
     def discard(self, number: int) -> None:
-        """Delete the partial log of a group that was reserved with `reserve`."""
+        """Delete the incomplete first log of a new replica, which `reserve` had announced."""
         self._save(partial(self._drop, number))
 
     def create(self, request: CreateReplica) -> None:
-        """Start an empty replica as the target of a move, on the coordinator's request.
+        """Start an empty replica, because the coordinator is moving a group's replica to this node.
 
-        The request is ignored unless it names this run of the process and agrees with the map (rule
-        2).
+        The request is ignored unless it agrees with the cluster map and names this run of the
+        process, because an earlier disk may have voted under the same replica id.
         """
         group = self._map.groups.get(request.group) if self._map else None
         if request.boot != self._boot or group is None or request.group in self.held:
@@ -145,16 +148,17 @@ class LocalReplicas:
             self.hold(request.group, request.replica_id)
 
     def remove(self, removal: RemovalConfirmed) -> None:
-        """Delete a replica whose removal its leader has confirmed, unless the map lists it."""
+        """Delete a replica once its leader confirms removal, unless the cluster map lists it."""
         held = self.held.get(removal.group)
         if held and held.replica_id == removal.replica_id and self._is_unplaced(removal.group):
             self.held[removal.group] = replace(held, is_discarded=True)
             self._save(partial(self._drop, removal.group))
 
     def send_notices(self) -> None:
-        """Ask whether the replicas that the map no longer lists may be deleted, and report losses.
+        """Ask leaders whether replicas that the cluster map no longer lists may be deleted here.
 
-        A lost replica is reported only if it may be one of two voters, and so must be written off.
+        This also reports a replica whose data is lost, but only if it may be one of two voters: the
+        other then needs permission to form a quorum alone.
         """
         for number, held in self.held.items():
             if self._is_unplaced(number):
@@ -184,7 +188,7 @@ class LocalReplicas:
         }
 
     def moving(self) -> dict[int, int]:
-        """Return the id of the replica that runs here, for each group with a move in progress."""
+        """Return the id of the replica that runs here, for each group that is moving a replica."""
         moves = self._map.moves() if self._map else ()
         numbers = [group.number for group, _ in moves if group.number in self.drivers]
         return {number: self.held[number].replica_id for number in numbers}
@@ -204,7 +208,10 @@ class LocalReplicas:
         ]
 
     def _send_notice(self, message: RemovalQuery | ReplicaLost) -> None:
-        """Send a removal query to the replica's group, or a loss report to the map group."""
+        """Send a question about a replica's removal to its group, or report a replica as lost.
+
+        A loss is reported to the nodes that replicate the cluster map.
+        """
         assert self._map is not None
         number = MAP_GROUP if isinstance(message, ReplicaLost) else message.group
         nodes = {each.node for each in placed(self._map.groups[number])}
@@ -222,7 +229,7 @@ class LocalReplicas:
         return [each.replica_id for each in replicas if each.node == self.host.name]
 
     def _note_children(self, old: ClusterMap, new: ClusterMap) -> None:
-        """Record which new shards were split from the replicas on this disk."""
+        """Record, for each replica on this disk, the new shards that were split off its shard."""
         children = [new.groups[number] for number in new.groups.keys() - old.groups.keys()]
         for number, held in self.held.items():
             parent = old.groups.get(number)
@@ -232,7 +239,11 @@ class LocalReplicas:
                     self.held[number] = replace(held, children=(*held.children, *own))
 
     def _begin_children(self) -> None:
-        """Start an empty replica of each split-off shard that this node has missed (rule 5)."""
+        """Start an empty replica of each shard that was split off while this node was away.
+
+        This is safe beside the replica of the original shard, because only this disk can have run
+        it.
+        """
         groups = self._map.groups if self._map else {}
         for number in [n for held in self.held.values() for n in held.children]:
             if number not in self.held and groups[number].parent is None:
@@ -242,7 +253,7 @@ class LocalReplicas:
                         self._after_save.append(partial(self._begin, number))
 
     def _is_unplaced(self, number: int) -> bool:
-        """Return whether the local replica of a group is still kept, but not listed in the map."""
+        """Return whether this node keeps a group's replica that the cluster map does not list."""
         group = self._map.groups.get(number) if self._map else None
         held = self.held[number]
         if group is None or held.is_discarded:
@@ -250,7 +261,7 @@ class LocalReplicas:
         return ReplicaDescriptor(self.host.name, held.replica_id) not in placed(group)
 
     def _begin(self, number: int) -> None:
-        """Start the recorded replica of a group."""
+        """Start this node's replica of a group, once its replica id has been saved."""
         held = self.held[number]
         machine = MapMachine() if number == MAP_GROUP else None
         self.drivers[number] = self.host.start_replica(
@@ -275,7 +286,10 @@ class LocalReplicas:
         self._write()
 
     def _write(self) -> None:
-        """Start a write for all waiting callers, unless a write is in progress."""
+        """Save the cluster map and the list of local replicas, and call those who wait for that.
+
+        Nothing is started if nobody waits, or while a save is in progress.
+        """
         if self._is_saving or not self._after_save:
             return
         state = AgentState(self._map, dict(self.held))

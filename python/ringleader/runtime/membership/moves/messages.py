@@ -1,4 +1,7 @@
-"""Defines the messages between the agents of nodes. Each may be lost, delayed or duplicated."""
+"""Defines the messages between nodes about membership and replica moves.
+
+Each may be lost, delayed or duplicated.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,10 @@ from ringleader.runtime.monitor.state import NodeState
 
 
 class _Message(Struct, frozen=True, omit_defaults=True):
-    """The base class of the messages between agents. Tags and field names are sent as they are."""
+    """The base class of the messages that nodes exchange about membership and replica moves.
+
+    Tags and field names are sent as they are.
+    """
 
 
 class MoveOrder(_Message, frozen=True, tag="Order"):
@@ -32,7 +38,7 @@ class MoveOrder(_Message, frozen=True, tag="Order"):
 
 
 class MoveOrderReply(_Message, frozen=True, tag="Seen"):
-    """A leader's report of how far a move is, sent after a quorum has confirmed its leadership.
+    """A group leader's report on a replica move, sent after a quorum has confirmed its leadership.
 
     Attributes:
         epoch: the map epoch of the `MoveOrder` that this answers.
@@ -53,7 +59,7 @@ class MoveOrderReply(_Message, frozen=True, tag="Seen"):
 
 
 class NodeSetup(Struct, frozen=True, omit_defaults=True):
-    """The settings with which a node's process was started, as far as the coordinator needs them.
+    """The address and the command timeout with which a node's process was started.
 
     Attributes:
         address: the host and ports, by the names of the fields of `NodeDescriptor`.
@@ -104,9 +110,9 @@ class NodeReport(_Message, frozen=True, tag="Report"):
 
 
 class CreateReplica(_Message, frozen=True, tag="Make"):
-    """The coordinator's request to a move's target to start an empty replica.
+    """The coordinator's request to start an empty replica, to the node that a replica moves to.
 
-    The target ignores it if its process is no longer the run `boot`.
+    That node ignores it if it has restarted, so that `boot` is no longer the id of its process.
     """
 
     group: Count
@@ -122,16 +128,17 @@ class RemovalQuery(_Message, frozen=True, tag="Ask"):
 
 
 class ReplicaLost(_Message, frozen=True, tag="Lost"):
-    """A node's notice to the map group's replicas that one of its replicas will never run again."""
+    """Tells the nodes that replicate the cluster map that a replica will never run again."""
 
     group: Count
     replica_id: Count = msgspec.field(name="life")
 
 
 class WriteOff(_Message, frozen=True, tag="WriteOff"):
-    """The coordinator's permission for the replica `survivor` to form a quorum without `lost`.
+    """Permits the replica `survivor` to form a quorum without `lost`, whose data is gone.
 
-    The recipient may also be the replica that replaces `lost` on the same node.
+    The cluster's coordinator sends it. The recipient may also be the replica that replaces `lost`
+    on the same node.
     """
 
     group: Count
@@ -160,9 +167,9 @@ class MapUpdate(_Message, frozen=True, tag="Newer"):
 
 
 class AdminCall(_Message, frozen=True, tag="Call"):
-    """An operator's encoded request, which a node forwards to the coordinator.
+    """An encoded admin request, which a node forwards to the leader of the cluster map's group.
 
-    `boot` and `id` identify the call, so that the coordinator recognizes a repetition.
+    `boot` and `id` identify the call, so that that leader recognizes a repetition.
     """
 
     boot: Count
@@ -200,7 +207,7 @@ _DECODER: Final[msgspec.msgpack.Decoder[Message]] = msgspec.msgpack.Decoder(Mess
 
 
 def decode(data: bytes) -> Message:
-    """Decode a message from another node's agent. Raise FormatError if it is malformed."""
+    """Decode a peer's message about cluster membership. Raise FormatError if it is malformed."""
     if len(data) > 2 * limits.MAP_BYTES_MAX:
         raise FormatError("a message about the cluster map is too large")
     try:

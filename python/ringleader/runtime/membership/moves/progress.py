@@ -46,7 +46,10 @@ class MoveProgress:
         self._samples: deque[tuple[float, int]] = deque(maxlen=round(WINDOW_S))
 
     def use(self, map: ClusterMap, now_s: float) -> None:
-        """Track the moves of this map, and sample the bytes copied. Call this in every round."""
+        """Track the replica moves in this cluster map, and sample the total of bytes copied.
+
+        The coordinator calls this periodically.
+        """
         if map.epoch != self._epoch:
             self._epoch = map.epoch
             old, self.tracks = self.tracks, {}
@@ -63,7 +66,7 @@ class MoveProgress:
             self._samples.append((now_s, self._bytes))
 
     def record(self, seen: MoveOrderReply, size: int, now_s: float) -> None:
-        """Record a leader's report on a move, unless it is about an earlier move or term.
+        """Record a leader's report on a replica move, unless it is about an earlier move or term.
 
         `size` is the size of the moving group in bytes.
         """
@@ -82,7 +85,7 @@ class MoveProgress:
             track.bytes = done
 
     def rate(self, now_s: float) -> float:
-        """Return the recent copy rate of all moves together, in bytes per second."""
+        """Return the recent copy rate of all replica moves together, in bytes per second."""
         if len(self._samples) < 2:
             return 0.0
         since_s, before = self._samples[0]

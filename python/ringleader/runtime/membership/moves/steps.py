@@ -15,7 +15,9 @@ from ringleader.runtime.membership.map.cluster_map import Move, MoveStep
 
 
 class LeaderView(NamedTuple):
-    """What a leader knows about its group while no membership change is pending.
+    """What a group's leader knows when it chooses the next step of a replica move.
+
+    No membership change is pending at that time.
 
     Attributes:
         live: the members that respond, including the leader.
@@ -35,7 +37,7 @@ class LeaderView(NamedTuple):
 
 
 class NextStep(NamedTuple):
-    """A leader's next action in a move: a membership change, a leadership transfer, or waiting.
+    """A leader's next action in a replica move: change the members, transfer leadership, or wait.
 
     Two steps end a move: ROUTE if it has finished, and DELETE if it was rolled back. `why` says
     what blocks the step, if anything does.
@@ -81,7 +83,7 @@ def next_step(move: Move, view: LeaderView) -> NextStep:
 
 
 def _undo(coming: list[str], view: LeaderView) -> NextStep:
-    """Return the next step of rolling back a move whose voters have not been swapped."""
+    """Return the next step of rolling back a replica move that has not changed the voters yet."""
     if coming and coming[0] in view.membership.learners:
         return NextStep(MoveStep.LEARN, ConfChange(remove=coming))
     if view.is_sealed:

@@ -35,7 +35,7 @@ _MEMORY = 0.95
 
 @dataclass(slots=True)
 class _Stream:
-    """The chunks of one snapshot for one target."""
+    """The queued chunks of one snapshot for the node to which a replica is being moved."""
 
     #: The snapshot's index and checksum.
     name: tuple[int, int] = (0, 0)
@@ -45,7 +45,10 @@ class _Stream:
 
 
 class SnapshotThrottle:
-    """A token bucket that limits the snapshots of all moves from this node, served round-robin."""
+    """A token bucket that limits the snapshots that this node sends for replica moves.
+
+    Concurrent snapshots are served round-robin.
+    """
 
     def __init__(self) -> None:
         #: The rate that the policy allows, and the current rate, which high latencies may lower.
@@ -63,9 +66,9 @@ class SnapshotThrottle:
         self._usual: list[float] = []
 
     def use(self, map: ClusterMap) -> None:
-        """Take the rate limit and the moves from a new cluster map.
+        """Take the snapshot rate limit and the replica moves in progress from a new cluster map.
 
-        Waiting chunks of moves that have ended are dropped.
+        Queued snapshot chunks of moves that have ended are dropped.
         """
         keys = [(group.number, move.target.member) for group, move in map.moves() if move.target]
         self._streams = {key: self._streams.get(key) or _Stream() for key in keys}
@@ -76,7 +79,7 @@ class SnapshotThrottle:
             self._rate_max = self.rate = map.policy.rate
 
     def holds(self, group: int, chunk: SnapshotChunk, now_s: float) -> bool:
-        """Take over a snapshot chunk if it is for the target of a move, and return whether it is.
+        """Queue a snapshot chunk for throttling if it is for a replica move, and return True if so.
 
         If the result is False, the caller sends the chunk itself.
         """
@@ -92,11 +95,11 @@ class SnapshotThrottle:
 
     @property
     def has_work(self) -> bool:
-        """Return whether chunks are waiting to be sent, and moves are not paused."""
+        """Return whether snapshot chunks wait to be sent, and replica moves are not paused."""
         return not self._is_paused and any(each.waiting for each in self._streams.values())
 
     def release(self, now_s: float) -> list[tuple[int, SnapshotChunk]]:
-        """Dequeue and return the chunks that the rate limit allows now, each with its group.
+        """Dequeue and return the snapshot chunks that the rate limit allows now, with their groups.
 
         One call returns at most about `MOVE_BURST_BYTES`.
         """
@@ -137,7 +140,7 @@ class SnapshotThrottle:
 
 
 class ThrottledSender:
-    """Intercepts the snapshot chunks of moves on their way to peers, and sends them throttled.
+    """Intercepts the snapshot chunks that replica moves send to peers, and limits their rate.
 
     Args:
         write_counts: the histogram of this node's write latencies, which its owner keeps updating.
@@ -153,30 +156,33 @@ class ThrottledSender:
         peers.defer_chunk = self._holds
 
     def use(self, map: ClusterMap) -> None:
-        """Take the rate limit and the moves from a new cluster map, and resume sending."""
+        """Take the snapshot rate limit and the replica moves from a new cluster map, and resume."""
         self.throttle.use(map)
         self._schedule()
 
     def poll(self) -> None:
-        """Adapt the rate to the write latencies once a second. Call this several times a second."""
+        """Adapt the rate of sending snapshots to the latency of clients' writes, once a second.
+
+        Call this several times a second.
+        """
         if (now_s := self._loop.time()) >= self._observed_s + _OBSERVE_PERIOD_S:
             self._observed_s = now_s
             self.throttle.observe(self._write_counts)
 
     def _holds(self, group: int, chunk: SnapshotChunk) -> bool:
-        """Offer a chunk to the throttle, and return whether the throttle has taken it over."""
+        """Return whether a snapshot chunk is for a replica move, and so is queued for later."""
         holds = self.throttle.holds(group, chunk, self._loop.time())
         self._schedule()
         return holds
 
     def _schedule(self) -> None:
-        """Set the timer for the next release if chunks are waiting."""
+        """Set a timer to send more snapshot chunks, if the rate limit is holding any back."""
         if not self._is_due and self.throttle.has_work:
             self._is_due = True
             self._loop.call_later(_RELEASE_PERIOD_S, self._release)
 
     def _release(self) -> None:
-        """Send the chunks that the rate limit allows now."""
+        """Send the queued snapshot chunks that the rate limit allows now."""
         self._is_due = False
         for group, chunk in self.throttle.release(self._loop.time()):
             self._peers.send(group, [chunk], may_wait=False)

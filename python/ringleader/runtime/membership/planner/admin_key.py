@@ -1,12 +1,12 @@
 """Rotates the admin key in the cluster map, and hides the new key from removed nodes.
 
-`Head.key` is the current admin key. It authenticates operators, and it is one of the secrets with
-which nodes authenticate each other. From feature level 5 on, the key changes when an operator asks,
-and in every change of the map that removes a node. So the last map that a removed node holds has a
-key that no longer works.
+`MapHeader.key` is the current admin key. It authenticates operators, and it is one of the secrets
+with which nodes authenticate each other. From feature level 5 on, the key changes when an operator
+asks, and in every change of the map that removes a node. So the last map that a removed node holds
+has a key that no longer works.
 
-`Head.admin_key` stays the cluster's first key. After a rotation, that key only tells this cluster
-from others, and encrypts the maps that nodes exchange outside their peer connections.
+`MapHeader.admin_key` stays the cluster's first key. After a rotation, that key only tells this
+cluster from others, and encrypts the maps that nodes exchange outside their peer connections.
 """
 
 from __future__ import annotations

@@ -131,7 +131,7 @@ def _rounded(
     total: int,
     held: Counter[str],
 ) -> list[int]:
-    """Round fractional shares to whole numbers that add up to `total`.
+    """Round each group of nodes' share of replicas to a whole number, so that they sum to `total`.
 
     Groups of nodes that already hold more than their rounded-down share are rounded up first.
     """
@@ -239,10 +239,10 @@ class _Flow:
         self._replicas = build(nodes, 0)
 
     def enter(self, names: Sequence[str]) -> None:
-        """Add the next shard, and keep as many of its current nodes as the bounds
-        of all places allow.
+        """Choose the first nodes for one more shard, keeping as many of its current `names` as fit.
 
-        The sets within bounds form a matroid, so the greedy choice keeps the most nodes.
+        Each zone and datacenter has bounds on the replicas of one shard. The sets of nodes within
+        these bounds form a matroid, so the greedy choice keeps the most nodes.
         """
         had = [self._index[name] for name in names if name in self._index]
         used: dict[_Place, int] = {}
@@ -262,9 +262,10 @@ class _Flow:
         self.sets.append(mask)
 
     def _admit(self, at: int, used: dict[_Place, int]) -> bool:
-        """Add node `at` to the counts in `used`, if the shard's set can then still be completed.
+        """Count node `at` among a shard's nodes, if the rest can still be chosen within the bounds.
 
-        Returns whether the node was added.
+        `used` has the shard's replicas so far in each node, zone and datacenter, each of which has
+        a lower and an upper bound. Returns whether the node was counted.
         """
         passed = {}
         for place in self._places[at]:
@@ -277,8 +278,10 @@ class _Flow:
         return False
 
     def _receivers(self, mask: int, donor: int) -> int:
-        """Return the mask of the nodes that can replace `donor` in a set without
-        breaking a bound.
+        """Return the bit mask of the nodes that could take a shard's replica from the node `donor`.
+
+        `mask` has the shard's nodes. A node qualifies if every zone and datacenter would stay
+        within its bounds on the replicas of one shard.
         """
         receivers = self._receivers_of[donor].get(mask)
         if receivers is None:
@@ -312,7 +315,7 @@ class _Flow:
         self._excess[receiver] += 1
 
     def level(self) -> Steps[None]:
-        """Reassign replicas until every node holds exactly its quota."""
+        """Reassign replicas of shards until every node holds exactly its fair number of them."""
         while any(self._excess):
             price = yield from self._pass_cheapest_chain()
             # Prices only rise. So a single pass at this price is a cheapest chain, too.
@@ -328,10 +331,12 @@ class _Flow:
                 yield from yield_point(shard)
 
     def _pass_cheapest_chain(self) -> Steps[int]:
-        """Shift one replica along the cheapest chain from a node above its quota to one below it.
+        """Shift replicas along a chain of nodes, so that an overfull node has one replica fewer.
 
-        Returns the cost of the chain, which is found by the Bellman-Ford algorithm. Among the
-        cheapest chains, one with the fewest links keeps the bounds even if it uses a shard twice.
+        The chain ends at a node below its quota, and is the one that needs the fewest copies.
+
+        Returns that cost. The chain is found by the Bellman-Ford algorithm. Among the cheapest
+        chains, one with the fewest links keeps the bounds even if it uses a shard twice.
         """
         best = {at: (0, 0) for at, excess in enumerate(self._excess) if excess > 0}
         came: dict[int, tuple[int, int]] = {}
@@ -397,8 +402,9 @@ def ordered(
 def _transfer_leads(
     nodes: Mapping[str, NodeDescriptor], tiers: Sequence[Sequence[str]], led: Mapping[str, set[int]]
 ) -> Steps[bool]:
-    """Shift leaderships along one chain, from the busiest node that can be relieved
-    to the idlest node that it reaches.
+    """Move preferred leaderships along a chain of nodes, from a busy node to an idle one.
+
+    The chain leads from the busiest node that can be relieved to the idlest node that it reaches.
 
     Returns False, and changes nothing, if no chain improves the balance.
 

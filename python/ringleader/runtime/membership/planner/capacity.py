@@ -152,7 +152,7 @@ def projected_usage(
 def current_usage(capacity: Capacity, map: ClusterMap) -> Steps[ProjectedUsage]:
     """Add up each node's memory and disk space for the replicas that exist or are being copied.
 
-    The result is needed only to begin moves, so it is left empty while no group has a goal.
+    The result is needed only to begin replica moves, so it is left empty while none is planned.
     """
     if not any(group.goal for group in map.groups.values()):
         return ProjectedUsage(capacity)

@@ -1,4 +1,4 @@
-"""Checks a plan against the memory and disk space of the nodes that it sends data to."""
+"""Checks planned replica moves against the memory and disk space of the receiving nodes."""
 
 from __future__ import annotations
 
@@ -72,13 +72,13 @@ def _planned_usage(map: ClusterMap, capacity: Capacity) -> Steps[ProjectedUsage]
 
 
 def _joined(shortages: list[str]) -> str:
-    """Join the first `NODES_SHOWN` shortages into one text, and count the others."""
+    """Join the first few messages about nodes that lack memory or disk, and count the others."""
     others = len(shortages) - NODES_SHOWN
     return "; ".join([*shortages[:NODES_SHOWN], *[f"and so on for {others} more"] * (others > 0)])
 
 
 def _warnings(old: ClusterMap, usage: ProjectedUsage, names: list[str]) -> Iterator[str]:
-    """Yield a note for each of these nodes whose room will be scarce, or is not known."""
+    """Yield a warning for each named node whose memory or disk will be scarce, or is unknown."""
     states = usage.capacity.states
     limit = min(filter(None, (state.memory_bytes_max for state in states.values())), default=0)
     for name in names:

@@ -118,7 +118,7 @@ def _lock_service_notes(old: ClusterMap, new: ClusterMap) -> Iterator[str]:
 def _delay_notes(
     map: ClusterMap, plan: ChangePlan, observed: Observations, was_paused: bool
 ) -> Iterator[str]:
-    """Yield a note for each reason why the moves of a plan cannot begin now."""
+    """Yield a note to the operator for each reason why planned replica moves cannot begin now."""
     if down := sorted({move.target for move in plan.moves} & observed.down.keys()):
         yield f"some moves wait for nodes that are down: {listed(down)}"
     if plan.moves and was_paused and map.policy.paused:
@@ -193,19 +193,17 @@ class _Draft:
                 assert_never(request)
 
     def _set(self, **policy: Any) -> None:
-        """Change fields of the cluster's policy."""
+        """Change cluster-wide settings, such as the replica count, in the draft cluster map."""
         self.map = replace(self.map, policy=replace(self.map.policy, **policy))
 
     def _job(self, kind: str, title: str, node: str = "") -> AdminJob:
-        """Return the running job with this title, or a new one, and record it as
-        the request's job.
-        """
+        """Return the running admin job with this title, or a new one, to track this request."""
         job = jobs.find_or_draft(self.map, self.observed, kind, title, node)
         self.job = job.id
         return job
 
     def _balance(self, job: AdminJob) -> Steps[None]:
-        """Plan the moves that give every node its share of replicas, and assign them to a job."""
+        """Plan the moves that give every node its share of replicas, as part of an admin job."""
         validate.check_enough_nodes(self.map)
         goals = yield from goal.balanced_goals(self.map, self.observed)
         self.map = yield from jobs.assign_goals(self.map, goals, job, self.observed)
@@ -213,7 +211,7 @@ class _Draft:
     # --- adding nodes
 
     def _add(self, request: requests.Add) -> None:
-        """Invite a new node, and note the consequences that the operator may not expect."""
+        """Record an invitation for a new node to join, and warn the operator of any surprises."""
         dcs = sorted({node.dc for node in self.map.nodes.values()})
         dc = dcs[0] if request.dc is None else request.dc
         self._invite(
@@ -248,7 +246,7 @@ class _Draft:
             )
 
     def _invite(self, node: NodeDescriptor, secret: bytes, replaces: str = "") -> None:
-        """Record an invitation for a node.
+        """Record an invitation, which lets a new node join the cluster by proving `secret`.
 
         It replaces an earlier invitation under the same name.
         """
@@ -328,13 +326,13 @@ class _Draft:
     # --- removing and draining nodes
 
     def _mark_leaving(self, node: NodeDescriptor, kind: str, title: str) -> AdminJob:
-        """Mark a node as leaving the cluster, and return the job that moves its replicas away."""
+        """Mark a node as leaving, and return the admin job that moves its replicas away."""
         job = self._job(kind, title, node.name)
         self.map = self.map.with_nodes(replace(node, leaving=True)).with_jobs(job)
         return job
 
     def _leaving_job(self, name: str) -> AdminJob:
-        """Return the running job that removes or replaces a node that is leaving."""
+        """Return the running admin job that removes or replaces a leaving node."""
         leaving = (job for job in jobs.running(self.map) if job.kind in ("remove", "replace"))
         return next(job for job in leaving if job.node == name)
 
@@ -417,7 +415,10 @@ class _Draft:
         self.map = yield from jobs.assign_goals(map, goals, job, self.observed)
 
     def _drain(self, request: requests.Drain) -> None:
-        """Start or end the time in which a node leads no group and is not repaired."""
+        """Start or end a node's drain, in which it leads no group and may be down for maintenance.
+
+        Its replicas are not rebuilt on other nodes meanwhile.
+        """
         node = validate.existing_node(self.map, request.name)
         validate.check_time("--for", request.seconds)
         until = self.observed.now_ms + 1000 * request.seconds if request.seconds else 0
@@ -457,7 +458,7 @@ class _Draft:
             self.map = replace(self.map, head=head).with_groups(replace(cell, replicas=replicas))
 
     def _set_node(self, request: requests.SetNode) -> Steps[None]:
-        """Change a node's weight, place or addresses, and plan the moves that this calls for."""
+        """Change a node's weight, location or addresses, and plan the resulting replica moves."""
         old, given = validate.existing_node(self.map, request.name), _given(request, "name")
         new = replace(
             old, file_fields=tuple(key for key in old.file_fields if key not in given), **given
@@ -490,7 +491,7 @@ class _Draft:
             yield from self._balance(job)
 
     def _set_policy(self, request: requests.SetPolicy) -> Steps[None]:
-        """Change the cluster's policy, and plan the moves that this calls for."""
+        """Change cluster-wide settings, such as the replica count, and plan the resulting moves."""
         validate.check_policy(self.map, request)
         old = self.map.policy
         self._set(**_given(request))
@@ -522,7 +523,7 @@ class _Draft:
             )
 
     def _split(self, shards: int) -> None:
-        """Start a job that splits shards until there are `shards` of them."""
+        """Start an admin job that splits shards until there are `shards` of them."""
         if not self.observed.can_split:
             raise AdminRequestRefused("the service of this cluster cannot split its shards")
         current = len(self.map.shards)
@@ -570,7 +571,10 @@ class _Draft:
     # --- cancelling jobs
 
     def _cancel(self, id: int) -> Steps[None]:
-        """Cancel a job: drop its unfinished moves, and undo a removal or a change of `replicas`."""
+        """Cancel an admin job, such as removing a node, and drop its unfinished replica moves.
+
+        If the job removes a node or changes the number of replicas, that is undone.
+        """
         job = self.map.jobs.get(id)
         if job is None:
             raise AdminRequestRefused(f"no job {id}: `ringleader cluster status` lists the jobs")
@@ -607,10 +611,10 @@ class _Draft:
         yield from self._drop_goals(job)
 
     def _drop_goals(self, job: AdminJob) -> Steps[None]:
-        """Drop the goals of all groups for which a cancelled job was waiting.
+        """Drop the planned replica moves of all groups for which a cancelled admin job was waiting.
 
-        One goal can serve several jobs. `reconcile` makes new goals for nodes that are leaving or
-        due for repair, and other jobs get a note that they were cut short.
+        One group's moves can serve several jobs. They are planned again for nodes that are leaving
+        or long dead, and other jobs get a note that they were cut short.
         """
         map, stopped, cut = self.map, [], {}
         others = [each for each in jobs.running(map) if each.kind != "split"]

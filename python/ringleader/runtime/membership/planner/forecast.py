@@ -25,16 +25,14 @@ SPLIT_SECONDS: Final = 0.3
 
 
 def seconds_after_copy(size: float) -> float:
-    """Estimate how long the move of a replica still takes after all its `size`
-    bytes have arrived.
-    """
+    """Estimate how long a replica move still takes after all its `size` bytes have arrived."""
     return MOVE_SECONDS + size / RESTORE_BYTES_PER_SECOND
 
 
 def forecast(old: ClusterMap, new: ClusterMap, observed: Observations) -> Steps[ChangePlan]:
-    """Return the plan of all moves that the map `new` calls for, with their bytes and duration.
+    """Return the replica moves that the cluster map `new` calls for, with their bytes and duration.
 
-    The plan also compares the failures that the cluster survives with the replicas of `old`, and
+    The result also compares the failures that the cluster survives with the replicas of `old`, and
     after the moves.
     """
     moves, leads, longest = [], 0, 0
@@ -96,6 +94,9 @@ def fault_tolerance(map: ClusterMap, sets: Sequence[tuple[str, ...]]) -> Steps[F
 
 
 def _tolerated_losses(places: Sequence[Hashable]) -> int:
-    """Return how many places may fail in the worst case, given the place of each replica."""
+    """Return how many nodes, zones or datacenters may fail before a group loses its majority.
+
+    `places` has the node, zone or datacenter of each replica. The worst case counts.
+    """
     counts = sorted(Counter(places).values(), reverse=True)
     return sum(2 * sum(counts[: at + 1]) < len(places) for at in range(len(counts)))

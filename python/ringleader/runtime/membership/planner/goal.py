@@ -41,8 +41,7 @@ Goals = dict[int, tuple[str, ...]]
 
 @dataclass(frozen=True, slots=True)
 class Observations:
-    """The state of the nodes as the coordinator sees it, which planning needs
-    beside the cluster map.
+    """The state of the nodes that the planning of replica moves needs beside the cluster map.
 
     Attributes:
         now_ms: the wall-clock time.
@@ -72,7 +71,7 @@ class Observations:
         return 2 * sum(name not in self.down for name in nodes) > len(nodes)
 
     def unavailable_targets(self) -> set[str]:
-        """Return the nodes that have been down for so long that moves should not wait for them."""
+        """Return the nodes that are down for so long that no replica move should await them."""
         return {name for name, ms in self.down.items() if ms >= TARGET_TIMEOUT_MS}
 
 
@@ -121,9 +120,7 @@ def shortage(
 
 
 def nodes_after_move(group: GroupDescriptor) -> tuple[str, ...]:
-    """Return the nodes that will hold a group's replicas once its current move, if
-    any, has ended.
-    """
+    """Return the nodes that will hold a group once its current replica move, if any, has ended."""
     move = group.move
     if move is None or move.undo:
         return group.nodes
@@ -178,17 +175,16 @@ def leader_balanced_goals(map: ClusterMap) -> Steps[Goals]:
 
 
 def service_groups(map: ClusterMap) -> list[GroupDescriptor]:
-    """Return the groups that are not shards: the map group, and the lock service if
-    there is one.
-    """
+    """Return the groups that are not shards: the cluster map's, and the lock service's if any."""
     return [map.groups[number] for number in (MAP_GROUP, CELL_GROUP) if number in map.groups]
 
 
 def service_candidates(
     map: ClusterMap, group: GroupDescriptor, observed: Observations
 ) -> tuple[list[NodeDescriptor], int]:
-    """Return the nodes that can hold the map group or the lock service, and how
-    many of them should.
+    """Return the nodes that can hold the cluster map's group or the lock service.
+
+    The second result is how many of them should hold it.
     """
     nodes = eligible_nodes(
         map, (observed.unavailable_targets() | due_for_repair(map, observed)) - set(group.nodes)
@@ -202,7 +198,7 @@ def service_candidates(
 def service_goal(
     map: ClusterMap, group: GroupDescriptor, observed: Observations
 ) -> tuple[str, ...]:
-    """Choose the nodes for the map group or the lock service, preferred leaders first.
+    """Choose the nodes for the cluster map's group or the lock service, preferred leaders first.
 
     These groups move only to spread better over datacenters and zones, never to balance the load,
     because ZooKeeper clients have a fixed list of hosts.
@@ -233,8 +229,7 @@ def service_goal(
 
 
 def with_replacements(map: ClusterMap, goals: Goals, observed: Observations) -> Steps[Goals]:
-    """Return the goals with other nodes in place of those that are leaving or have
-    been down too long.
+    """Return each group's planned nodes, with leaving and long-dead nodes replaced by others.
 
     A node is replaced only where the policy allows, and nodes with enough memory and disk space are
     preferred. If a group has a voter on such a node that is down, a target without room is also
@@ -292,7 +287,9 @@ def _best_replacement(
     load: Counter[str],
     observed: Observations,
 ) -> str:
-    """Choose the candidate that is up, spreads a group best, and has the least load for its weight.
+    """Choose the node that takes over a group's replica from a leaving or dead node.
+
+    The best one is up, spreads the group best, and has the least load for its weight.
 
     Args:
         candidates: the nodes to choose from.
@@ -314,7 +311,7 @@ def _best_replacement(
 
 
 def with_goal(group: GroupDescriptor, goal: tuple[str, ...], job: int) -> GroupDescriptor:
-    """Return a group with new planned nodes, and with the job that moves its replicas there.
+    """Return a group with new planned nodes (its goal), and the id of the admin job that set them.
 
     An empty goal drops the plan. A move in progress that does not lead to the goal is marked to be
     undone. If only the order of the nodes differs, the goal is reached at once.

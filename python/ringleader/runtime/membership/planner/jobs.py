@@ -18,21 +18,22 @@ ENDED_JOBS_MAX: Final = 16
 
 
 def running(map: ClusterMap) -> list[AdminJob]:
-    """Return the jobs in the cluster map that have not ended, oldest first."""
+    """Return the admin jobs, such as adding a node, that have not ended, oldest first."""
     return [job for _, job in sorted(map.jobs.items()) if job.state == "running"]
 
 
 def find_or_draft(
     map: ClusterMap, observed: Observations, kind: str, title: str, node: str = ""
 ) -> AdminJob:
-    """Return the running job with this title, or else a new job that is not in the map yet."""
+    """Return the running admin job with this title, or a new one that is not in the cluster map."""
     new = AdminJob(max(map.jobs, default=0) + 1, kind, title, node, started_ms=observed.now_ms)
     return next((job for job in running(map) if job.title == title), new)
 
 
 def waits_for(job: AdminJob, group: GroupDescriptor) -> bool:
-    """Return whether a job still waits for moves of a group, even if a later job
-    has taken them over.
+    """Return whether an admin job, such as adding a node, still waits for a group's replica moves.
+
+    That can be so even if a later job has taken those moves over.
     """
     if not group.goal and not group.move:
         return False
@@ -44,7 +45,7 @@ def waits_for(job: AdminJob, group: GroupDescriptor) -> bool:
 def assign_goals(
     map: ClusterMap, goals: Goals, job: AdminJob | None, observed: Observations
 ) -> Steps[ClusterMap]:
-    """Return the cluster map with new planned nodes for its groups, and updated totals in its jobs.
+    """Return the cluster map with new planned nodes for groups, and new totals in its admin jobs.
 
     A group whose set of planned nodes changes is assigned to `job`, if one is given. That job
     enters the map only if it gets a move to make.
@@ -83,7 +84,7 @@ def assign_goals(
 def end(
     map: ClusterMap, job: AdminJob, observed: Observations, *, cancelled: bool = False
 ) -> ClusterMap:
-    """Return the cluster map with a job marked as done or cancelled.
+    """Return the cluster map with an admin job, such as adding a node, marked done or cancelled.
 
     Ended jobs beyond the latest `ENDED_JOBS_MAX` are dropped from the map.
     """

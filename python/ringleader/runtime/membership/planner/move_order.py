@@ -1,4 +1,4 @@
-"""Turns the goals of groups into single replica moves, and chooses the moves that begin next."""
+"""Breaks each group's planned placement into single replica moves, and chooses the next ones."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def shared_zone_pairs(map: ClusterMap, names: Iterable[str]) -> int:
 def _candidate_moves(
     map: ClusterMap, nodes: Sequence[str], goal: Sequence[str], observed: Observations | None = None
 ) -> list[tuple[str, str]]:
-    """Return the (source, target) moves towards a goal that keep a group best spread over zones.
+    """Return the (source, target) replica moves towards the nodes `goal` with the best zone spread.
 
     An empty source adds a replica, and an empty target drops one. If `observed` is given, a group
     that only shrinks chooses among the moves that leave a majority of its nodes up.
@@ -67,7 +67,7 @@ def _candidate_moves(
 
 
 def remaining_moves(map: ClusterMap, group: GroupDescriptor) -> list[tuple[str, str]]:
-    """Return the (source, target) nodes of the moves that a group still needs to reach its goal.
+    """Return the (source, target) replica moves that a group needs to reach its planned nodes.
 
     The move in progress comes first. An empty source adds a replica, and an empty target drops one.
     """

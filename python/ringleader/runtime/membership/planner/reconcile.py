@@ -44,7 +44,7 @@ def reconcile(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:
 
 
 def _expire(map: ClusterMap, now_ms: int) -> ClusterMap:
-    """Return the map without the drains and invitations whose time is over."""
+    """Return the cluster map without expired node drains and expired invitations to join."""
     over = [node for node in map.nodes.values() if 0 < node.drained_until_ms <= now_ms]
     valid = {name: each for name, each in map.invitations.items() if each.expires_ms > now_ms}
     map = map.with_nodes(*(replace(node, drained_until_ms=0) for node in over))
@@ -52,7 +52,7 @@ def _expire(map: ClusterMap, now_ms: int) -> ClusterMap:
 
 
 def _repair(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:
-    """Return the map with new goals for groups that rely on leaving or long-dead nodes."""
+    """Return the cluster map with plans to move the replicas off leaving or long-dead nodes."""
     lost = goal.due_for_repair(map, observed)
     leaving = map.leaving
     if not lost and not leaving and not observed.unavailable_targets():
@@ -87,7 +87,7 @@ def _repair(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:
 
 
 def _clear_reached_goals(map: ClusterMap) -> Steps[ClusterMap]:
-    """Return the map without the goals of the groups that have reached them."""
+    """Return the cluster map without the planned placements that groups have already reached."""
     groups = []
     for at, group in enumerate(map.groups.values()):
         if (group.goal or group.job) and set(goal.planned_nodes(group)) == set(group.nodes):
@@ -97,8 +97,7 @@ def _clear_reached_goals(map: ClusterMap) -> Steps[ClusterMap]:
 
 
 def _remove_if_empty(map: ClusterMap, name: str, observed: Observations) -> ClusterMap:
-    """Return the map without a leaving node, once that node has no replicas and has
-    deleted its files.
+    """Remove a leaving node from the cluster map once it has no replicas and has deleted its files.
 
     After a timeout, the node is removed with its files undeleted. That is safe, because its former
     replicas are members of no group.
@@ -124,7 +123,7 @@ def _remove_if_empty(map: ClusterMap, name: str, observed: Observations) -> Clus
 
 
 def _end_finished_jobs(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:
-    """Return the map in which each running job that has nothing left to do is marked as done."""
+    """Return the cluster map with each admin job that has nothing left to do marked as done."""
     leaving = map.leaving
     for job in jobs.running(map):
         if job.kind == "split":

@@ -91,8 +91,7 @@ class SetNode(_AdminRequest, frozen=True, tag="SetNode"):
 
 
 class SetPolicy(_AdminRequest, frozen=True, tag="SetPolicy"):
-    """An admin request to change cluster-wide settings, such as the number of
-    replicas of each shard.
+    """An admin request to change cluster-wide settings, such as the number of replicas of a shard.
 
     Each field sets the `Policy` field of the same name. None leaves that field as it is.
     """
@@ -118,8 +117,7 @@ class Drain(_AdminRequest, frozen=True, tag="Drain"):
 
 
 class Remove(_AdminRequest, frozen=True, tag="Remove"):
-    """An admin request to move all replicas off a node and remove it, or to
-    withdraw its invitation.
+    """An admin request to move all replicas off a node and remove it, or withdraw its invitation.
 
     `is_gone` declares the node lost for good, so that groups with two replicas continue without it.
     """
@@ -152,7 +150,7 @@ class Resume(_AdminRequest, frozen=True, tag="Resume"):
 
 
 class Cancel(_AdminRequest, frozen=True, tag="Cancel"):
-    """An admin request to cancel a running job.
+    """An admin request to cancel a long-running operation (a job), such as removing a node.
 
     Replicas that have already moved stay where they are.
     """
@@ -221,8 +219,7 @@ class FaultTolerance(Struct, frozen=True):
 
 
 class ChangePlan(Struct, frozen=True):
-    """The consequences of an admin request for the operator: moves, cost, fault
-    tolerance and advice.
+    """The consequences of an admin request: replica moves, cost, fault tolerance and advice.
 
     Attributes:
         changes: False if the cluster was in the requested state already.

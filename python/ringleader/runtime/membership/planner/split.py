@@ -37,7 +37,7 @@ _NO_LEADER: Final = "it has no leader"
 
 
 class SplitReport(Protocol):
-    """The fields of a node's periodic report on which splits depend."""
+    """The fields of a node's periodic status report on which the splitting of shards depends."""
 
     @property
     def leads(self) -> Collection[int]:
@@ -49,17 +49,17 @@ class SplitReport(Protocol):
 
     @property
     def born(self) -> Mapping[int, bool]:
-        """True for a child that runs on the node, and False for one that cannot start there."""
+        """Whether the new shard of a split runs on the node (True) or cannot start (False)."""
 
     @property
     def prepared(self) -> tuple[int, int] | None:
-        """The parent and the child whose split need not wait for the node any longer."""
+        """The shard to be split and the new shard, if the split need not wait for this node."""
 
 
 def advance(map: ClusterMap, reports: Mapping[str, SplitReport]) -> ClusterMap:
-    """Return the map with the current split ended, or the next begun, as far as that is possible.
+    """Return the cluster map with the current shard split ended, or the next begun, if possible.
 
-    `reports` holds the reports of the nodes that are up.
+    `reports` holds the last status reports of the nodes that are up.
     """
     if splitting := map.splitting:
         child = map.groups[splitting[1]]
@@ -84,12 +84,12 @@ def advance(map: ClusterMap, reports: Mapping[str, SplitReport]) -> ClusterMap:
 
 
 def remaining(map: ClusterMap) -> int:
-    """Return the number of splits that have not ended yet, including the one under way."""
+    """Return the number of shard splits that have not ended yet, including the one under way."""
     return max(0, map.policy.shards - len(map.shards)) + bool(map.splitting)
 
 
 def wait_reason(map: ClusterMap, reports: Mapping[str, SplitReport]) -> str:
-    """Return why splitting makes no progress, for the cluster's status, or "" if it does."""
+    """Return why shard splits make no progress, for the cluster's status, or "" if they do."""
     shards = [map.groups[number] for number in map.splitting[:1]] or _candidates(map)
     if (shard := next_parent(map)) and (nodes := _unprepared(map, shard, reports)):
         return f"shard {shard.number} is being prepared on {', '.join(nodes)}"
@@ -145,7 +145,10 @@ def _unprepared(
 
 
 def _candidates(map: ClusterMap) -> list[GroupDescriptor]:
-    """Return the shards that may split next: the widest within one slot, if more are wanted."""
+    """Return the shards that may be split next, or [] if the cluster has enough shards.
+
+    They are those with the most hash slots, or one slot fewer.
+    """
     shards = map.shards
     if len(shards) >= map.policy.shards:
         return []

@@ -71,9 +71,7 @@ def check_name_and_place(node: NodeDescriptor) -> None:
 
 
 def check_node(disk: str, knows: int) -> None:
-    """Refuse a node's report if its disk id, or the highest feature level that it
-    knows, is invalid.
-    """
+    """Refuse a node's request if its disk id or its highest supported feature level is invalid."""
     if not is_disk_id(disk):
         digits = 2 * limits.DISK_ID_BYTES
         raise AdminRequestRefused(
@@ -214,9 +212,7 @@ def check_policy(map: ClusterMap, request: SetPolicy) -> None:
 
 
 def check_enough_nodes(map: ClusterMap) -> None:
-    """Refuse a cluster map that has too few eligible nodes for the replicas that
-    its policy asks for.
-    """
+    """Refuse a cluster map with too few eligible nodes for its configured number of replicas."""
     nodes, policy = goal.eligible_nodes(map), map.policy
     cell = policy.cell_replicas if CELL_GROUP in map.groups else 0
     for what, key, replicas in (
@@ -234,8 +230,9 @@ def check_enough_nodes(map: ClusterMap) -> None:
 
 
 def check_gone(map: ClusterMap, name: str, observed: Observations) -> None:
-    """Refuse `remove --gone` if the node is up, or may hold the only intact replica
-    of a group of two.
+    """Refuse to declare a node lost for good (`remove --gone`) if that is unsafe.
+
+    It is unsafe if the node is up, or may hold the only intact replica of a group of two.
     """
     if name not in observed.down:
         raise AdminRequestRefused(f"{name} is up: remove it without --gone, or stop it first")
@@ -254,10 +251,10 @@ def check_gone(map: ClusterMap, name: str, observed: Observations) -> None:
 
 
 def check_majorities(old: ClusterMap, new: ClusterMap, observed: Observations) -> Steps[None]:
-    """Refuse a change of the map if a group that it moves has no quorum now, or
-    would have none after.
+    """Refuse to plan replica moves for a group that has no quorum now, or would have none after.
 
-    The map group also cannot move while a node has a new address that it has not tried yet.
+    The group that replicates the cluster map also cannot move while a node has a new address that
+    it has not tried yet.
     """
     if set(goal.planned_nodes(new.groups[MAP_GROUP])) != set(
         goal.planned_nodes(old.groups[MAP_GROUP])
