@@ -41,7 +41,10 @@ _IF_A_COPY: Final = (
 
 
 class _AddressWaiter(RefetchWaiter):
-    """A node that opens no log and only listens to its peers, for the reason in `why`."""
+    """A node at a new address that opens no log, and only waits for a peer to dial it.
+
+    Its data directory may be a copy. `why` has the explanation for the operator.
+    """
 
     why = ""
 
@@ -61,7 +64,9 @@ async def wait(
     *,
     refetch: bool = False,
 ) -> bool:
-    """Wait until the node is known not to be a copy that could reach its original cluster.
+    """At a new address, wait until the node is known not to endanger its original cluster.
+
+    Its data directory may be a copy, which must not reach the original's nodes.
 
     Return False if `stop` came first. The errors are those of `Runtime`.
     """
@@ -127,7 +132,10 @@ def explain(
     map: ClusterMap | None,
     awaited: Sequence[str],
 ) -> str:
-    """Return why a node waits at a new address, with the commands for a move and for a copy."""
+    """Return a message for the operator on why a node waits at a new address.
+
+    It has the commands to run if the node has moved, and if it is a copy.
+    """
     move = ["ringleader", "readdress", "--dir", str(directory)]
     for node in config.nodes:
         if node.name not in awaited:
@@ -202,7 +210,7 @@ async def has_saved_new_address(runtime: Runtime) -> bool:
 
 
 def _has_new_address(runtime: Runtime) -> bool:
-    """Return whether the node's address in the map differs from the one that it started with."""
+    """Return whether the cluster map gives the node another address than it started with."""
     return _address(runtime.config.node(runtime.name)) != _address(runtime.own)
 
 

@@ -1,4 +1,4 @@
-"""Decides whether a node may vote in its groups: its data directory may be new, lost or refetched.
+"""Decides whether a node may vote in its groups, as its data directory may be new or replaced.
 
 A node that has lost its disk could vote twice in one term. So a node with a new directory starts no
 replica until its peers confirm that they know no earlier disk under its name (`datadir.disks`). It
@@ -36,7 +36,7 @@ QUIET_WAIT_S = 3.0
 
 
 class Admission:
-    """Opens the records in a node's data directory, and admits the node once it may safely vote.
+    """Opens the records in a node's data directory, and decides when it may safely vote.
 
     The arguments and errors are those of `Runtime`.
 
@@ -113,9 +113,11 @@ class Admission:
         self._logged: set[tuple[str, str]] = set()
 
     def start(self, registry: ReplicaRegistry, on_failure: Callable[[StorageError], None]) -> None:
-        """Start the cluster file's replicas, if this node may vote and has no cluster map.
+        """Start the replicas that the cluster file gives this node, if it may vote.
 
-        `on_failure` is called if the admission cannot be recorded on disk.
+        This does nothing once the cluster map decides on the replicas.
+
+        `on_failure` is called if the permission to vote cannot be recorded on disk.
         """
         self._registry, self._peers, self._on_failure = registry, registry.peers, on_failure
         self.premap = PremapReplicas(registry, self.logger, self._on_rebuilt)
@@ -126,7 +128,11 @@ class Admission:
         self._check_disks()
 
     def use(self, map: ClusterMap, config: ClusterConfig) -> None:
-        """Learn from a newer cluster map whose disk ids are fixed, and whose do not matter."""
+        """Take from a newer cluster map how strictly each peer's data directory is checked.
+
+        A node that joined later must keep the disk id that the map has. The disk of an initial
+        member that shares no group with another node does not matter.
+        """
         self.config = config
         groups = [*config.layout.shards, *([config.cell] if config.cell else [])]
         sharing = {name for group in groups if len(group.replicas) > 1 for name in group.replicas}
@@ -134,7 +140,10 @@ class Admission:
         self.disks.unrelated = map.nodes.keys() - sharing - self.disks.pinned
 
     def step(self) -> None:
-        """Admit this node if that has become safe, and continue any bootstrap or refetch.
+        """Let this node vote if that has become safe, and continue to start its replicas.
+
+        That covers the bootstrap of the lock service, and the rebuilding of lost replicas from
+        peers.
 
         Call this every `rejoin.PERIOD_S`, once the peer port is open.
         """
@@ -164,7 +173,7 @@ class Admission:
 
     @property
     def has_outgrown_file(self) -> bool:
-        """True if the node has no cluster file, or the cluster has other nodes than that file."""
+        """True if the node has no cluster file, or the cluster's nodes differ from that file's."""
         written, now = ({node.name for node in it.nodes} for it in (self.written, self.config))
         return self.written.is_local or written != now
 
@@ -214,7 +223,7 @@ class Admission:
         return not self.is_stopped
 
     def _on_disk_report(self) -> None:
-        """Check the admission again soon, because a peer has told which disks it knows."""
+        """Check soon whether this node may vote, as a peer has told which disks it knows."""
         asyncio.get_running_loop().call_soon(self._check_disks)
 
     def _on_prior_cluster(self, evidence: str, is_peer: bool) -> bool:
@@ -239,7 +248,7 @@ class Admission:
         return self.fenced.is_set()
 
     def _check_disks(self) -> None:
-        """Admit this node once its votes are known to be safe, and log each node that lost data."""
+        """Let this node vote once that is known to be safe, and log each node that lost data."""
         if self.is_stopped:
             return
         if self.disks.state in (disks.NEW, disks.LOST) and self._may_be_admitted():
@@ -287,9 +296,10 @@ class Admission:
 
     @property
     def _listens_for_prior_cluster(self) -> bool:
-        """True while a node of a prior cluster may still dial this one.
+        """True while this new node waits to hear from a cluster that it may have been in.
 
-        The wait ends early if a peer answers, because that peer would know of such a cluster.
+        A node that lost its disk must not bootstrap a second cluster. The wait ends early if a peer
+        answers, because that peer would know of the earlier cluster.
         """
         is_answered = any(self._peers.abouts().values())
         is_intended = self.disks.is_new or self.disks.restored
@@ -300,14 +310,14 @@ class Admission:
         return self.disks.vote_blockers(self._peers.abouts(), self._peers.tried)
 
     def _start_replicas(self, specs: Iterable[ShardLayout]) -> None:
-        """Start these replicas by the cluster file, if this node is admitted and has no map."""
+        """Start these replicas, if this node may vote and has not adopted a cluster map."""
         is_admitted = not self.disks.is_resuming and self.disks.state not in (disks.NEW, disks.LOST)
         if is_admitted and not self.has_adopted_map:
             existing = [spec for spec in specs if self.services.is_bootstrapped(spec.number)]
             self.premap.start(existing, self.refetch.shards)
 
     def _bootstrap_reserved_group(self) -> None:
-        """Let a service bootstrap its own group by the cluster file, and then start its replica."""
+        """Bootstrap the lock service's group from the cluster file, and start its replica."""
         reserved = self.services.reserved_group
         if reserved is None or self.has_outgrown_file:
             return
@@ -324,7 +334,8 @@ class Admission:
     def _begin_refetch(self) -> None:
         """Record that this node must fetch all its groups from their other replicas.
 
-        A reserved group that is bootstrapped later decides for itself whether it must be fetched.
+        If the lock service's group is bootstrapped only later, it decides for itself whether it
+        must be fetched.
         """
         if (group := self.unreplicated_group()) is not None:
             raise SettingError(
@@ -337,9 +348,10 @@ class Admission:
         self.logger.warning("fetching all shards from the other replicas")
 
     def update_refetch(self, remaining: set[int], *, is_paused: bool) -> None:
-        """Record which groups a refetch under a cluster map has not rebuilt yet.
+        """Record which of this node's lost replicas have yet to be rebuilt from peers.
 
-        `is_paused` tells whether the operator has paused the moves that would rebuild them.
+        This is used once there is a cluster map, whose replica moves rebuild them. `is_paused`
+        tells whether the operator has paused those moves.
         """
         self._is_paused = is_paused
         self.refetch.shards |= remaining
@@ -347,7 +359,7 @@ class Admission:
             self._on_rebuilt(number)
 
     def _on_rebuilt(self, number: int) -> None:
-        """Record that the refetch of one group is complete, and tell the peers."""
+        """Record that a replica lost with this node's disk has been rebuilt, and tell peers."""
         try:
             self.refetch.end(number)
         except StorageError as error:  # after a restart, the shard is fetched again

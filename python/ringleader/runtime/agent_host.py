@@ -50,13 +50,13 @@ RETRY_S: Final = 0.5
 
 
 class AgentHost:
-    """Connects the membership agent to this node's disk, peers and replicas, and drives it.
+    """Connects the membership logic (`Agent`) to this node's disk, peers and replicas.
 
     This is the `AgentEnvironment` of a real node.
 
     Args:
         on_map: is called with each map that contains this node, and the settings that follow.
-        wake: schedules a turn.
+        wake: schedules the proposal of queued commands and the sending of queued messages.
         node_state: returns the node's state, for the agent's reports.
 
     Attributes:
@@ -116,7 +116,7 @@ class AgentHost:
         )
 
     def start(self) -> None:
-        """Start the replicas that `map.json` lists, and bring `admin.key` up to date."""
+        """Start the replicas that `map.json` lists, and update the file with the admin key."""
         self.agent.start()
         if self._admission.has_adopted_map:
             identity.update(self._admission.directory, {identity.MAPPED: True})
@@ -124,7 +124,7 @@ class AgentHost:
             self._write_marker(self.agent.map)
 
     async def close(self) -> None:
-        """Wait for the last write of the map, since another process may use the directory next."""
+        """Wait for the last write of `map.json`, as another process may use the directory next."""
         self._is_closed = True
         if self._saving is not None:
             await self._saving
@@ -132,9 +132,10 @@ class AgentHost:
     # --- calls of the agent ---------------------------------------------------------------------
 
     def enter(self) -> None:
-        """Prepare for a call into the agent: catch up the clock, and schedule the follow-up work.
+        """Deliver elapsed ticks before a call into the membership logic (the `Agent`).
 
-        The agent relies on leases, so this must precede every call into it.
+        This also schedules the work that the call may leave. The agent relies on leader leases, so
+        this must precede every call into it.
         """
         self._registry.clock.catch_up()
         if not self._is_work_due:
@@ -143,16 +144,17 @@ class AgentHost:
         self._wake()
 
     def _work(self) -> None:
-        """Continue the agent's long work, a slice in each iteration of the event loop."""
+        """Continue to compute cluster map updates and statuses, a slice per loop iteration."""
         self._is_work_due = False
         if self.agent.has_work and not self._is_closed:
             self.enter()
             self.agent.work()
 
     def tick(self) -> None:
-        """Adopt or bootstrap the cluster map if that is due, and run the agent's periodic work.
+        """Adopt or bootstrap the cluster map if due, and do the periodic membership work.
 
-        Call this every `agent.PERIOD_S`. A node whose disk has failed sends no more reports.
+        Call this every `agent.PERIOD_S`. A node whose disk has failed sends its peers no more
+        status reports.
         """
         if self._peers.level.active < level.MAPPED or self._registry.wal.failed is not None:
             return
@@ -168,7 +170,7 @@ class AgentHost:
         self.agent.tick()
 
     def receive(self, peer: str, data: bytes) -> None:
-        """Pass a message from another node's agent to this one, or count it as malformed."""
+        """Handle a peer's message about cluster membership, or count it as malformed."""
         self.enter()
         data = data[len(PREFIX) :]
         try:
@@ -187,11 +189,13 @@ class AgentHost:
 
     @property
     def _is_admitted(self) -> bool:
-        """True if this node may vote, at least in the groups that it has refetched."""
+        """True if this node may vote, at least in the groups whose lost data it has got back."""
         return self._admission.disks.state in (disks.MEMBER, disks.REFETCHING)
 
     def _adopt_map(self) -> bool:
-        """Hand the running replicas over to the agent, and record them in `map.json`.
+        """Let the cluster map, instead of the cluster file, decide on this node's replicas.
+
+        The running replicas are recorded in `map.json`, and the membership agent takes them over.
 
         Return False if that is not safe yet, or if the file cannot be written.
         """
@@ -229,9 +233,9 @@ class AgentHost:
     def _resume(self, map: ClusterMap) -> None:
         """After a lost disk, start empty replicas of the groups that have no other replica.
 
-        Only a map with the new disk tells which these are: an older one may lack replicas that were
-        added since. The node stays recorded as lost until then, so that its cluster file does not
-        decide after a crash.
+        Only a cluster map that has this node's new disk tells which these are: an older one may
+        lack replicas that were added since. The node stays recorded as lost until then, so that its
+        cluster file does not decide after a crash.
         """
         if not self._admission.disks.is_resuming or map.nodes[self.name].disk != self._disk:
             return
@@ -254,7 +258,7 @@ class AgentHost:
             self.agent.replicas.hold(group.number, only.replica_id, (only.member,))
 
     def _bootstrap_map(self) -> None:
-        """Offer the agent a first cluster map, which is made from the cluster file."""
+        """Build a first cluster map from the cluster file, to propose if this node gets to lead."""
         own = self._admission.disks
         if not self._has_drafted:
             self._has_drafted = True
@@ -270,7 +274,7 @@ class AgentHost:
                 self.send(name, messages.encode(messages.ReplicaLost(MAP_GROUP, 0)))
 
     def _describe(self, map: ClusterMap) -> None:
-        """Ask the coordinator to correct the map where it differs from this node's settings."""
+        """Ask to have the cluster map corrected where it differs from this node's settings."""
         admission, node, own = (
             self._admission,
             map.nodes[self.name],
@@ -300,9 +304,10 @@ class AgentHost:
                 self.agent.submit(SetNode(self.name, **moved), self._on_described)
 
     def _absent_at_former_addresses(self, map: ClusterMap) -> list[Describe]:
-        """Return requests that correct the addresses of absent nodes, after all nodes have moved.
+        """Return requests that put the new addresses of absent nodes into the cluster map.
 
-        This may be a copy of a cluster, and then its map must not keep an address of the original.
+        They are needed after all nodes have got other addresses. This may be a copy of a cluster,
+        and then its map must not keep an address of the original.
         """
         self._former = {
             name: address
@@ -323,16 +328,17 @@ class AgentHost:
         return requests
 
     def _on_described(self, reply: AdminReply) -> None:
-        """Log it once if the coordinator refuses to record this node's settings."""
+        """Log once if the request to record this node's settings in the cluster map is refused."""
         if reply.outcome == "refused":
             self._admission.log_once(
                 "the coordinator refuses this node's settings", self.name, reply.reason
             )
 
     def _follow_refetch(self, map: ClusterMap) -> None:
-        """Track which replicas a refetch has rebuilt.
+        """Track which of this node's lost replicas have been rebuilt from other nodes.
 
-        A replica is rebuilt when the map names its replica id, and it has all committed entries.
+        A replica is rebuilt when the cluster map names its replica id, and it has all committed
+        entries.
         """
         if not self._admission.refetch.shards:
             return
@@ -375,17 +381,17 @@ class AgentHost:
         self._on_map(map, effective(admission.written, readdressed, self._identity, cell))
 
     def send(self, node: str, data: bytes) -> None:
-        """Send data to the agent of another node, or drop it if that node is not connected."""
+        """Send a membership message to another node, or drop it if that node is not connected."""
         if self._peers.connected(node):
             self._peers.send_data(node, PREFIX + data)
             self._wake()
 
     def size(self, group: int) -> int:
-        """Return the approximate bytes of a snapshot of a service's running replica."""
+        """Return the approximate bytes of a snapshot of this node's replica of a group."""
         return self._registry.running[group].machine.snapshot_size
 
     def memory(self, group: int) -> int:
-        """Return the approximate bytes that a service's running replica takes in memory."""
+        """Return the approximate bytes that this node's replica of a group takes in memory."""
         return self._registry.running[group].machine.size
 
     def log(self, event: str, **fields: object) -> None:
@@ -393,9 +399,10 @@ class AgentHost:
         self._admission.logger.info(event, **fields)
 
     def save(self, state: AgentState, done: Callable[[], None]) -> None:
-        """Write the agent's state to `map.json` in a thread, and then call `done`.
+        """Write the cluster map and the list of local replicas to `map.json`, in a thread.
 
-        Until the node has adopted the map, nothing is written, and `done` is called at once.
+        `done` is called afterwards. While the cluster file still decides on this node's replicas,
+        nothing is written, and `done` is called at once.
         """
         if self._admission.has_adopted_map:
             self._saving = self._peers.loop.create_task(self._save(state, done))
@@ -403,7 +410,7 @@ class AgentHost:
             self._saved(state, done)
 
     async def _save(self, state: AgentState, done: Callable[[], None]) -> None:
-        """Write the agent's state, and retry until that succeeds or the node stops."""
+        """Save the cluster map and the replica list. Retry until that works or the node stops."""
         while not self._is_closed:
             try:
                 await asyncio.to_thread(self._write, state)
@@ -415,7 +422,7 @@ class AgentHost:
                 return
 
     def _saved(self, state: AgentState, done: Callable[[], None]) -> None:
-        """Tell the agent that its state is durable, and notice if this node was removed."""
+        """Call `done` now that the cluster map is durable, and notice if this node was removed."""
         if not self._is_closed:
             self.enter()
             done()
@@ -423,7 +430,10 @@ class AgentHost:
                 self.removed.set()
 
     def _write(self, state: AgentState) -> None:
-        """Write `map.json` and the files that follow from it. This blocks, and raises OSError."""
+        """Write the cluster map to `map.json`, and update the files that are derived from it.
+
+        This blocks, and raises OSError.
+        """
         self._write_marker(state.map)
         map_file.write(self._admission.directory, state)
         if state.map and self._overrides:

@@ -57,24 +57,26 @@ class NodeObserver:
         self._snapshots: dict[int, int] = {}
 
     def use(self, config: ClusterConfig) -> None:
-        """Follow this node's groups in the settings of a newer cluster map."""
+        """Take the groups to watch, those with a replica here, from a newer cluster map."""
         self._shards = config.layout.of(self.peers.name)
         self._leaders.use(config.groups_of(self.peers.name))
 
     def start(self, directory: Path) -> None:
-        """Start watching the free space of this directory's disk, and the length of turns."""
+        """Start watching the free space of this directory's disk, and for event-loop stalls."""
         self.space.start(directory)
         self.turns.start()
 
     def stop(self) -> None:
-        """Stop watching the disk and the turns."""
+        """Stop watching the free disk space, and for stalls of the event loop."""
         self.space.stop()
         self.turns.stop()
 
     def poll(
         self, groups: Mapping[int, Replica], sizes: Iterable[int], *, is_ready: bool, hangs: bool
     ) -> None:
-        """Log what has changed, and refuse writes if disks fill up. Call this periodically.
+        """Log changes of leaders, memory and disk space, and refuse writes if disks fill up.
+
+        Call this periodically.
 
         Args:
             groups: the replicas that may have changed since the last call.
@@ -145,7 +147,7 @@ class NodeObserver:
             )
 
     def _own_disk_state(self) -> str:
-        """Return whether this node is a member, new, lost or refetching, as `disks` names it."""
+        """Return the state of this node's data directory: member, new, lost or refetching."""
         return disks.MEMBER if self.peers.disks is None else self.peers.disks.state
 
     def _log_groups(self, groups: Mapping[int, Replica]) -> None:
@@ -182,7 +184,7 @@ class NodeObserver:
         return "" if about.state == disks.MEMBER else "lacks its data"
 
     def status(self) -> LocalNodeStatus:
-        """Return the fields of the node's status on memory, disk, slow turns and certificate."""
+        """Return the node's status fields on memory, disk, event-loop stalls and certificate."""
         leaders = filter(None, map(self.router.known_leader, range(self.router.shard_count)))
         status = LocalNodeStatus(
             cut_off=not any(it == self.peers.name or self.peers.connected(it) for it in leaders),

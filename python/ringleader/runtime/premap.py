@@ -1,4 +1,4 @@
-"""Starts and refetches a node's replicas by the cluster file, until the node adopts a cluster map.
+"""Starts and rebuilds a node's replicas by the cluster file, until it adopts a cluster map.
 
 A cluster has no map below feature level 4, and for a moment after it was bootstrapped. Rolling
 upgrades need this path. Once a node has adopted the map, its membership agent starts and drops the
@@ -20,7 +20,9 @@ from ringleader.runtime.registry import ReplicaRegistry
 
 
 class PremapReplicas:
-    """Starts the replicas that the cluster file gives this node, and rebuilds them in a refetch.
+    """Starts the replicas that the cluster file gives this node, and rebuilds lost ones.
+
+    It is used until the node has adopted a cluster map.
 
     Args:
         on_rebuilt: is called with the number of each group that this node has rejoined.
@@ -39,7 +41,10 @@ class PremapReplicas:
         self.rejoins: list[Rejoin] = []
 
     def start(self, specs: Iterable[ShardLayout], refetching: Container[int]) -> None:
-        """Start replicas of these groups. Those in `refetching` first rejoin as new members."""
+        """Start replicas of these groups. Those in `refetching` have lost their data.
+
+        They first rejoin their groups as new members.
+        """
         logged = set(self._registry.wal.groups)
         for spec in specs:
             if spec.number not in refetching:
@@ -53,12 +58,15 @@ class PremapReplicas:
                 self._rejoin(spec, rejoin.LEAVE)
 
     def step(self) -> None:
-        """Send the next request of each unfinished rejoin."""
+        """Send the next request for each lost replica that is still rejoining its group."""
         for each in list(self.rejoins):
             each.step()
 
     def _rejoin(self, spec: ShardLayout, action: bytes) -> None:
-        """Ask the leader of a group of three or more to remove this node, or to add it again."""
+        """Rebuild a lost replica in a group of three or more, by leaving it and joining again.
+
+        `action` is the first request to the group's leader.
+        """
         peers = self._peers
         others = [name for name in spec.replicas if name != peers.name]
         self.rejoins.append(
@@ -89,12 +97,12 @@ class PremapReplicas:
         )
 
     def _on_left(self, number: int) -> None:
-        """Start an empty replica, now that its group has removed the old one."""
+        """Start an empty replica in place of a lost one, which its group has now removed."""
         self._registry.start(number, ())
         self._logger.info("rebuilding shard from other replicas", shard=number)
 
     def _on_joined(self, number: int) -> None:
-        """Report a group that has made this node's new replica a voter."""
+        """Report that a lost replica is rebuilt, as its group has made the new one a voter."""
         self.rejoins = [each for each in self.rejoins if not each.is_done]
         self._on_rebuilt(number)
 
@@ -102,6 +110,6 @@ class PremapReplicas:
 def serve_rejoin(
     registry: ReplicaRegistry, peer: str, request: PeerRequest, respond: Responder
 ) -> None:
-    """Answer a refetching peer that asks to be removed from a group, or to be added again."""
+    """Answer a peer that lost its log, and asks to be removed from a group or added again."""
     replica = registry.serving.get(request.shard)
     rejoin.serve(replica, registry.spec(request.shard).replicas, peer, request, respond)

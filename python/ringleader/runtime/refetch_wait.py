@@ -45,17 +45,17 @@ from ringleader.storage.directory import locked
 
 
 class _NonVotingPeers(Peers):
-    """Peer connections whose HELLO says that this node has no data and does not vote."""
+    """Peer connections whose handshake says that this node has no data and does not vote."""
 
     def _about(self, peer: Peer) -> About:
-        """Return the HELLO fields of a node that has lost its data."""
+        """Return the state for the handshake with a peer, which says that the data is lost."""
         return msgspec.structs.replace(
             super()._about(peer), state=disks.LOST, refetched=True, made_at=level.FIRST
         )
 
 
 class RefetchWaiter:
-    """Connects to a node's peers without opening its log, to learn whether a refetch is safe.
+    """Connects to a node's peers without opening its log, to learn if it may discard that log.
 
     The arguments and errors are those of `Runtime`.
     """
@@ -113,7 +113,7 @@ class RefetchWaiter:
             self._led[peer] = [number for number, _ in decode_claims(data)]
 
     def _on_peer(self, peer: str, is_connected: bool) -> None:
-        """Tell a new peer that this node leads nothing, or forget the claims of a lost peer."""
+        """Tell a new peer that this node leads nothing, or forget which shards a lost peer led."""
         if is_connected:
             self.peers.send_data(peer, encode_claims([]))
             self.peers.flush()
@@ -121,12 +121,15 @@ class RefetchWaiter:
             self._led.pop(peer, None)
 
     def _is_dependable(self, name: str) -> bool:
-        """Return whether a peer has its data and is not stopping, perhaps for its own refetch."""
+        """Return whether a peer has its data and is not stopping, perhaps to discard that data."""
         return self.peers.has_data(name) and not self.peers.draining(name)
 
     @property
     def waiting(self) -> str | None:
-        """The reason why the refetch cannot begin yet, with the way back, or None if it can."""
+        """The reason why this node may not yet discard its log and fetch its data again.
+
+        The text tells the operator how to go back. It is None if the node may begin.
+        """
         lacking = rejoin.groups_without_quorum(self.own.name, self.groups, self._is_dependable)
         # A peer also claims to have its data if its disk has failed, or if its release cannot say
         # otherwise. So only a leader proves that a quorum works. But a group of two has no leader
@@ -162,7 +165,7 @@ class RefetchWaiter:
         )
 
     def status(self) -> LocalNodeStatus:
-        """Return the status of the waiting node, which is not ready and has no shards."""
+        """Return the status of a node that waits to rebuild its data: not ready, no shards."""
         own, waiting = self.own, self.waiting or "it is about to fetch its shards"
         reserved = self._services.reserved_group
         status = reserved.waiting_status(own) if reserved else LocalNodeStatus()
@@ -193,7 +196,9 @@ async def wait(
     services: Sequence[Service],
     stop: asyncio.Event,
 ) -> bool:
-    """Wait until the node may discard its log and refetch. Return False if `stop` came first.
+    """Wait until the node may discard its log and fetch its data again from its peers.
+
+    Return False if `stop` came first.
 
     The peer port and the HTTP port are open meanwhile. The errors are those of `Runtime`.
     """

@@ -35,7 +35,7 @@ from ringleader.storage.wal import Wal
 
 
 def _ignore(*_: object) -> None:
-    """Discard the refused and unknown commands of a group that the router does not serve."""
+    """Do nothing. This is the callback for failed commands of a group that is not a shard."""
 
 
 class ReplicaRegistry:
@@ -158,7 +158,7 @@ class ReplicaRegistry:
         initial_members: Sequence[str],
         machine: StateMachine | None,
     ) -> Driver:
-        """Start a replica for the membership agent, unless it runs, and return its driver."""
+        """Start a replica that the cluster map calls for, unless it runs. Return its driver."""
         return self.start(group, initial_members, replica_id, machine).driver
 
     def drop(self, group: int, done: Callable[[], None]) -> None:
@@ -190,7 +190,9 @@ class ReplicaRegistry:
         return {number: file for number, file in files if file is not None}
 
     def changed(self) -> dict[int, Replica]:
-        """Return the serving replicas that may have changed since the last call; update `sizes`.
+        """Return the services' replicas that may have changed since the last call.
+
+        This also updates their sizes in `sizes`.
 
         A replica that was quiesced at both calls is left out, so that idle shards cost little.
         """
@@ -226,7 +228,7 @@ class ReplicaRegistry:
     async def hand_over(self, wake: Callable[[], None]) -> None:
         """Transfer the leadership of each group that this node leads, if another node can lead it.
 
-        This gives up after `DRAIN_SECONDS_MAX`. `wake` schedules a turn.
+        This gives up after `DRAIN_SECONDS_MAX`. `wake` has the queued messages sent.
         """
         deadline_s = self.clock.now_s() + DRAIN_SECONDS_MAX
         retry_s = 2 * self.config.election_ms / 1000
@@ -245,7 +247,11 @@ class ReplicaRegistry:
             await asyncio.sleep(self.config.tick_ms / 1000)
 
     def _transferee(self, replica: Replica) -> str | None:
-        """Choose a group's next leader: preferred nodes first, then voters that only it knows."""
+        """Choose the node to take over a group that this node leads, or return None.
+
+        The configured nodes come first, in order of preference, and then voters that only the
+        group's log names.
+        """
         return replica.best_transferee(
             filter(self.is_up, (*self.spec(replica.number).replicas, *replica.match_indexes()))
         )

@@ -87,7 +87,7 @@ class Runner:
 
         Raises:
             ClusterFileError, IdentityError, SettingError, StorageError: the node cannot start.
-                IdentityError is also raised after the node was fenced.
+                IdentityError is also raised once the node finds that it began a second cluster.
             OSError: a port is not available.
         """
         config, name, directory, logger = self.config, self.name, self.directory, self.logger

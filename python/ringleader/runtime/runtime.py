@@ -1,4 +1,4 @@
-"""One node's consensus groups on one disk, its peers, its services, and the turn that drives them.
+"""Runs one node: its consensus groups on one disk, its peer connections and its services.
 
 Everything runs on one event loop. An iteration of the loop first takes in all commands, messages
 and finished disk writes. Then one *turn* does the work that follows from them:
@@ -356,18 +356,21 @@ class Runtime:
     # --- a turn ---------------------------------------------------------------------------------
 
     def _on_dirty(self, replica: Replica) -> None:
-        """Have the next turn flush a replica that has queued commands or reads."""
+        """Note that a replica has queued commands or reads, and schedule their processing."""
         self._dirty.append(replica)
         self.wake()
 
     def wake(self) -> None:
-        """Schedule a turn, which proposes queued commands and sends queued messages."""
+        """Have the event loop soon propose the queued commands and send the queued messages."""
         if not self._turn_due:
             self._turn_due = True
             self.loop.call_soon(self._turn)
 
     def _turn(self) -> None:
-        """Propose, send and write everything that has queued up, and then answer the clients."""
+        """Propose queued commands, send queued messages, write the log, and answer clients.
+
+        This batch of work is called a turn. It runs after the event loop has taken in its input.
+        """
         if self._stopping:
             return
         for step in self._before_turn:
@@ -384,7 +387,7 @@ class Runtime:
             self._try(step)
 
     def _try(self, step: Callable[..., object], *args: object) -> None:
-        """Run one step of a turn, and report its error without preventing the other steps."""
+        """Call `step` with `args`, and report an exception without interrupting the caller."""
         try:
             step(*args)
         except Exception as error:
@@ -393,13 +396,16 @@ class Runtime:
             )
 
     def _propose(self, replica: Replica) -> None:
-        """Propose a replica's queued commands, and come back soon for any that it holds back."""
+        """Propose a replica's queued commands as one log entry.
+
+        If the replica holds some back while its previous entry is in flight, a timer tries again.
+        """
         if replica.flush() and replica not in self._late:
             self._late.add(replica)
             self.loop.call_later(SHARD_GATHER_S, self._flush_late, replica)
 
     def _flush_late(self, replica: Replica) -> None:
-        """Flush a replica again whose commands have waited for the batch before them."""
+        """Schedule the proposal of commands that waited for a replica's previous log entry."""
         self._late.discard(replica)
         self._on_dirty(replica)
 
@@ -411,7 +417,7 @@ class Runtime:
         self.wake()
 
     def _on_disk(self) -> None:
-        """Handle the disk writes that have finished, and run a turn at once."""
+        """Handle finished disk writes, and at once send the messages and replies that follow."""
         self._turn_due = True  # the turn follows at once
         self._try(self.disk.poll)
         self._turn()
@@ -511,7 +517,10 @@ class Runtime:
         self.wake()
 
     def _on_data(self, peer: str, data: bytes) -> None:
-        """Pass a peer's data to the handler of its first byte. Claims have no such prefix."""
+        """Pass a peer's non-consensus message to the handler that its first byte selects.
+
+        A message without a known first byte is read as the list of shards that the peer leads.
+        """
         self._receivers.get(data[:1], self._receive_claims)(peer, data)
 
     def _receive_claims(self, peer: str, data: bytes) -> None:
@@ -526,7 +535,10 @@ class Runtime:
         self.wake()
 
     def _on_peer(self, peer: str, is_connected: bool) -> None:
-        """Send claims to a peer that has connected, and act on what its HELLO says."""
+        """Tell a newly connected peer which shards this node leads, and act on its state.
+
+        That state may let a new cluster raise its feature level. The services are told too.
+        """
         if is_connected:
             self._send_claims()
             self._raise_level_of_new_cluster()
@@ -535,7 +547,10 @@ class Runtime:
                 service.peer_connected()
 
     def _record_cluster_age(self) -> None:
-        """Record it if the cluster predates feature levels, while a peer still knows that."""
+        """Record durably if the cluster was created by a release without feature levels.
+
+        This is done while a connected peer still knows that.
+        """
         if not self.level.is_old and not level.is_new_cluster(self.level, self.peers.abouts()):
             with contextlib.suppress(OSError, RingleaderError):  # the next connection retries
                 identity.record_old_cluster(self.directory)
@@ -619,13 +634,16 @@ class Runtime:
         return self.own_status() | LocalNodeStatus(shards=list(self.shard_statuses()))
 
     def shard_statuses(self) -> Iterator[ShardStatus]:
-        """Yield the status of each local shard. Turns may run between two of them."""
+        """Yield the status of each local shard. The caller may pause between two of them."""
         for replica in self.shards.copy():
             if self.registry.running.get(replica.number) is replica:
                 yield shard_status(replica, self.name, self.registry.spec(replica.number).replicas)
 
     def ask_coordinator(self, request: bytes, respond: Callable[[bytes], None]) -> None:
-        """Send an encoded admin request to the coordinator, and pass its answer to `respond`."""
+        """Send an encoded admin request to the leader of the cluster map's consensus group.
+
+        Its answer is passed to `respond`.
+        """
         self.agent_host.enter()
         self.agent_host.agent.admin(request, respond)
 
@@ -634,7 +652,7 @@ class Runtime:
         return self._status_with(self._replica_states()) | LocalNodeStatus(lagging=self._lagging())
 
     def _state(self) -> NodeState:
-        """Return the node's state for the agent's report, which adds that of the replicas."""
+        """Return the node's health for its periodic report to peers, without its replicas'."""
         return node_state(self._status_with(ReplicaStates()))
 
     def _status_with(self, replicas: ReplicaStates) -> LocalNodeStatus:

@@ -73,7 +73,7 @@ class ServiceContext(Protocol):
         contexts: the TLS contexts of this node's ports.
         router: executes a command on the leader of its shard, here or on another node.
         shards: this node's running replicas of shards, ordered by number. The list stays current.
-        pacer: limits the time that state machines take in one turn.
+        pacer: limits the time that state machines take in one iteration of the event loop.
         ready: whether the node has started, and is not stopping.
         failed: the error of the disk that has stopped the node, or None.
     """
@@ -96,26 +96,29 @@ class ServiceContext(Protocol):
     failed: str | None
 
     def wake(self) -> None:
-        """Schedule a turn, which proposes queued commands and sends queued messages."""
+        """Have the event loop soon propose the queued commands and send the queued messages."""
 
     def raise_level(self, to: int) -> list[str]:
         """Raise the feature level of the whole cluster. Return the obstacles, or [] on success."""
 
     def ask_coordinator(self, request: bytes, respond: Callable[[bytes], None]) -> None:
-        """Send an encoded admin request to the coordinator, and pass its answer to `respond`."""
+        """Send an encoded admin request to the leader of the cluster map's consensus group.
+
+        Its answer is passed to `respond`.
+        """
 
 
 class ReservedGroup(Protocol):
-    """A service's group beside the shards, which the cluster may bootstrap later than those.
+    """A service's consensus group that is not a shard, and may be bootstrapped after them.
 
-    The cluster file, HELLO and the cluster map have fields for one such group, the lock service's.
-    The router does not reach it, and it is neither split nor quiesced. A service that only owns the
-    shards needs none of this.
+    The cluster file, the handshake between peers and the cluster map have fields for one such
+    group, the lock service's. The router does not reach it, and it is neither split nor quiesced. A
+    service that only owns the shards needs none of this.
     """
 
     @property
     def number(self) -> int:
-        """The group's reserved number."""
+        """The number of this consensus group, which is reserved so that no shard has it."""
 
     @property
     def nodes(self) -> Sequence[str]:
@@ -126,7 +129,10 @@ class ReservedGroup(Protocol):
         """True once this node knows that the group exists. Until then, no replica of it starts."""
 
     def use_refetch(self, refetch: Refetch) -> None:
-        """Take the node's record of refetches, before any of the following methods is called."""
+        """Receive the node's record of the groups that it must fetch again after losing data.
+
+        The runtime calls this before it asks the group to bootstrap, or to start a replica.
+        """
 
     def bootstrap(self) -> bool:
         """Bootstrap the group if the peers' cluster files agree. Return whether that happened now.
@@ -135,17 +141,21 @@ class ReservedGroup(Protocol):
         """
 
     def proposed_nodes(self, *, has_outgrown_file: bool) -> tuple[str, ...] | None:
-        """Return the nodes to propose to a map that lacks the group: () for any, None for none."""
+        """Return the nodes that should hold this group, to add it to the cluster map.
+
+        The result is () if any nodes will do, and None if this node has nothing to propose.
+        """
 
     def join(self, map: ClusterMap, replicas: LocalReplicas, *, may_vote: bool) -> None:
-        """Add this node's replica to `replicas`, if the map makes the node an initial member.
+        """Start this node's replica of a service's group, if it is an initial member.
 
-        The runtime calls this with each map that has the group, while the node has no replica of
-        it. `may_vote` is False if the node has lost a disk, or has not adopted the map yet.
+        The runtime calls this with each cluster map that has the group, while the node has no
+        replica of it. The replica is added to `replicas`. `may_vote` is False if the node has lost
+        a disk, or has not adopted the cluster map yet.
         """
 
     def waiting_status(self, own: NodeConfig) -> LocalNodeStatus:
-        """Return the group's fields of the status of a node that waits before it opens its log."""
+        """Return this group's fields for the status of a node that has not opened its log."""
 
 
 class Service:
@@ -193,7 +203,10 @@ class Service:
         return ShardTransport(self.runtime.peers, group)
 
     def prepared_log(self, group: int) -> Recovered | None:
-        """Return the log that a split has prepared for a new replica, or None to read the disk."""
+        """Return the first log that a shard split has prepared for the new shard's replica.
+
+        Return None to have the log read from the disk.
+        """
         return None
 
     def splitter(
@@ -207,7 +220,7 @@ class Service:
         return None
 
     def replica_started(self, replica: Replica) -> None:
-        """Handle the start of a replica of this service. Its machine may not be restored yet."""
+        """Handle the start of a replica of this service, whose state may not be restored yet."""
 
     def replica_dropped(self, group: int) -> None:
         """Forget this node's replica of a group, whose log is deleted next. It may not have run."""
@@ -233,21 +246,30 @@ class Service:
         """Open the service's ports. Wrap each in `start.listen`, whose error names the setting."""
 
     async def drain(self) -> None:
-        """Stop accepting new work, before the node hands over leadership. Turns still run."""
+        """Stop accepting new work, before the stopping node hands over leadership.
+
+        Commands that were accepted are still executed and answered.
+        """
 
     async def stop(self) -> None:
-        """Close the clients' connections, after the hand-over. Turns and peers still run."""
+        """Close the clients' connections, after the stopping node has handed over leadership.
+
+        Replicas and peer connections still run.
+        """
 
     def close(self) -> None:
-        """Release what is left, after the last turn and after the HTTP port has closed."""
+        """Release the service's remaining resources, as the last step of the node's shutdown.
+
+        By then the HTTP port has closed, and no more commands are proposed or answered.
+        """
 
     # --- work -----------------------------------------------------------------------------------
 
     def before_turn(self) -> None:
-        """Queue commands at the start of a turn, so that the same turn proposes them."""
+        """Queue commands just before the runtime proposes all queued commands as log entries."""
 
     def after_turn(self) -> None:
-        """Send replies to clients at the end of a turn, after the log and peers were flushed."""
+        """Send replies to clients, after the runtime has flushed its log and peer messages."""
 
     def poll(self) -> None:
         """Do periodic work, every `poll_period_s` seconds once the node has started."""
@@ -261,12 +283,18 @@ class Service:
         """
 
     def hello(self) -> Mapping[str, Any]:
-        """Return the service's fields of this node's HELLO. `About` must declare each of them."""
+        """Return the service's fields of the handshake (HELLO) that this node sends to peers.
+
+        `About` must declare each of them.
+        """
         return {}
 
     def peer_connected(self) -> None:
-        """Examine the HELLOs in `runtime.peers.abouts()`, because a peer has just connected."""
+        """Handle a peer's connection. `runtime.peers.abouts()` has the state that it reported."""
 
     def status(self) -> LocalNodeStatus:
-        """Return the service's fields of the node's status. Its `refused` is added to others'."""
+        """Return the service's fields of the node's status.
+
+        The counts of invalid input in `refused` are added to those from other sources.
+        """
         return LocalNodeStatus()

@@ -73,10 +73,13 @@ class ServiceSet:
         return reserved is None or group != reserved.number or reserved.is_bootstrapped
 
     def hello(self) -> dict[str, Any]:
-        """Return the fields that the services add to this node's HELLO."""
+        """Return the fields that the services add to this node's handshake (HELLO) with peers."""
         return {key: value for service in self.all for key, value in service.hello().items()}
 
     def overrides(self, hook: Callable[[Service], None]) -> list[Callable[[], None]]:
-        """Return the services' own versions of a hook, so that turns do not call empty defaults."""
+        """Return the bound methods of those services that override this hook of `Service`.
+
+        The hot path then calls no empty defaults.
+        """
         methods = (getattr(service, hook.__name__) for service in self.all)
         return [method for method in methods if getattr(method, "__func__", None) is not hook]

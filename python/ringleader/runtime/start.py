@@ -17,7 +17,9 @@ PROGRESS_PERIOD_S = 2.0
 
 @contextmanager
 def progress(logger: Logger, first: str) -> Iterator[Callable[[str], None]]:
-    """Log the current step of a start periodically. Yield the function that names the next step.
+    """Log the current step of a node's startup periodically, while the context is open.
+
+    The context's value is the function that names the next step.
 
     A thread does the logging, because loading the data blocks the event loop.
     """
