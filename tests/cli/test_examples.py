@@ -11,10 +11,12 @@ import pytest
 EXAMPLES = sorted((Path(__file__).parents[2] / "examples").glob("*.py"))
 NEEDS = {"columns": ["pyarrow", "polars"]}
 MARKS = {"simulated_machine": pytest.mark.soak}
+#: The counter needs three processes, which test_durable_counter.py starts.
+ALONE = [path for path in EXAMPLES if path.stem != "durable_counter"]
 
 
 @pytest.mark.parametrize(
-    "path", [pytest.param(path, id=path.stem, marks=MARKS.get(path.stem, ())) for path in EXAMPLES]
+    "path", [pytest.param(path, id=path.stem, marks=MARKS.get(path.stem, ())) for path in ALONE]
 )
 def test_example(start: Callable[..., subprocess.Popen[bytes]], path: Path) -> None:
     for package in NEEDS.get(path.stem, []):
@@ -32,6 +34,7 @@ def test_example(start: Callable[..., subprocess.Popen[bytes]], path: Path) -> N
 
 def test_there_are_examples() -> None:
     assert len(EXAMPLES) >= 9
-    room = {"replicated_machine": 85, "decide_one_value": 65}  # with a network of their own
+    # These have a network of their own.
+    room = {"replicated_machine": 85, "decide_one_value": 65, "durable_counter": 170}
     for path in EXAMPLES:
         assert len(path.read_text("utf-8").splitlines()) <= room.get(path.stem, 50)

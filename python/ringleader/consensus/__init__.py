@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from ringleader.consensus.quorum import Flexible, Joint, Majority
     from ringleader.consensus.raft import Raft
     from ringleader.consensus.ready import HardState, ReadState, Ready, Snapshot
+    from ringleader.consensus.startup import load_core
 
 _HOMES = {
     "Block": "log",
@@ -39,6 +40,7 @@ _HOMES = {
     "Ready": "ready",
     "Recovered": "driver",
     "Snapshot": "ready",
+    "load_core": "startup",
 }
 
 __all__ = [
@@ -59,6 +61,7 @@ __all__ = [
     "Ready",
     "Recovered",
     "Snapshot",
+    "load_core",
 ]
 
 __getattr__, __dir__ = lazy_exports(globals(), _HOMES)

@@ -149,6 +149,9 @@ _Job = tuple[_File | None, Done, int]
 class Directory:
     """A directory as a `storage.files.Disk`.
 
+    Call `poll()` whenever `fileno()` is readable, or call `wait()`. Otherwise no write is ever
+    reported as durable.
+
     Args:
         path: the directory. It is created with its parents if it is missing.
         segment_bytes: size to which segments are preallocated; 0 turns that off.

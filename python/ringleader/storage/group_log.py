@@ -289,7 +289,10 @@ class GroupLog:
 
     def _encode_hard_state(self, parts: list[Bytes], state: HardState) -> None:
         if state.term < self._hard_state.term:
-            raise MisuseError(f"term {state.term} goes back from {self._hard_state.term}")
+            raise MisuseError(
+                f"term {state.term} goes back from {self._hard_state.term}: build the core from "
+                "the stored state, as ringleader.consensus.load_core does"
+            )
         founding = getattr(state, "founding", None)
         if founding is not None and founding != self._founding:
             self._founding = founding

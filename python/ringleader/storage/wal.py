@@ -256,7 +256,10 @@ class Wal:
 
     def _check_usable(self) -> None:
         if not self._loaded:
-            raise MisuseError("call load() before anything is written")
+            raise MisuseError(
+                "call load() before anything is written, and build the core from the stored "
+                "state, as ringleader.consensus.load_core does"
+            )
 
     def _wake(self, group: GroupLog) -> None:
         """A group has something to write."""
