@@ -26,6 +26,7 @@ from ringleader.errors import IdentityError
 from ringleader.node import serve
 from ringleader.node.node import Node, replicated_services
 from ringleader.runtime import address_change
+from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config import node_file
 from ringleader.runtime.config.cluster import ClusterConfig, Tls
 from ringleader.runtime.config.parse import load_config
@@ -290,12 +291,10 @@ def test_readdress_needs_the_user_and_the_directory_of_a_stopped_node(
 def test_two_nodes_can_take_each_other_s_addresses(grown: Grown) -> None:
     request = SetNode("n1", peer_port=grown.map.nodes["n2"].peer_port)
     observed = goal.Observations(0, {}, {}, misplaced=["n1", "n2"])
-    decided = goal.finish(decide.decide(grown.map, request, observed))
+    decided = finish(decide.decide(grown.map, request, observed))
     assert decided.map.nodes["n1"].peer_port == request.peer_port
     with pytest.raises(decide.AdminRequestRefused, match="is already n2's"):
-        goal.finish(
-            decide.decide(grown.map, request, goal.Observations(0, {}, {}, misplaced=["n1"]))
-        )
+        finish(decide.decide(grown.map, request, goal.Observations(0, {}, {}, misplaced=["n1"])))
 
 
 def test_the_stored_record_opens_and_a_damaged_one_is_refused(tmp_path: Path) -> None:

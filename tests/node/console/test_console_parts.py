@@ -16,10 +16,9 @@ from hypothesis import strategies as st
 
 from ringleader.node.console import access, gather, locks, overview, site
 from ringleader.node.console.tasks import CachedResult, TaskRunner
-from ringleader.runtime.base.scheduler import Scheduler
+from ringleader.runtime.base.scheduler import Scheduler, finish
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.parse import parse_config
-from ringleader.runtime.membership.planner.goal import finish
 from ringleader.runtime.monitor.http_server import HttpRequest
 from ringleader.services.locks.listing import LockListing
 

@@ -12,6 +12,7 @@ from runtime.membership.agents import disk_of
 
 from ringleader import placement
 from ringleader.errors import FormatError
+from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.layout import Layout
 from ringleader.runtime.membership.map import cluster_map
 from ringleader.runtime.membership.map.changes import difference
@@ -28,7 +29,7 @@ from ringleader.runtime.membership.map.machine import MapMachine
 from ringleader.runtime.membership.planner import goal, jobs, move_order
 from ringleader.runtime.membership.planner import requests as ask
 from ringleader.runtime.membership.planner.decide import INVITATION_MS, AdminRequestRefused, decide
-from ringleader.runtime.membership.planner.goal import Observations, finish
+from ringleader.runtime.membership.planner.goal import Observations
 from ringleader.runtime.membership.planner.reconcile import reconcile
 
 HOUR = 3_600_000

@@ -13,6 +13,7 @@ from msgspec.msgpack import encode
 from msgspec.structs import replace
 
 from ringleader.errors import FormatError, RefusedError
+from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir.replica_ids import REPLICA_ID_MAX
@@ -37,7 +38,7 @@ PORTS = {"port": 1, "peer_port": 2, "http_port": 3}
 
 
 def granted(map: cluster_map.ClusterMap, request: AdminRequest) -> cluster_map.ClusterMap:
-    return goal.finish(decide.decide(map, request, goal.Observations(0, {}, {}))).map
+    return finish(decide.decide(map, request, goal.Observations(0, {}, {}))).map
 
 
 MAP = granted(replace(bootstrap.initial_map(CONFIG, {}, b"key"), epoch=1), Add("n2", b"secret"))

@@ -5,9 +5,10 @@ import random
 from collections import Counter
 
 from ringleader import placement
+from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.layout import Layout
 from ringleader.runtime.membership.map.cluster_map import NodeDescriptor, total_replicas
-from ringleader.runtime.membership.planner.balance import finish, ordered, placed, quotas
+from ringleader.runtime.membership.planner.balance import ordered, placed, quotas
 
 
 def cluster(rng, most):

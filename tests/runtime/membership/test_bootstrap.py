@@ -16,6 +16,7 @@ from runtime.membership.agents import disk_of
 from ringleader.errors import IdentityError
 from ringleader.limits import CELL_GROUP
 from ringleader.runtime.admission import Admission
+from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir import identity
@@ -53,7 +54,7 @@ def file(count: int = 3, port: int = 7000, **more: Any) -> ClusterConfig:
 def founded(config: ClusterConfig, *then: AdminRequest) -> ClusterMap:
     map = replace(bootstrap.initial_map(config, {"n1": bytes(range(16))}, b"key"), epoch=1)
     for request in then:
-        map = goal.finish(decide.decide(map, request, goal.Observations(0, {}, {}))).map
+        map = finish(decide.decide(map, request, goal.Observations(0, {}, {}))).map
     return map
 
 

@@ -11,8 +11,8 @@ import pytest
 
 from ringleader.limits import CELL_GROUP, SHARDS_MAX
 from ringleader.node.console import overview
+from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.parse import parse_config
-from ringleader.runtime.membership.planner.balance import finish
 from ringleader.runtime.monitor import collect, state, verdict
 from ringleader.runtime.monitor.health import probe
 from ringleader.runtime.monitor.metrics import Metrics

@@ -11,11 +11,13 @@ import time
 from collections import deque
 from collections.abc import Callable, Generator, Iterator
 from functools import partial
-from typing import Any, TypeAlias, TypeVar, final
+from typing import Any, Final, TypeAlias, TypeVar, final
 
 from ringleader.limits import SCHEDULER_LANE_JOBS_MAX, SCHEDULER_TURN_SECONDS
 
 T = TypeVar("T")
+#: The number of shards that a long computation handles between two yields.
+SHARDS_PER_STEP: Final = 32
 
 
 @final
@@ -43,6 +45,24 @@ class DeferredReply:
 Job: TypeAlias = Iterator[DeferredReply | None]
 #: A part of a job, with a result: `result = yield from steps`.
 Steps: TypeAlias = Generator[DeferredReply | None, None, T]
+
+
+def finish(work: Steps[T]) -> T:
+    """Run all steps of a generator that never sleeps, without a pause, and return its result."""
+    try:
+        while True:
+            next(work)
+    except StopIteration as stop:
+        result: T = stop.value
+        return result
+
+
+def yield_point(at: int, every: int = SHARDS_PER_STEP) -> tuple[None, ...]:
+    """Return one item in every `every` iterations of a loop, and no item in the others.
+
+    A long loop calls `yield from yield_point(at)` with its counter, and so pauses regularly.
+    """
+    return () if (at + 1) % every else (None,)
 
 
 @final

@@ -22,6 +22,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ringleader.consensus.driver import Driver
+from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.membership import report
 from ringleader.runtime.membership.admin_relay import AdminRelay
 from ringleader.runtime.membership.inspector import Inspector
@@ -39,7 +40,6 @@ from ringleader.runtime.membership.moves.gossip import MapGossip
 from ringleader.runtime.membership.moves.leader import MoveExecutor, leads
 from ringleader.runtime.membership.moves.liveness import NodeLiveness
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
-from ringleader.runtime.membership.planner import goal
 from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, AdminRequest
 from ringleader.runtime.membership.splitter import MakeSplitter
 from ringleader.runtime.monitor.state import NodeState, ReplicaStates
@@ -187,7 +187,7 @@ class Agent:
         The status is computed at once, not in steps.
         """
         own = (self.coordinator.progress, self.coordinator.postponed) if self.coordinator else ()
-        return goal.finish(report.status(self.map, self.liveness, *own))
+        return finish(report.status(self.map, self.liveness, *own))
 
     def replica_states(self, drivers: Mapping[int, Driver]) -> ReplicaStates:
         """Return the health of the given replicas of this node, and which replicas are missing.

@@ -9,7 +9,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from ringleader.runtime.base.scheduler import Steps
+from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
     AdminJob,
@@ -24,7 +24,6 @@ from ringleader.runtime.membership.moves.local_replicas import placed
 from ringleader.runtime.membership.moves.messages import NodeReport
 from ringleader.runtime.membership.moves.progress import STUCK_S, MoveProgress, TrackedMove
 from ringleader.runtime.membership.planner import goal, jobs, move_order, split
-from ringleader.runtime.membership.planner.balance import yield_point
 from ringleader.runtime.membership.planner.capacity import ProjectedUsage, current_usage
 from ringleader.runtime.membership.planner.forecast import seconds_after_copy
 from ringleader.runtime.monitor import verdict

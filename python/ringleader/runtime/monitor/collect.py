@@ -35,6 +35,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ringleader.limits import CELL_GROUP, SHARDS_MAX, STATUS_BYTES_MAX
+from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.datadir.level import FIRST
@@ -149,13 +150,7 @@ def merge_statuses(
     An answer is a node's status, or the reason why there is none. The module's docstring lists the
     keys of the result.
     """
-    steps = merge_statuses_in_steps(config, answers, pids)
-    try:
-        while True:
-            next(steps)
-    except StopIteration as stop:
-        result: dict[str, Any] = stop.value
-        return result
+    return finish(merge_statuses_in_steps(config, answers, pids))
 
 
 def merge_statuses_in_steps(

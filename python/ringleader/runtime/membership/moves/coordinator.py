@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from ringleader.consensus.driver import Driver
 from ringleader.consensus.paxos.ballot import number_of
-from ringleader.runtime.base.scheduler import Steps
+from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.membership.map.cluster_map import (
     ClusterMap,
     GroupDescriptor,
@@ -43,7 +43,6 @@ from ringleader.runtime.membership.moves.messages import (
 )
 from ringleader.runtime.membership.moves.progress import STUCK_S, MoveProgress
 from ringleader.runtime.membership.planner import admin_key, goal, move_order, reconcile, split
-from ringleader.runtime.membership.planner.balance import yield_point
 from ringleader.runtime.membership.planner.capacity import ProjectedUsage, current_usage
 
 RECONCILE_PERIOD_S: Final = 1.0

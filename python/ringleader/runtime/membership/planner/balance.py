@@ -19,14 +19,10 @@ import math
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
-from ringleader.runtime.base.scheduler import Steps
+from ringleader.runtime.base.scheduler import SHARDS_PER_STEP, Steps, yield_point
 from ringleader.runtime.membership.map.cluster_map import NodeDescriptor, total_replicas
-
-_T = TypeVar("_T")
-#: The number of shards that a computation handles between two yields.
-SHARDS_PER_STEP: Final = 32
 
 #: The functions that group nodes into places, from the widest place to the narrowest.
 _LEVELS: Final[tuple[Callable[[NodeDescriptor], str], ...]] = (
@@ -34,24 +30,6 @@ _LEVELS: Final[tuple[Callable[[NodeDescriptor], str], ...]] = (
     lambda node: node.zone,
     lambda node: node.name,
 )
-
-
-def finish(work: Steps[_T]) -> _T:
-    """Run all steps of a generator without a pause, and return the generator's result."""
-    try:
-        while True:
-            next(work)
-    except StopIteration as stop:
-        result: _T = stop.value
-        return result
-
-
-def yield_point(at: int, every: int = SHARDS_PER_STEP) -> tuple[None, ...]:
-    """Return one item in every `every` iterations of a loop, and no item in the others.
-
-    A long loop calls `yield from yield_point(at)` with its counter, and so pauses regularly.
-    """
-    return () if (at + 1) % every else (None,)
 
 
 # --- how many replicas each node gets

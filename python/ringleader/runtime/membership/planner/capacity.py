@@ -13,9 +13,8 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from ringleader.limits import SNAPSHOTS_SAVED_MAX
-from ringleader.runtime.base.scheduler import Steps
+from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap
-from ringleader.runtime.membership.planner.balance import yield_point
 from ringleader.runtime.monitor import space
 from ringleader.runtime.monitor.state import NodeState
 

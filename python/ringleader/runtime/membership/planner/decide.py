@@ -18,7 +18,7 @@ from typing import Any, Final, assert_never
 from msgspec.structs import asdict, replace
 
 from ringleader import limits
-from ringleader.runtime.base.scheduler import Steps
+from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
@@ -41,7 +41,6 @@ from ringleader.runtime.membership.planner import (
     requests,
     validate,
 )
-from ringleader.runtime.membership.planner.balance import yield_point
 from ringleader.runtime.membership.planner.forecast import SPLIT_SECONDS, forecast
 from ringleader.runtime.membership.planner.goal import Observations
 from ringleader.runtime.membership.planner.requests import AdminRequest, ChangePlan

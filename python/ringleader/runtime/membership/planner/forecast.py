@@ -7,10 +7,9 @@ from collections import Counter
 from collections.abc import Hashable, Sequence
 from typing import Final
 
-from ringleader.runtime.base.scheduler import Steps
+from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, GroupDescriptor
 from ringleader.runtime.membership.planner import goal, move_order
-from ringleader.runtime.membership.planner.balance import yield_point
 from ringleader.runtime.membership.planner.goal import Observations
 from ringleader.runtime.membership.planner.requests import ChangePlan, FaultTolerance, PlannedMove
 

@@ -15,15 +15,14 @@ from typing import Final
 from msgspec.structs import replace
 
 from ringleader.limits import CELL_GROUP
-from ringleader.runtime.base.scheduler import Steps
+from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
     ClusterMap,
     GroupDescriptor,
     NodeDescriptor,
 )
-from ringleader.runtime.membership.planner.balance import finish as finish
-from ringleader.runtime.membership.planner.balance import ordered, placed, yield_point
+from ringleader.runtime.membership.planner.balance import ordered, placed
 from ringleader.runtime.membership.planner.capacity import (
     Capacity,
     current_usage,

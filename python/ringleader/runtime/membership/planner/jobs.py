@@ -7,10 +7,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ringleader.runtime.base.scheduler import Steps
+from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.membership.map.cluster_map import AdminJob, ClusterMap, GroupDescriptor
 from ringleader.runtime.membership.planner import goal, move_order
-from ringleader.runtime.membership.planner.balance import yield_point
 from ringleader.runtime.membership.planner.goal import Goals, Observations
 
 #: The number of ended jobs that stay in the map.

@@ -9,10 +9,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ringleader.runtime.base.scheduler import Steps
+from ringleader.runtime.base.scheduler import SHARDS_PER_STEP, Steps, yield_point
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.planner import goal, jobs
-from ringleader.runtime.membership.planner.balance import SHARDS_PER_STEP, yield_point
 from ringleader.runtime.membership.planner.goal import Goals, Observations
 
 #: How long an emptied, leaving node may be down before it is removed with its files undeleted.

@@ -7,7 +7,7 @@ from typing import Final
 from ringleader import limits
 from ringleader.errors import RingleaderError, nearest
 from ringleader.limits import CELL_GROUP
-from ringleader.runtime.base.scheduler import Steps
+from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.config import names
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.membership.map.cluster_map import (
@@ -20,7 +20,6 @@ from ringleader.runtime.membership.map.cluster_map import (
     total_replicas,
 )
 from ringleader.runtime.membership.planner import goal
-from ringleader.runtime.membership.planner.balance import yield_point
 from ringleader.runtime.membership.planner.goal import Observations
 from ringleader.runtime.membership.planner.requests import Describe, SetPolicy
 
