@@ -576,7 +576,7 @@ class Runtime:
         try:
             self.peers.raise_level(to)
         except (OSError, RingleaderError) as error:
-            return [f"{self.name} cannot record the new level: {error}"]
+            return [f"{self.name} cannot record it: {error}"]
         return []
 
     def _adapt_to_round_trips(self) -> None:

@@ -382,7 +382,7 @@ class Connections(Dialer):
         """
         if not self.level.raise_to(to):
             return
-        self._log.info("a higher feature level is active", active=to)
+        self._log.info("a higher feature level is active", in_force=to)
         for peer in self._peers.values():
             for link in (peer.out, peer.incoming):
                 if link is not None and peer.about.knows < to:
