@@ -70,6 +70,9 @@ class ReplicaMachine(ABC):
             an earlier generation must do nothing, and its result must be None.
     """
 
+    if not TYPE_CHECKING:  # type checkers would forbid setting `answering`
+        __slots__ = ()  # a subclass with slots then has no `__dict__`
+
     answering: bool = False
     generation: int = 0
 
