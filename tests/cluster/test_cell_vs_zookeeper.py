@@ -71,7 +71,7 @@ class Pair:
         self.ours = lone.connect()
         self.sock = stack.enter_context(socket.create_connection(("127.0.0.1", port), 60))
         self.file = stack.enter_context(self.sock.makefile("rb"))
-        self.sock.sendall(f.greeting())
+        self.sock.sendall(f.connect())
         self.session = self.frame().record(jute.CONNECTED)[2]
 
     def frame(self) -> Reader:

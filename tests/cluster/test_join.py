@@ -311,7 +311,7 @@ def test_a_wrong_address_can_be_corrected(tmp_path: Path) -> None:
         cluster.kill("eu-3")
         cluster.grant(requests.SetNode("eu-3", peer_port=node.peer_port))
         cluster.start("eu-3")
-        assert "it starts again there" in node.log.read_text("utf-8")
+        assert "restarts at the address that was set" in node.log.read_text("utf-8")
         wait_until(lambda: not cluster.seen().problems, "it is back")
 
 

@@ -24,7 +24,7 @@ def pack(*fields: bool | int | str | bytes | None) -> bytes:
     return b"".join(packed)
 
 
-def command(
+def connect(
     session: int = 0,
     password: bytes = bytes(16),
     *,
@@ -32,7 +32,7 @@ def command(
     seen: int = 0,
     read_only: bool | None = False,
 ) -> bytes:
-    """The whole frame that connects."""
+    """Return the whole frame of a connect request."""
     flag = b"" if read_only is None else pack(read_only)
     return jute.buffer(jute.CONNECT.pack(0, seen, timeout_ms, session) + pack(password) + flag)
 

@@ -132,9 +132,9 @@ class Lone:
             self.wait(1 / 8)
         raise AssertionError("the session does not expire")
 
-    def connect(self, *session: Any, who: bytes = b"ip:127.0.0.1", **command: Any) -> Client:
+    def connect(self, *session: Any, who: bytes = b"ip:127.0.0.1", **fields: Any) -> Client:
         client = Client(self, who)
-        client.feed(frames.command(*session, **command))
+        client.feed(frames.connect(*session, **fields))
         if client.received:
             reader = client.frame()
             _, client.timeout_ms, client.session = reader.record(jute.CONNECTED)

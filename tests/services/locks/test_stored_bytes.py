@@ -182,7 +182,7 @@ def test_damaged_frames(seed: int) -> None:
     for _ in range(300):
         requests = [f.random_request(random, names) for _ in range(6)]
         requests.insert(random.randrange(6), random.choice(rare))
-        bodies = [f.command()[4:], *(f.pack(1) + each for each in requests)]
+        bodies = [f.connect()[4:], *(f.pack(1) + each for each in requests)]
         data = b"".join(
             jute.buffer(torn(random, each) if random.random() < 0.2 else each) for each in bodies
         )
