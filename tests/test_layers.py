@@ -66,6 +66,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "services.store.machine": {*UNDER_RUNTIME, "runtime.base", "runtime.groups"},
     "services.store.redis": {*ALL_RUNTIME, "services.store.machine"},
     "services.store": ALL_RUNTIME | STORE,
+    "services.objects": {"kernels", "consensus", "runtime.groups"},
     "services.locks": {"locks", "consensus"},
     "services.locks.hosting": ALL_RUNTIME | LOCKS,
     "node": ALL_RUNTIME | STORE | LOCKS,

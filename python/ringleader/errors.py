@@ -144,7 +144,11 @@ class FormatTypeError(RingleaderError, TypeError):
 
 
 class VersionError(FormatError):
-    """Saved bytes were written by a newer version, which this version cannot read."""
+    """Saved bytes were written by a newer version, which this version cannot read.
+
+    For replicated objects, it also means that a call or the stored data belongs to another version
+    of the class.
+    """
 
 
 class ColumnNotFound(RingleaderError, KeyError):
@@ -279,6 +283,33 @@ class InvariantViolation(RingleaderError, AssertionError):
         self.node = node
         self.time = time
         self.story = story
+
+
+# --- replicated objects ---------------------------------------------------------------------
+
+
+class SchemaError(RingleaderError, TypeError):
+    """A class cannot be replicated safely. The message names the field or method and the remedy."""
+
+
+class ArgumentError(RingleaderError, TypeError):
+    """The arguments of a call do not fit the method's signature or annotations. It did not run."""
+
+
+class Unavailable(RingleaderError, ConnectionError):
+    """No majority answered in time. The call has not applied and never will."""
+
+
+class RemoteError(RingleaderError, RuntimeError):
+    """A method ran, but its exception or its result cannot be given to the caller as it is."""
+
+
+class LeadershipLost(RingleaderError, RuntimeError):
+    """A command of a leader task was not applied, because a newer leader task has begun."""
+
+
+class SnapshotRefused(RingleaderError, ValueError):
+    """A state machine cannot save its present state. Its replica keeps the log and goes on."""
 
 
 # --- the lock service -----------------------------------------------------------------------

@@ -588,6 +588,43 @@ CELL_CHECKPOINT_LEVEL: Final = 5
 CELL_CHECKPOINT_S: Final = 0.2
 CELL_CHECKPOINT_ITEMS: Final = 4_000
 
+# --- client sessions ------------------------------------------------------------------------
+# Replicas with other values would disagree: these are part of the format.
+#: A session expires when it was not used for this long, in log time.
+SESSION_IDLE_MS: Final = 3_600_000
+#: Sessions of one shard. Opening another one ends the least recently used.
+SESSIONS_MAX: Final = 2**16
+#: Stored results of one session, and so its commands in flight.
+SESSION_RESULTS_MAX: Final = 4096
+
+# --- the machine of replicated objects ------------------------------------------------------
+# Replicas with other values of the first four would disagree: these are part of the format.
+OBJECT_NAME_BYTES_MAX: Final = 1024
+#: The encoded result of one call.
+OBJECT_RESULT_BYTES_MAX: Final = 2**23
+#: Calls that one routed command carries, and that are applied in one step.
+OBJECT_RUN_CALLS_MAX: Final = 512
+#: A longer list or dict in a field is encoded in pieces of this many items.
+OBJECT_PIECE_ITEMS: Final = 512
+#: The encoded arguments of one call.
+OBJECT_ARGUMENTS_BYTES_MAX: Final = 2**22
+#: A run ends with the call at which its arguments reach this size.
+OBJECT_RUN_BYTES: Final = 2**18
+#: The results in the reply to one run. The caller asks again for the others.
+OBJECT_REPLY_BYTES_MAX: Final = OBJECT_RESULT_BYTES_MAX
+#: The description of a class's fields, defaults and commands.
+OBJECT_DESCRIPTION_BYTES_MAX: Final = 2**20
+#: The message and the traceback of an exception are cut to these lengths.
+OBJECT_ERROR_CHARACTERS_MAX: Final = 4096
+OBJECT_TRACEBACK_FRAMES_MAX: Final = 8
+#: Encoded state that one step of a snapshot, a restore or a checkpoint handles.
+OBJECT_SLICE_BYTES: Final = 2**15
+#: The leader logs a checkpoint this often, if anything has changed.
+OBJECT_CHECKPOINT_S: Final = 60.0
+#: A caller's pause after a failed request, and how often it doubles while failures continue.
+OBJECT_RETRY_S: Final = 0.005
+OBJECT_RETRY_DOUBLINGS_MAX: Final = 4
+
 # --- simulation -----------------------------------------------------------------------------
 #: Steps of the linearizability checker on one key. Then it gives up.
 LINEARIZABILITY_STEPS_MAX: Final = 2**21

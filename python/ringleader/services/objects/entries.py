@@ -1,0 +1,214 @@
+"""Encodes the commands of replicated objects, their replies, and the log entries that hold them.
+
+A routed command has two arguments: a verb's name and a body in MessagePack. This module is also
+the router's `CommandTable`. docs/formats/objects.md specifies the bytes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Annotated, Any, Final, NamedTuple, TypeAlias
+
+from msgspec import Meta
+
+from ringleader.errors import FormatError, MisuseError, VersionError
+from ringleader.limits import OBJECT_NAME_BYTES_MAX, OBJECT_RUN_CALLS_MAX
+from ringleader.services.objects import results
+from ringleader.services.objects.values import DECODE_ERRORS, decoder, encode
+
+Args: TypeAlias = list[bytes]
+
+#: The first number of every log entry. A new verb needs a new format.
+FORMAT: Final = 1
+
+
+class Verb(NamedTuple):
+    """A kind of routed command."""
+
+    name: bytes
+    is_write: bool = True
+
+
+class Checkpoint(NamedTuple):
+    """The index of a checkpoint entry, and one replica's checksum there."""
+
+    index: int  # type: ignore[assignment]
+    checksum: int
+
+
+OPEN: Final = Verb(b"OPEN")
+CALL: Final = Verb(b"CALL")
+QUERY: Final = Verb(b"QUERY", is_write=False)
+CLOSE: Final = Verb(b"CLOSE")
+CLAIM: Final = Verb(b"CLAIM")
+CHECKPOINT: Final = Verb(b"CHECKPOINT")
+VERDICT: Final = Verb(b"VERDICT")
+ACCEPT: Final = Verb(b"ACCEPT")
+UPGRADE: Final = Verb(b"UPGRADE")
+
+_VERBS: Final = {
+    verb.name: verb
+    for verb in (OPEN, CALL, QUERY, CLOSE, CLAIM, CHECKPOINT, VERDICT, ACCEPT, UPGRADE)
+}
+#: The verbs that a client may send which is not a member.
+CLIENT_VERBS: Final = frozenset(verb.name for verb in (OPEN, CALL, QUERY, CLOSE))
+
+#: In place of a result: the call was not executed by this request, and should be sent again.
+AGAIN: Final = b""
+#: In place of a result: the command is applied, but its result did not fit into this reply.
+OMITTED: Final = results.FAILED
+
+#: Any sum of two such numbers can still be encoded.
+Number: TypeAlias = Annotated[int, Meta(ge=0, le=2**62)]
+Name: TypeAlias = Annotated[str, Meta(max_length=OBJECT_NAME_BYTES_MAX)]
+#: A command of a session: its number, the object, the method's fingerprint, a claim, the arguments.
+RunCall: TypeAlias = tuple[int, Name, int, int, bytes]
+_Calls: TypeAlias = Annotated[list[RunCall], Meta(max_length=OBJECT_RUN_CALLS_MAX)]
+
+#: The decoder of each verb's body.
+BODIES: Final[dict[bytes, Callable[[bytes], Any]]] = {
+    OPEN.name: decoder(tuple[int]),
+    CALL.name: decoder(tuple[tuple[int, int], Number, _Calls]),
+    QUERY.name: decoder(tuple[int, Name, bytes]),
+    CLOSE.name: decoder(tuple[tuple[int, int]]),
+    CLAIM.name: decoder(tuple[Name]),
+    CHECKPOINT.name: decoder(tuple[()]),
+    VERDICT.name: decoder(tuple[int, int | None]),
+    ACCEPT.name: decoder(tuple[int, int]),
+    UPGRADE.name: decoder(tuple[int, int]),
+}
+#: Decodes the reply to CALL: the entry's index, and the results or None for an unknown session.
+decode_run_reply: Final = decoder(tuple[int, list[bytes] | None])
+#: Decodes the reply to OPEN, which is the session's id.
+decode_session: Final = decoder(tuple[int, int])
+
+_decode_entry: Final = decoder(tuple[int, Number, str, list[list[bytes]]])
+_decode_outcome: Final = decoder(int | bool | None)
+
+
+# --- the command table -------------------------------------------------------------------------
+
+
+def find(name: bytes, /) -> Verb | None:
+    """Return the verb with this name, or None."""
+    return _VERBS.get(name)
+
+
+def may_grow(command: Verb, args: Args, /) -> bool:
+    """Return whether a command may add data, so that a full node refuses it."""
+    return command is CALL or command is OPEN
+
+
+def divided(
+    command: Verb, args: Args, shard_of_slot: Sequence[int], children: Sequence[int], /
+) -> tuple[list[tuple[int, Args]], Callable[[list[Any]], Any]]:
+    """Refuse to divide a command, because the shards of objects are never split."""
+    raise MisuseError("the shards of replicated objects are never split")
+
+
+# --- commands ----------------------------------------------------------------------------------
+
+
+def open_args(nonce: int) -> Args:
+    """Return the command that opens a session. `nonce` has 64 random bits."""
+    return [OPEN.name, encode((nonce,))]
+
+
+def call_args(session: tuple[int, int], watermark: int, calls: list[RunCall]) -> Args:
+    """Return the command that carries a run of one session's calls."""
+    return [CALL.name, encode((session, watermark, calls))]
+
+
+def query_args(fingerprint: int, name: str, arguments: bytes) -> Args:
+    """Return the command that runs the query with this fingerprint on the object `name`."""
+    return [QUERY.name, encode((fingerprint, name, arguments))]
+
+
+def close_args(session: tuple[int, int]) -> Args:
+    """Return the command that ends a session."""
+    return [CLOSE.name, encode((session,))]
+
+
+def claim_args(holder: str) -> Args:
+    """Return the command that supersedes all earlier claims. Its outcome is the new generation."""
+    return [CLAIM.name, encode((holder,))]
+
+
+def checkpoint_args() -> Args:
+    """Return the command that adds the changed objects to the checksum."""
+    return [CHECKPOINT.name, encode(())]
+
+
+def verdict_args(index: int, checksum: int | None) -> Args:
+    """Return the command that records the majority's checksum, or None if there is none."""
+    return [VERDICT.name, encode((index, checksum))]
+
+
+def accept_args(checkpoint: Checkpoint) -> Args:
+    """Return the command that declares a checksum valid, whatever the verdict was.
+
+    Its outcome is False if a newer checkpoint came first.
+    """
+    return [ACCEPT.name, encode(checkpoint)]
+
+
+def upgrade_args(old: int, new: int) -> Args:
+    """Return the command that converts all objects between the versions with these fingerprints.
+
+    Its outcome is the index of the entry that converted them.
+    """
+    return [UPGRADE.name, encode((old, new))]
+
+
+def parse(args: Args) -> Any:
+    """Return the fields of a command's body, or None if the command is malformed."""
+    try:
+        verb, body = args
+        return BODIES[verb](body)
+    except (KeyError, *DECODE_ERRORS):
+        return None
+
+
+def outcome(reply: bytes) -> Any:
+    """Return the outcome of a claim, checkpoint, verdict, acceptance or upgrade.
+
+    Raises:
+        VersionError: the shard refused an upgrade.
+        RemoteError: the conversion of an object failed.
+        FormatError: the reply is malformed.
+    """
+    if reply.startswith(results.FAILED):
+        raise results.exception(reply, {})
+    try:
+        return _decode_outcome(reply)
+    except DECODE_ERRORS as error:
+        raise FormatError(f"a replica sent an invalid reply: {error}") from None
+
+
+# --- log entries -------------------------------------------------------------------------------
+
+
+def encode_entry(time_ms: int, description: str, commands: list[Args]) -> bytes:
+    """Return a log entry. `description` is that of a version which it may activate, or empty."""
+    return encode((FORMAT, time_ms, description, commands))
+
+
+def decode_entry(payload: bytes) -> tuple[int, str, list[Args]]:
+    """Return the time, the description and the commands of a log entry.
+
+    Raises:
+        VersionError: the entry has a newer format.
+        FormatError: the bytes are not an entry. No command of a caller can cause this.
+    """
+    if len(payload) > 1 and payload[0] >> 4 == 9 and FORMAT < payload[1] < 128:
+        raise VersionError(
+            f"a log entry has the format {payload[1]}, but this release reads only {FORMAT}: "
+            "install a newer ringleader"
+        )
+    try:
+        number, time_ms, description, commands = _decode_entry(payload)
+    except DECODE_ERRORS as error:
+        raise FormatError(f"a log entry is not one of replicated objects: {error}") from None
+    if number != FORMAT:
+        raise FormatError(f"a log entry has the unknown format {number}")
+    return time_ms, description, commands
