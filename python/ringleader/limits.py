@@ -647,6 +647,18 @@ AVAILABILITY_BITS_MAX: Final = 2**16
 #: Placements that one comparison evaluates.
 PLACEMENTS_COMPARED_MAX: Final = 20_000
 
+# --- members inside a program -------------------------------------------------------------------
+
+#: The default election timeout of a member, which shares the GIL with its application.
+MEMBER_ELECTION_MS: Final = 500
+#: By default, each initial member holds a replica, up to this many.
+MEMBER_REPLICAS_MAX: Final = 5
+#: By default, members that join raise the number of replicas up to this many.
+MEMBER_JOINED_REPLICAS_MAX: Final = 3
+#: The secrets that are valid at a time: one, and another one during a rotation.
+SECRETS_MAX: Final = 2
+REFETCH_LABEL_CHARACTERS_MAX: Final = 200
+
 assert SHARDS_MAX <= CELL_GROUP <= GROUP_ID_MAX
 assert PASSWORD_BYTES_MAX + 64 < CELL_HANDSHAKE_BYTES_MAX
 assert SHARD_BATCHES_MAX <= PAXOS_WINDOW

@@ -84,6 +84,7 @@ class CounterCommands:
 class CounterService(Service):
     """Keeps a counter in each shard."""
 
+    name = "counter"
     commands = CounterCommands()
 
     def owns(self, group: int) -> bool:
@@ -178,7 +179,8 @@ def main(root: Path, consensus: str, free: list[int]) -> dict[str, Any]:
     ports = {name: {kind: free.pop() for kind in PORT_KINDS} for name in "abcd"}
     nodes = [{"name": name, "host": HOST, **ports[name]} for name in "abc"]
     settings = {"name": "counter", "shards": 1, "replicas": 3, "consensus": consensus}
-    config = parse_config(settings | {"nodes": nodes, "limits": {"patience_ms": 30_000}})
+    settings |= {"nodes": nodes, "limits": {"patience_ms": 30_000}}
+    config = parse_config(settings, service=CounterService.name)
     a, b, c = (Member(config, name, root / name) for name in "abc")
     seen: dict[str, Any] = {}
     seen["sums"] = [each.call(b"ADD", b"%d" % n) for each, n in ((a, 1), (b, 20), (c, 300))]

@@ -54,7 +54,8 @@ def single_node(**more: Any) -> ClusterConfig:
     if "locks" not in more:
         del ports["locks_port"]
     node = {"name": "a", "host": counter.HOST, **ports}
-    return parse_config({"name": "c", "shards": 1, "replicas": 1, "nodes": [node], **more})
+    given = {"name": "c", "shards": 1, "replicas": 1, "nodes": [node], **more}
+    return parse_config(given, service=CounterService.name)
 
 
 def having(kind: type[Service] = Service, **attributes: Any) -> Service:

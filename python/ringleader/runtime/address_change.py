@@ -29,7 +29,7 @@ from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.refetch_wait import RefetchWaiter
 from ringleader.runtime.runtime import Runtime
 from ringleader.runtime.service import Service
-from ringleader.runtime.start import listen
+from ringleader.runtime.start import listen, listen_http
 from ringleader.storage.directory import locked
 
 #: The seconds that a node waits until the map with its new address is on its disk.
@@ -113,7 +113,7 @@ async def _listen(
         stack.push_async_callback(health.stop)
         stack.push_async_callback(peers.stop)
         await listen(own, "peer_port", peers.start())
-        await listen(own, "http_port", health.start(own.listen, own.http_port))
+        await listen_http(own, health)
         logger.warning("this node waits at a new address", why=node.why)
         while not stop.is_set() and addresses.read(directory) == known:
             for peer in peers.status():

@@ -114,6 +114,7 @@ class AgentHost:
             node_state=node_state,
             make_splitter=admission.services.shard_owner.splitter,
         )
+        registry.diverged = lambda: self.agent.executor.diverged
 
     def start(self) -> None:
         """Start the replicas that `map.json` lists, and update the file with the admin key."""
@@ -466,5 +467,7 @@ class AgentHost:
             config = self._registry.config
             nodes = sorted(config.nodes, key=lambda node: node.name != self.name)
             addresses = [(node.host, node.peer_port) for node in nodes if node.name in map.nodes]
+            if not all(port for _, port in addresses):
+                return  # a node without an address cannot be called
             with self._key_lock:
                 admin.write_key(self._admission.directory, map.head.key, addresses, self._tls)

@@ -22,6 +22,7 @@ import msgspec
 from ringleader import __version__
 from ringleader.runtime.admission import QUIET_WAIT_S
 from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.wording import for_program
 from ringleader.runtime.datadir import disks, identity, level
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.refetch import Refetch
@@ -40,7 +41,7 @@ from ringleader.runtime.peers.peer import Peer, Responder
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.service import Service, is_shard
 from ringleader.runtime.service_set import ServiceSet
-from ringleader.runtime.start import listen
+from ringleader.runtime.start import listen, listen_http
 from ringleader.storage.directory import locked
 
 
@@ -181,7 +182,7 @@ class RefetchWaiter:
             started=self.started_s,
             ready=False,
             failed=None,
-            waiting=waiting,
+            waiting=for_program(waiting) if self.config.is_embedded else waiting,
             consensus=self.config.consensus,
             shards=[],
             peers={peer["name"]: peer for peer in self.peers.status()},
@@ -214,7 +215,7 @@ async def wait(
         stack.push_async_callback(waiter.peers.stop)
         own = waiter.own
         await listen(own, "peer_port", waiter.peers.start())
-        await listen(own, "http_port", health.start(own.listen, own.http_port))
+        await listen_http(own, health)
         logged, quiet_until_s = "", time.monotonic() + QUIET_WAIT_S
         while not stop.is_set() and (why := waiter.waiting):
             if why != logged and time.monotonic() > quiet_until_s:

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import secrets
 from bisect import insort
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from operator import attrgetter
 from typing import Any
 
@@ -21,7 +21,7 @@ from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.datadir.level import MAPPED
 from ringleader.runtime.datadir.replica_ids import member
 from ringleader.runtime.groups.election_grace import ElectionGrace
-from ringleader.runtime.groups.factory import ShardTransport, make_driver
+from ringleader.runtime.groups.factory import DivergenceFilter, ShardTransport, make_driver
 from ringleader.runtime.groups.interfaces import CommandMeter
 from ringleader.runtime.groups.quiescence import NodeQuiescence
 from ringleader.runtime.groups.replica import Replica
@@ -51,6 +51,7 @@ class ReplicaRegistry:
         serving: the replicas of services, which are all but that of the cluster map.
         shards: the replicas of shards, ordered by number.
         sizes: the bytes in memory of each serving replica, as of the last call of `changed`.
+        diverged: returns the nodes whose replica has diverged, by group.
     """
 
     def __init__(
@@ -74,6 +75,7 @@ class ReplicaRegistry:
         self.serving: dict[int, Replica] = {}
         self.shards: list[Replica] = []
         self.sizes: dict[int, int] = {}
+        self.diverged: Callable[[], Mapping[int, Collection[str]]] = dict
         self._services = services
         self._pacer = pacer
         self._meter = meter
@@ -116,13 +118,18 @@ class ReplicaRegistry:
         owner, is_routed = self._services.owner(number), is_shard(number)
         machine: Any = owner.machine(number) if owner else map_machine
         assert machine is not None, f"no service owns group {number}"
+        storage = self.wal.group(number)
+        transport = owner.transport(number) if owner else ShardTransport(self.peers, number)
+        if owner and owner.name:  # the store does not compare its replicas
+            transport = DivergenceFilter(transport, machine)
+            storage.may_snapshot = lambda: machine.divergence is None
         driver = make_driver(
             self.config,
             member(self.peers.name, replica_id),
             self.spec(number),
             initial_members,
-            self.wal.group(number),
-            owner.transport(number) if owner else ShardTransport(self.peers, number),
+            storage,
+            transport,
             machine,
             self._pacer,
             owner.prepared_log(number) if owner else None,
@@ -252,6 +259,6 @@ class ReplicaRegistry:
         The configured nodes come first, in order of preference, and then voters that only the
         group's log names.
         """
-        return replica.best_transferee(
-            filter(self.is_up, (*self.spec(replica.number).replicas, *replica.match_indexes()))
-        )
+        names = (*self.spec(replica.number).replicas, *replica.match_indexes())
+        diverged = self.diverged().get(replica.number, ())
+        return replica.best_transferee(n for n in names if self.is_up(n) and n not in diverged)

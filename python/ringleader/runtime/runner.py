@@ -95,7 +95,8 @@ class Runner:
         certificate = certificates.check_certificate(current, name)
         if certificate.fatal:
             raise ClusterFileError("\n".join(certificate.fatal))
-        for warning in (*certificate.faults, *certificate.advice, *current.warnings()):
+        advice = current.warnings() if current.node(name).peer_port else []  # else alone by choice
+        for warning in (*certificate.faults, *certificate.advice, *advice):
             logger.warning("advice on the cluster file", advice=warning)
         if not await address_change.wait(
             config, name, directory, logger, self.make_services, stop, refetch=self.refetch

@@ -42,6 +42,7 @@ from ringleader.runtime.base.pacer import LoopPacer
 from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.wording import for_program
 from ringleader.runtime.datadir import identity, level
 from ringleader.runtime.groups import quiescence, rejoin
 from ringleader.runtime.groups.claims import decode_claims, encode_claims
@@ -69,7 +70,7 @@ from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.registry import ReplicaRegistry
 from ringleader.runtime.service import Service, is_shard
 from ringleader.runtime.service_set import ServiceSet
-from ringleader.runtime.start import listen
+from ringleader.runtime.start import listen, listen_http
 from ringleader.storage.directory import Directory
 from ringleader.storage.wal import Wal
 
@@ -234,6 +235,8 @@ class Runtime:
                 self.contexts.dial,
                 lambda: standalone.settings(self.loaded, directory),
                 self.agent_host.enter,
+                self.status,
+                self.raise_level,
             )
             self.snapshot_sender = ThrottledSender(self.peers, self.metrics.write_counts)
             #: The handler of each kind of peer data, by its first byte.
@@ -286,7 +289,8 @@ class Runtime:
     @property
     def waiting(self) -> str | None:
         """The reason why this node does not vote in all its groups, with the remedy, or None."""
-        return self.admission.waiting
+        why = self.admission.waiting
+        return for_program(why) if why and self.loaded.is_embedded else why
 
     # --- start and stop -------------------------------------------------------------------------
 
@@ -297,8 +301,9 @@ class Runtime:
             OSError: a port is not available. The caller must still call `stop`.
         """
         self.loop.add_reader(self.disk.fileno(), self._on_disk)
-        await listen(self.own, "peer_port", self.peers.start())
-        await listen(self.own, "http_port", self.health.start(self.own.listen, self.own.http_port))
+        if self.own.peer_port:  # a node without an address stays alone
+            await listen(self.own, "peer_port", self.peers.start())
+        await listen_http(self.own, self.health)
         for service in self.services.all:
             await service.start()
         self.observer.start(self.disk.path)

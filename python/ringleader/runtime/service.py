@@ -5,6 +5,7 @@ commands mean. A *service* supplies that: the state machine, and the way in whic
 The smallest service owns the shards:
 
     class CounterService(Service):
+        name = "counter"
         commands = CounterCommands()            # a `CommandTable`
 
         def owns(self, group):
@@ -67,7 +68,8 @@ class ServiceContext(Protocol):
 
     Attributes:
         name: this node's name.
-        own: this node's addresses and ports, as they were when it started.
+        own: this node's addresses and ports, as they were when it started. A port
+            of 0 must not be opened.
         config: the settings in effect. Each new cluster map replaces this object.
         level: the cluster's feature level, which decides the formats that may be stored and sent.
         contexts: the TLS contexts of this node's ports.
@@ -163,6 +165,8 @@ class Service:
 
     Attributes:
         runtime: the node that hosts this service, from `attach` on.
+        name: the name of the service, if it owns the shards: up to 32 lower-case letters. It must
+            equal `ClusterConfig.service`. Only the store has the name "".
         commands: the table by which the router tells writes from reads. The service that owns the
             shards must set it. The names in `rejoin.REQUESTS` are taken by the runtime.
         eager_commit: whether a leader announces each commit at once. Otherwise followers learn of
@@ -174,6 +178,7 @@ class Service:
     """
 
     runtime: ServiceContext
+    name = ""
     commands: CommandTable | None = None
     eager_commit = False
     prefix = b""

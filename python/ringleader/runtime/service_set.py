@@ -8,6 +8,7 @@ from typing import Any
 
 from ringleader.errors import MisuseError, SettingError
 from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.datadir.identity import describe_service
 from ringleader.runtime.groups.claims import FIRST_BYTES
 from ringleader.runtime.membership.map.cluster_map import title
 from ringleader.runtime.service import ReservedGroup, Service
@@ -50,7 +51,13 @@ class ServiceSet:
                 taken.add(service.prefix)
 
     def check_groups(self, config: ClusterConfig) -> None:
-        """Raise SettingError if the cluster has a group that none of the services owns."""
+        """Raise SettingError if the cluster has shards or a group of another service."""
+        if config.service != self.shard_owner.name:
+            raise SettingError(
+                f"the cluster {config.name!r} belongs to {describe_service(config.service)}, and "
+                f"this program runs {describe_service(self.shard_owner.name)}: start the program "
+                "that made the cluster"
+            )
         if config.cell and not any(service.owns(config.cell.number) for service in self.all):
             raise SettingError(
                 f"the cluster {config.name!r} has {title(config.cell.number)}, which this program "

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 
 from ringleader.runtime.config.cluster import NodeConfig
+from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.monitor.logs import Logger
 
 #: The seconds before a slow start first logs its step, and between two such lines.
@@ -36,6 +37,12 @@ def progress(logger: Logger, first: str) -> Iterator[Callable[[str], None]]:
     finally:
         done.set()
         thread.join()
+
+
+async def listen_http(own: NodeConfig, server: HealthServer) -> None:
+    """Open the node's HTTP port, if it has one. The errors are those of `listen`."""
+    if own.http_port:
+        await listen(own, "http_port", server.start(own.listen, own.http_port))
 
 
 async def listen(own: NodeConfig, key: str, opening: Awaitable[None]) -> None:

@@ -138,10 +138,13 @@ class GroupLog:
             else:
                 self._enqueue(_Item(ready, done))
 
+    #: Returns whether the group's state may be saved. While it may not, the log is kept whole.
+    may_snapshot: Callable[[], bool] = staticmethod(lambda: True)
+
     @property
     def takes_snapshots(self) -> bool:
         """See `consensus.driver.Storage`."""
-        return self.wal._saving < SNAPSHOTS_SAVED_MAX
+        return self.wal._saving < SNAPSHOTS_SAVED_MAX and self.may_snapshot()
 
     def save_snapshot(self, snapshot: Snapshot, keep_from: int, done: Callable[[], None]) -> None:
         """See `consensus.driver.Storage`.  The file is written while other writes go on.

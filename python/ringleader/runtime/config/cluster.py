@@ -25,7 +25,7 @@ from ringleader.runtime.config.timing import (
     in_ticks,
     lease_ms,
 )
-from ringleader.runtime.datadir.identity import Identity
+from ringleader.runtime.datadir.identity import Identity, service_of
 
 LOCKS_PORT = 2181
 CELL_REPLICAS = 5
@@ -125,6 +125,7 @@ class NodeConfig:
         host: the address at which clients and other nodes reach it.
         bind: the address to listen on; "": `host`.
         port, peer_port, http_port: the ports for clients, for other nodes, for metrics and health.
+            With another service than the store, each may be 0, and is then not opened.
         locks_port: the port for ZooKeeper clients, if the node holds the lock service.
         second_port: the port for cluster clients, which lists no keys; 0: none.
         weight: its share of the shards relative to other nodes; 0: none.
@@ -172,7 +173,7 @@ class ClusterConfig:
     `runtime.membership.map.effective` applies a map to the settings of a file.
 
     Attributes:
-        name: the cluster's name.
+        name: the cluster's name, with that of its service (`identity.qualified_name`).
         consensus: "raft" or "paxos".
         shards: number of shards.
         replicas: replicas of each shard: in total, or by datacenter.
@@ -195,6 +196,7 @@ class ClusterConfig:
         epoch, moved, mapped: from the cluster map; without one, `epoch` is 0.
         is_local: whether the settings come from `node.toml`, which says nothing about nodes, shards
             and replicas.
+        is_embedded: whether the node runs inside a program, so that messages name arguments.
     """
 
     name: str
@@ -231,6 +233,12 @@ class ClusterConfig:
     moved: str = "auto"
     mapped: MapPlacement | None = field(default=None, repr=False)
     is_local: bool = False
+    is_embedded: bool = False
+
+    @property
+    def service(self) -> str:
+        """The name of the service that owns the shards, or "" for the store."""
+        return service_of(self.name)
 
     # --- nodes ----------------------------------------------------------------------------------
 
@@ -417,7 +425,7 @@ class ClusterConfig:
         if expected and (warning := self._timing_warning(self._expected_ms(), "there are")):
             found.append(warning)
         open_hosts = [n.name for n in self.nodes if not _is_loopback(n.listen)]
-        if open_hosts and not self.password and self.protected_mode:
+        if open_hosts and not self.password and self.protected_mode and not self.service:
             found.append(
                 "password: none: set password_file. Without it, a new cluster serves only clients "
                 "on a node's own machine, and a cluster made by an older release serves everybody "

@@ -94,12 +94,13 @@ def parse(
     if isinstance(given.get("locks"), Mapping) and "replicas" in given["locks"]:
         errors.add("locks.replicas", "not allowed here: use `ringleader cluster set lock-replicas`")
     errors.raise_if_any()
-    node = {"name": identity["node"], "host": "localhost"}
-    whole = {**given, "name": identity["cluster"], "consensus": identity["consensus"]}
+    node = {"name": identity["node"], "host": "localhost", "peer_port": 1}
+    service, _, name = identity["cluster"].rpartition("/")
+    whole = {**given, "name": name, "consensus": identity["consensus"]}
     whole |= {"shards": 1, "replicas": 1, "nodes": [node]}
     if "bind" in whole:
         node["bind"] = whole.pop("bind")
-    config = parse_config(whole, path=str(path), secrets=secrets, is_local=True)
+    config = parse_config(whole, path=str(path), secrets=secrets, is_local=True, service=service)
     for key in sorted(config.auto):
         errors.add(f"timing.{key}", "must be a number here, the same as on the other nodes")
     errors.raise_if_any()

@@ -66,6 +66,7 @@ from ringleader.runtime.config.timing import (
     lease_ms,
     with_lease_ms,
 )
+from ringleader.runtime.datadir.identity import qualified_name
 
 CONSENSUS = ("raft", "paxos")
 LOG_LEVELS = ("debug", "info", "warning", "error")
@@ -152,6 +153,7 @@ def parse_config(
     path: str = "cluster.toml",
     secrets: bool = True,
     is_local: bool = False,
+    service: str = "",
 ) -> ClusterConfig:
     """Validate the decoded TOML of a cluster file, and return the cluster's settings.
 
@@ -159,12 +161,14 @@ def parse_config(
         path: the file's path. Messages name it, and other paths are relative to it.
         secrets: whether to read the passwords and check the TLS files too.
         is_local: whether the content comes from a `node.toml`, so that datacenters are not checked.
+        service: the service that owns the shards. Unless that is the store, each node must have a
+            `peer_port`, and its other ports are optional.
 
     Raises:
         ClusterFileError: the content describes no usable cluster. The message lists all errors.
     """
     errors = ConfigErrors(path)
-    made = _parsed(given, errors, path, secrets, is_local)
+    made = _parsed(given, errors, path, secrets, is_local, service)
     errors.raise_if_any()
     assert made is not None
     return made
@@ -227,7 +231,12 @@ def settings_lines(config: ClusterConfig) -> list[str]:
 
 
 def _parsed(
-    given: Mapping[str, Any], errors: ConfigErrors, path: str, secrets: bool, is_local: bool
+    given: Mapping[str, Any],
+    errors: ConfigErrors,
+    path: str,
+    secrets: bool,
+    is_local: bool,
+    service: str,
 ) -> ClusterConfig | None:
     """Validate a cluster file's decoded TOML into settings, and add each problem to `errors`.
 
@@ -243,7 +252,8 @@ def _parsed(
         "shards", 1, 1, min(limits.SHARDS_MAX, SLOTS),
         needed="set it, for example to 12; shards can be split later, but not merged",
     )  # fmt: skip
-    nodes = _nodes(top.take("nodes", needed="add a [[nodes]] table for each node"), errors)
+    tables = top.take("nodes", needed="add a [[nodes]] table for each node")
+    nodes = _nodes(tables, errors, is_store=not service)
     _check_distinct(nodes, errors, has_locks="locks" in given)
     dcs = [] if is_local else list(dict.fromkeys(node.dc for node in nodes))
     replicas = _replicas(top, dcs)
@@ -287,7 +297,8 @@ def _parsed(
             "raise it, or lower timing.tick_ms",
         )
     return ClusterConfig(
-        name=name, consensus=consensus, shards=shards, replicas=replicas, leaders=leaders,
+        name=qualified_name(service, name), consensus=consensus, shards=shards,
+        replicas=replicas, leaders=leaders,
         nodes=nodes, tick_ms=tick, heartbeat_ms=heartbeat, election_ms=election,
         readonly_bound_ms=times["readonly_bound_ms"], settle_ms=times["settle_ms"],
         wan=wan, round_trips=round_trips,
@@ -299,7 +310,7 @@ def _parsed(
     )  # fmt: skip
 
 
-def _nodes(given: Any, errors: ConfigErrors) -> tuple[NodeConfig, ...]:
+def _nodes(given: Any, errors: ConfigErrors, *, is_store: bool) -> tuple[NodeConfig, ...]:
     """Read the `[[nodes]]` tables."""
     if given is None:
         return ()
@@ -314,9 +325,14 @@ def _nodes(given: Any, errors: ConfigErrors) -> tuple[NodeConfig, ...]:
         called = each.get("name") if isinstance(each, Mapping) else None
         where = f"nodes[{called if isinstance(called, str) and called else number}]"
         table = TomlTable(each, where, errors)
-        port = table.number("port", 6379, 1, 65_535)
-        peer_port = table.number("peer_port", port + PEER_PORT_OFFSET, 1, 65_535)
-        http_port = table.number("http_port", port + HTTP_PORT_OFFSET, 1, 65_535)
+        if is_store:
+            port = table.number("port", 6379, 1, 65_535)
+            peer_port = table.number("peer_port", port + PEER_PORT_OFFSET, 1, 65_535)
+            http_port = table.number("http_port", port + HTTP_PORT_OFFSET, 1, 65_535)
+        else:
+            port = table.number("port", 0, 1, 65_535)
+            peer_port = table.number("peer_port", 0, 1, 65_535, needed="set the port for peers")
+            http_port = table.number("http_port", 0, 1, 65_535)
         for key, value in (("peer_port", peer_port), ("http_port", http_port)):
             if value > 65_535:
                 table.error(key, f"set it: its default, {value}, is not a valid port")
@@ -363,7 +379,7 @@ def _check_distinct(nodes: Iterable[NodeConfig], errors: ConfigErrors, *, has_lo
         for kind in ("port", "peer_port", "http_port", *optional):
             mine = f"{node.name}'s {kind}"
             other = ports.setdefault((node.host, getattr(node, kind)), mine)
-            if other is not mine and node.host:
+            if other is not mine and node.host and getattr(node, kind):
                 errors.add(
                     f"nodes[{node.name}].{kind}",
                     f"{node.host}:{getattr(node, kind)} is already {other}",

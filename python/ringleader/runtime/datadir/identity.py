@@ -59,8 +59,31 @@ PRIOR_CLUSTER = "earlier"
 NEW = "new"
 #: The incarnation of the newest log; missing until the first log has begun.
 _LOG = "log"
-#: Files that do not count in an empty directory: an unfinished write, the file system's own folder.
-_IGNORED_NAMES = {f"{FILE_NAME}.new", "lost+found"}
+#: The labels with which a program has asked for a refetch (`replicated.embedded`).
+REFETCH_LABELS = "refetched"
+#: The folder with the TLS files that follow from a cluster's secret. A node needs them to join.
+CERTIFICATES = "certificates"
+#: The names that do not count in an empty directory, such as the file system's own folder.
+_IGNORED_NAMES = {f"{FILE_NAME}.new", "lost+found", CERTIFICATES}
+
+
+def qualified_name(service: str, name: str) -> str:
+    """Return the name by which a cluster of this service is stored and sent, as in "objects/shop".
+
+    The store's service name is "", and its clusters have their plain names. No plain name has a
+    slash, so every release of the store refuses the directories and peers of other services.
+    """
+    return f"{service}/{name}" if service else name
+
+
+def service_of(cluster: str) -> str:
+    """Return the service in a cluster's qualified name, or "" if it is a cluster of the store."""
+    return cluster.rpartition("/")[0]
+
+
+def describe_service(service: str) -> str:
+    """Name a service for a message."""
+    return f"the service {service!r}" if service else "the store"
 
 
 @dataclass(frozen=True)
@@ -68,7 +91,7 @@ class Identity:
     """The settings that all nodes must share, and that must not change while there is data.
 
     Attributes:
-        cluster: the cluster's name.
+        cluster: the cluster's name, with that of its service (`qualified_name`).
         consensus: "raft" or "paxos".
         shards: number of shards.
         sets: for each shard, the names of its nodes, sorted.
@@ -122,6 +145,7 @@ class Identity:
                 ) from None
             checksummed.write(folder / FILE_NAME, {**mine, **_new_disk()})
             return
+        check_service(folder, stored, service_of(self.cluster))
         if changes := _changes(stored, mine):
             first = "" if MAPPED in stored else ", after `ringleader cluster upgrade --finish`"
             raise IdentityError(
@@ -150,6 +174,16 @@ class Identity:
         """
         words = f"{self.consensus}, {self.shards} shards, {self.digest}"
         return LogIdentity(self.cluster, node, incarnation=incarnation, layout=words)
+
+
+def check_service(directory: Path, fields: dict[str, Any], service: str) -> None:
+    """Raise IdentityError if a directory with these identity fields has another service's data."""
+    if (found := service_of(str(fields.get("cluster", "")))) != service:
+        raise IdentityError(
+            f"{directory}: it has the data of {describe_service(found)}, and this program runs "
+            f"{describe_service(service)}: start the program that made it, or choose another "
+            "directory"
+        )
 
 
 def _new_disk() -> dict[str, Any]:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from ringleader.consensus.driver import Driver, Recovered, StateMachine, Storage, Transport
+from ringleader.consensus.message import SnapshotChunk
 from ringleader.consensus.pacing import Pacer
 from ringleader.consensus.paxos.config import Config as PaxosConfig
 from ringleader.consensus.paxos.core import MultiPaxos
@@ -21,6 +22,7 @@ from ringleader.limits import (
 )
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.layout import ShardLayout
+from ringleader.runtime.groups.machine import ReplicaMachine
 from ringleader.runtime.peers.peers import Peers
 
 
@@ -34,6 +36,20 @@ class ShardTransport:
     def send(self, messages: Sequence[Any]) -> None:
         """Queue consensus messages for the nodes that they are addressed to."""
         self.peers.send(self.number, messages)
+
+
+class DivergenceFilter:
+    """Passes a replica's consensus messages on, except for snapshots while it has diverged."""
+
+    def __init__(self, transport: Transport, machine: ReplicaMachine) -> None:
+        self._transport = transport
+        self._machine = machine
+
+    def send(self, messages: Sequence[Any]) -> None:
+        """Send the messages. A dropped snapshot chunk is like one that the network has lost."""
+        if self._machine.divergence is not None:
+            messages = [each for each in messages if not isinstance(each, SnapshotChunk)]
+        self._transport.send(messages)
 
 
 def make_driver(

@@ -68,11 +68,15 @@ class ReplicaMachine(ABC):
             it. While it is False, the machine may save the work of making replies.
         generation: a number that rises with each split of the shard. A batch that was encoded in
             an earlier generation must do nothing, and its result must be None.
+        divergence: None, or a sentence that says how this machine differs from the other replicas,
+            with the remedy. The replica then still stores the log and votes. It takes and sends no
+            snapshot, leads only while no other replica can, and is reported as a fault.
     """
 
     if not TYPE_CHECKING:  # type checkers would forbid setting `answering`
         __slots__ = ()  # a subclass with slots then has no `__dict__`
 
+    divergence: str | None = None
     answering: bool = False
     generation: int = 0
 

@@ -35,8 +35,6 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
-import structlog
-
 from ringleader.consensus.driver import Driver, Outcome
 from ringleader.errors import MisuseError
 from ringleader.limits import (
@@ -59,6 +57,7 @@ from ringleader.runtime.groups.machine import ReplicaMachine, RoutedCommand
 from ringleader.runtime.groups.member import GroupMember
 from ringleader.runtime.groups.reads import ReadBudget, stale_error
 from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
+from ringleader.runtime.monitor import logs
 
 #: The command was not executed: the queue is full.
 BUSY = ReplyError("TRYAGAIN too many commands wait for this shard: try again later")
@@ -67,8 +66,6 @@ REPLY_LOST = ReplyError("UNCERTAIN internal error: this command took effect, its
 
 Args = list[bytes]
 _Read: TypeAlias = tuple[RoutedCommand, Args, ReplyWaiter, Origin | None]
-
-_log = structlog.get_logger("ringleader.shard")
 
 
 class _Batch:
@@ -488,7 +485,8 @@ class Replica(GroupMember):
 
         The exception is a bug, but no reason to stop the replica.
         """
-        _log.error("could not deliver a reply", shard=self.number, exc_info=error)
+        log = logs.get_logger("ringleader.shard")
+        log.error("could not deliver a reply", shard=self.number, exc_info=error)
         with contextlib.suppress(Exception):
             waiter.resolve(REPLY_LOST)
 

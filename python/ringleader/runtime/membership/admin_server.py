@@ -13,19 +13,23 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hmac
 import ssl
 from collections.abc import Callable
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, json
 from msgspec.msgpack import encode
 from msgspec.structs import replace
 
 from ringleader.errors import FormatError, RefusedError, UnreachableError
 from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.datadir.identity import describe_service
 from ringleader.runtime.membership import joining
 from ringleader.runtime.membership.agent import Agent
 from ringleader.runtime.membership.joining import (
+    InvitationRequest,
+    Invited,
     JoinAccepted,
     JoinApplication,
     JoinDenied,
@@ -35,7 +39,14 @@ from ringleader.runtime.membership.joining import (
 from ringleader.runtime.membership.map import cluster_map, relocation
 from ringleader.runtime.membership.map.cluster_map import PORTS
 from ringleader.runtime.membership.planner import admin_key
-from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, Join
+from ringleader.runtime.membership.planner.requests import (
+    Add,
+    AdminEnvelope,
+    AdminReply,
+    Join,
+    Replace,
+)
+from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.peers import admin
 from ringleader.runtime.peers.peer import PeerNode
 from ringleader.runtime.peers.peers import Peers
@@ -80,6 +91,8 @@ class AdminServer:
         context: the TLS context for calls to other nodes.
         settings: returns the encoded settings that a joining node takes over.
         enter: is called before each call into the agent.
+        status: returns this node's status.
+        raise_level: raises the cluster's feature level, and returns the obstacles.
     """
 
     def __init__(
@@ -89,7 +102,11 @@ class AdminServer:
         context: ssl.SSLContext | None,
         settings: Callable[[], bytes],
         enter: Callable[[], None],
+        status: Callable[[], LocalNodeStatus],
+        raise_level: Callable[[int], list[str]],
     ) -> None:
+        self._status = status
+        self._raise_level = raise_level
         self._peers = peers
         self._agent = agent
         self._context = context
@@ -119,6 +136,14 @@ class AdminServer:
                 admin.PURPOSE: RpcHandler(current, self._serve_admin, _WRONG_KEY),
                 admin.WATCH: RpcHandler(self._recent_keys, self._serve_watch, _WRONG_KEY),
                 joining.PURPOSE: RpcHandler(self._invited, self._serve_join, _WRONG_SECRET),
+            }
+        if self._peers.name in map.nodes and config.service:
+            self._peers.rpc_handlers |= {
+                admin.NODE_STATUS: RpcHandler(current, self._serve_status, _WRONG_KEY),
+                admin.RAISE_LEVEL: RpcHandler(current, self._serve_level, _WRONG_KEY),
+                joining.INVITE: RpcHandler(
+                    [joining.INVITE_KEY], self._serve_invite, _WRONG_SECRET, is_for_peers=True
+                ),
             }
 
     def close(self) -> None:
@@ -157,6 +182,17 @@ class AdminServer:
         self._enter()
         self._agent.admin(encode(AdminEnvelope()), call.reply)
 
+    def _serve_status(self, call: RpcCall, request: bytes) -> None:
+        """Answer with this node's own status, which needs no coordinator."""
+        call.reply(json.encode(self._status()))
+
+    def _serve_level(self, call: RpcCall, request: bytes) -> None:
+        """Raise the cluster's feature level, and answer with the obstacles."""
+        if name := self._removed(call):
+            call.reply(encode([f"{name} was removed, and its certificate changes nothing"]))
+        else:
+            call.reply(encode(self._raise_level(decoded(request, int))))
+
     def _removed(self, call: RpcCall) -> str:
         """Return the removed node that the caller's certificate names, or "" if there is none."""
         if not call.names or not call.names.isdisjoint(self._map.nodes):
@@ -164,6 +200,54 @@ class AdminServer:
         return min(call.names.intersection(self._map.removed), default="")
 
     # --- joining nodes --------------------------------------------------------------------------
+
+    def _serve_invite(self, call: RpcCall, request: bytes) -> None:
+        """Invite a machine that has a certificate for its name, as an operator would.
+
+        If an operator has invited that name, the place and the replaced node stay as they chose.
+        """
+        asked, map = decoded(request, InvitationRequest), self._map
+        invitation = map.invitations.get(asked.name)
+
+        def done(reply: AdminReply) -> None:
+            if reply.outcome == "refused":
+                self._deny(call, reply.reason)
+            else:  # the next request finds the invitation in this node's map
+                why = reply.reason or "the contacted node lacks the newest map"
+                call.reply(encode(JoinDenied(why, is_transient=True)))
+
+        if why := self._invitation_refusal(call, asked):
+            self._deny(call, why)
+        elif invitation and hmac.compare_digest(invitation.secret, asked.key):
+            call.reply(encode(Invited()))
+        elif asked.name in map.nodes:
+            self._deny(
+                call,
+                f"{asked.name} is a member already: start it on its directory. If that is lost, "
+                f'join under a new name, with replaces="{asked.name}"',
+            )
+        else:
+            pending = invitation if invitation and not invitation.disk else None
+            old = asked.replaces or (pending.replaces if pending else "")
+            place = pending.node if pending else asked
+            add = Add(asked.name, asked.key, place.dc, place.zone, place.weight)
+            self._enter()
+            self._agent.submit(Replace(old, asked.name, asked.key) if old else add, done)
+
+    def _invitation_refusal(self, call: RpcCall, asked: InvitationRequest) -> str:
+        """Return why a machine may not invite itself, or "" if it may."""
+        name, service = asked.name, self._config.service
+        if self._config.tls.peers and name not in (call.names or ()):
+            return "a new member's certificate must have its name as a DNS name"
+        if asked.service != service:
+            return f"the cluster runs {describe_service(service)}: give another address"
+        invitation = self._map.invitations.get(name)
+        if name in self._map.removed and (invitation is None or invitation.disk):
+            return (
+                f"{name} was removed from the cluster: choose another name, or first run "
+                f"`ringleader cluster add {name}`"
+            )
+        return ""
 
     def _serve_join(self, call: RpcCall, request: bytes) -> None:
         """Serve the RPC of an invited machine that wants to join the cluster.

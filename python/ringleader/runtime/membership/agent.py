@@ -312,6 +312,7 @@ class Agent:
             return
         state = self._node_state()
         self.executor.disk_hangs = bool(state.disk_hangs)
+        self.executor.diverged = self.liveness.diverged()
         self.executor.update_leadership(map)
         replicas.send_notices()
         drivers = replicas.drivers

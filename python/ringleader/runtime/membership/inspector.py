@@ -97,7 +97,7 @@ class Inspector:
 
         A replica that is joining or leaving its group need not be able to serve.
         """
-        if fault.kind in (state.FAILED, state.DAMAGED) or (group and self._name in group.nodes):
+        if fault.kind in state.LASTING or (group and self._name in group.nodes):
             return True
         if group is None or group.on(self._name) is None:
             return False
@@ -119,6 +119,8 @@ def _fault(driver: Driver) -> Fault | None:
     """Return the most serious reason why a replica cannot serve, or None."""
     if driver.failed is not None:
         return Fault(state.FAILED, state.describe_error(driver.failed))
+    if (why := getattr(driver.machine, "divergence", None)) is not None:
+        return Fault(state.DIVERGED, why)
     if (file := snapshot_file(driver)) is not None and file.damage:
         return Fault(state.DAMAGED, file.damage)
     core: Any = driver.core

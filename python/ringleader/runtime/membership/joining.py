@@ -9,6 +9,9 @@
 
 After a crash, the same command continues with the same token. Disk ids are public and tokens are
 not, so a secret that has been used is of no use to anybody else.
+
+With another service than the store, a machine needs no operator's invitation. It first sends an
+`InvitationRequest`, for which its TLS certificate is the only proof.
 """
 
 from __future__ import annotations
@@ -34,6 +37,9 @@ from ringleader.runtime.peers.rpc import rpc_call
 from ringleader.storage import durable
 
 PURPOSE: Final = "join"
+#: The purpose of an `InvitationRequest`, and its key, which is public.
+INVITE: Final = "invite"
+INVITE_KEY: Final = b"ringleader invite 1"
 FILE_NAME: Final = "joining.json"
 #: How long a joining node waits for the cluster to have a coordinator.
 TIMEOUT_S: Final = 30.0
@@ -83,6 +89,38 @@ class JoinDenied(Struct, tag="Denial"):
 
     why: str
     is_transient: bool = msgspec.field(name="may_pass", default=False)
+
+
+class InvitationRequest(Struct):
+    """A machine's request to be invited under the name in its certificate, with a `key` of its own.
+
+    Attributes:
+        service: the service that the machine runs.
+        replaces: the node whose replicas it takes over, or "".
+        dc, zone, weight: as in `requests.Add`. A replacement takes those of the old node.
+    """
+
+    service: str
+    name: str
+    key: bytes
+    replaces: str = ""
+    dc: str | None = None
+    zone: str = ""
+    weight: float = 1.0
+
+
+class Invited(Struct, tag="Invited"):
+    """The reply to an `InvitationRequest` after which the machine may apply."""
+
+
+def stored_token(directory: Path) -> bytes:
+    """Return the join token in a data directory. If there is none, make and store one first."""
+    path = directory / FILE_NAME
+    if (fields := checksummed.read(path) if path.exists() else None) is None:
+        fields = {"token": os.urandom(32).hex()}
+        durable.make_directory(directory)
+        checksummed.write(path, fields)
+    return bytes.fromhex(fields["token"])
 
 
 def disk_of(token: bytes, key: bytes) -> bytes:
@@ -146,6 +184,10 @@ class JoinClient:
         self._key = key
         self._context = peer_dial(tls)
 
+    def request_invitation(self, request: InvitationRequest) -> None:
+        """Have the cluster invite this machine, by its certificate. Repeating this is safe."""
+        self._ask(msgspec.msgpack.encode(request), Invited)
+
     def terms(self) -> JoinTerms:
         """Fetch the invited name and the cluster's ports and TLS setting. This changes nothing."""
         return self._ask(b"", JoinTerms)
@@ -158,13 +200,8 @@ class JoinClient:
         deleted here.
         """
         path = directory / FILE_NAME
-        fields = checksummed.read(path) if path.exists() else None
-        on_refusal = path.unlink if fields is None else None
-        if fields is None:
-            fields = {"token": os.urandom(32).hex()}
-            durable.make_directory(directory)
-            checksummed.write(path, fields)
-        application = JoinApplication(bytes.fromhex(fields["token"]), host, ports, level.NEWEST)
+        on_refusal = None if path.exists() and checksummed.read(path) else path.unlink
+        application = JoinApplication(stored_token(directory), host, ports, level.NEWEST)
         return self._ask(msgspec.msgpack.encode(application), JoinAccepted, on_refusal)
 
     def _ask(
@@ -176,9 +213,10 @@ class JoinClient:
 
         `on_refusal` is called only if the request has certainly had no effect.
         """
+        purpose, key = (INVITE, INVITE_KEY) if kind is Invited else (PURPOSE, self._key)
         end_s = time.monotonic() + TIMEOUT_S
         while True:
-            reply = asyncio.run(rpc_call(self._address, self._context, PURPOSE, self._key, request))
+            reply = asyncio.run(rpc_call(self._address, self._context, purpose, key, request))
             answer: _T | JoinDenied = decoded(reply, kind | JoinDenied)  # type: ignore[arg-type]
             if not isinstance(answer, JoinDenied):
                 return answer

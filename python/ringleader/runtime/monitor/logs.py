@@ -12,7 +12,8 @@ import contextlib
 import logging
 import os
 import sys
-from collections.abc import Mapping, MutableMapping
+from collections.abc import Callable, Mapping, MutableMapping
+from contextvars import ContextVar
 from typing import Any, TextIO
 
 import structlog
@@ -20,7 +21,7 @@ from structlog.typing import FilteringBoundLogger
 
 from ringleader.limits import LOG_VALUE_CHARACTERS_MAX
 
-__all__ = ["Logger", "configure", "set_level"]
+__all__ = ["Logger", "configure", "get_logger", "set_level", "use_standard_logger"]
 
 Logger = FilteringBoundLogger
 
@@ -35,6 +36,32 @@ _SECRETS = ("password", "passwd", "secret", "token", "authorization", "credentia
 _HIDDEN = "(hidden)"
 #: Only holds the level. A structlog logger would keep the one that it was made with.
 _threshold = logging.NullHandler()
+#: The log of the node that runs in this context, if it does not use that of the process.
+_own: ContextVar[Logger | None] = ContextVar("ringleader log", default=None)
+
+
+def get_logger(name: str) -> Logger:
+    """Return the log for a part of the node that runs in this thread."""
+    logger: Logger | None = _own.get()
+    return structlog.get_logger(name) if logger is None else logger
+
+
+def use_standard_logger(target: logging.Logger, reword: Callable[[str], str], node: str) -> Logger:
+    """Send the log of the node that runs in this thread to a logger of `logging`, and return it.
+
+    This changes no setting of the process. Each line begins with the name of the node, and is
+    passed through `reword`.
+    """
+
+    def render(logger: Any, method: str, event: MutableMapping[str, Any]) -> Any:
+        text, error = event.pop("event"), event.pop("exc_info", None)
+        fields = "".join(f", {key}: {value}" for key, value in event.items() if key != "node")
+        return (reword(f"{node}: {text}{fields}"),), {"exc_info": error}
+
+    wrapper = structlog.make_filtering_bound_logger(logging.DEBUG)
+    logger: Logger = structlog.wrap_logger(target, [_censored, render], wrapper, dict, False).bind()
+    _own.set(logger)
+    return logger
 
 
 def configure(

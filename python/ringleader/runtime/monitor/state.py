@@ -15,6 +15,8 @@ from msgspec import Struct
 FAILED: Final = "failed"
 #: The replica runs, but its snapshot on disk is damaged, so it could not start again.
 DAMAGED: Final = "damaged"
+#: The replica's state differs from that of the others, as its service has found.
+DIVERGED: Final = "diverged"
 #: The node should have the replica, and does not.
 MISSING: Final = "missing"
 #: The replica has lost the end of its log, and is being repaired.
@@ -25,7 +27,9 @@ LOADING: Final = "loading"
 LEADERLESS: Final = "leaderless"
 #: The replica has been behind its leader for `LAGGING_S` or longer.
 LAGGING: Final = "lagging"
-KINDS: Final = (FAILED, DAMAGED, MISSING, REPAIRING, LOADING, LEADERLESS, LAGGING)
+KINDS: Final = (FAILED, DAMAGED, MISSING, REPAIRING, LOADING, LEADERLESS, LAGGING, DIVERGED)
+#: The faults that do not follow from an outage of the node or from a move.
+LASTING: Final = (FAILED, DAMAGED, DIVERGED)
 
 #: A follower that lacks an entry this long after its commit is not up to date.
 BEHIND_S: Final = 1.0

@@ -64,6 +64,7 @@ class Problem(NamedTuple):
 #: The severity of each kind of fault, and its sentence.
 _FAULTS: Final = {
     kinds.FAILED: (Severity.UNREADY, "{groups} failed"),
+    kinds.DIVERGED: (Severity.UNREADY, "its replica of {groups} has diverged"),
     kinds.DAMAGED: (
         Severity.UNHEALTHY,
         "its snapshot of {groups} is damaged, and the next write there replaces it",
@@ -149,7 +150,7 @@ def node_problems(state: NodeState, faults: Mapping[int, Fault]) -> list[Problem
     found = [Problem(Severity.UNREADY, text) for text in _outages(state)]
     by_fault: dict[Fault, list[int]] = {}
     for number, fault in faults.items():
-        is_own = fault.kind in (kinds.FAILED, kinds.DAMAGED) and fault.why != state.failed
+        is_own = fault.kind in kinds.LASTING and fault.why != state.failed
         if is_own or not found:  # the other faults follow from the node's outage
             by_fault.setdefault(fault, []).append(number)
     for fault, numbers in by_fault.items():

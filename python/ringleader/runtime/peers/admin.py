@@ -29,6 +29,10 @@ FILE_NAME: Final = "admin.key"
 PURPOSE: Final = "admin"
 #: The purpose of an RPC that only reads the status. A key that was just replaced is valid for it.
 WATCH: Final = "watch"
+#: Requests that the called node answers itself, for clusters that need no HTTP or client port. The
+#: first gets the JSON of /status. The second raises the feature level, and gets the obstacles.
+NODE_STATUS: Final = "status"
+RAISE_LEVEL: Final = "level"
 #: A node refuses a former key a moment before it has written the new one.
 _REWRITE_S: Final = 2.0
 _POLL_S: Final = 0.05
@@ -116,6 +120,14 @@ def ask(
     if key := _rewritten_key(folder, file.key) or new_key:
         return _ask(file, PURPOSE, key, request, seconds)
     raise refusals[0]
+
+
+async def ask_node(
+    directory: Path, address: tuple[str, int], purpose: str, request: bytes, seconds: float
+) -> bytes:
+    """Send a request to one node, with the key in `directory`. The errors are those of `ask`."""
+    file = _read(directory / FILE_NAME)
+    return await rpc_call(address, peer_dial(file.tls), purpose, file.key, request, seconds)
 
 
 def _rewritten_key(directory: Path, refused: bytes) -> bytes:

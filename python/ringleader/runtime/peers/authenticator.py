@@ -6,10 +6,9 @@ from collections import deque
 from collections.abc import Callable, Collection
 from typing import Any, Final
 
-import structlog
-
 from ringleader.errors import FormatError
 from ringleader.runtime.datadir.level import FIRST, Level
+from ringleader.runtime.monitor import logs
 from ringleader.runtime.peers import auth
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.link import Link
@@ -49,7 +48,7 @@ class Authenticator:
         self._peers = peers
         self._refuse = refuse
         self._send_hello = send_hello
-        self._log = structlog.get_logger("ringleader.peers").bind(node=name)
+        self._log = logs.get_logger("ringleader.peers").bind(node=name)
         #: Challenges that wait for their answer; oldest first.
         self._challenges: deque[tuple[Link[Peer], c.Challenge]] = deque()
         #: Peers whose address was last answered by a release that cannot authenticate.

@@ -31,6 +31,7 @@ from ringleader.limits import (
 from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.disks import OF_ANOTHER_CLUSTER, UNKNOWN, Disks
+from ringleader.runtime.datadir.identity import describe_service, service_of
 from ringleader.runtime.datadir.level import FIRST, NEWEST, Level
 from ringleader.runtime.net.handshake import (
     certificate_names,
@@ -404,6 +405,8 @@ class Connections(Dialer):
         config = self.config
         if hello.protocol != c.PROTOCOL:
             return "version", f"speaks protocol {hello.protocol}, not {c.PROTOCOL}"
+        if (theirs := service_of(hello.cluster)) != (ours := service_of(config.name)):
+            return "cluster", f"runs {describe_service(theirs)}, not {describe_service(ours)}"
         if hello.cluster != config.name:
             return "cluster", f"belongs to the cluster {hello.cluster!r}, not {config.name!r}"
         if hello.consensus != config.consensus:

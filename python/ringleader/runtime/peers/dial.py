@@ -20,8 +20,6 @@ from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from typing import Any, Protocol
 
-import structlog
-
 from ringleader.consensus.paxos.wire import CODEC as PAXOS
 from ringleader.consensus.raft.wire import CODEC as RAFT
 from ringleader.errors import (
@@ -38,6 +36,7 @@ from ringleader.limits import (
     PEER_UNAUTHENTICATED_MAX,
 )
 from ringleader.runtime.datadir.identity import Identity
+from ringleader.runtime.monitor import logs
 from ringleader.runtime.net.handshake import (
     describe_failure,
     original_tls_errors,
@@ -141,7 +140,7 @@ class Dialer(ABC):
         self._dialling: dict[Peer, asyncio.Task[None]] = {}
         self._is_stopping = False
         self._random = random.Random()
-        self._log = structlog.get_logger("ringleader.peers").bind(node=name)
+        self._log = logs.get_logger("ringleader.peers").bind(node=name)
         self._logged: dict[tuple[str, str], float] = {}
 
     # --- implemented by subclasses ---------------------------------------------------------------

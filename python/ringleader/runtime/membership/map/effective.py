@@ -172,5 +172,6 @@ def ignored_settings(config: ClusterConfig, map: ClusterMap) -> Iterator[str]:
             yield warning("nodes", name, f"remove {name}")
         for key in ADDRESS + PLACE if name in in_file else ():
             value, mapped = getattr(in_file[name], key), getattr(node, key)
-            if value != mapped and key not in node.file_fields:
+            is_unknown = config.is_embedded and key in ("port", "http_port")  # each sets its own
+            if value != mapped and key not in node.file_fields and not is_unknown:
                 yield warning(f"{key} of {name}", repr(mapped), f"set {name} {key}={value}")

@@ -106,6 +106,7 @@ class MoveExecutor:
 
     Attributes:
         disk_hangs: this node's disk does not respond. The agent sets it.
+        diverged: the nodes whose replica has diverged, by group. The agent sets it.
         log_bytes_max: `LOG_BYTES_MAX`, unless a simulation lowers it.
     """
 
@@ -114,6 +115,7 @@ class MoveExecutor:
     ) -> None:
         self.host = host
         self.disk_hangs = False
+        self.diverged: dict[int, set[str]] = {}
         self.log_bytes_max = LOG_BYTES_MAX
         self._drivers = drivers
         self._send = send
@@ -184,6 +186,9 @@ class MoveExecutor:
         copy. This also hands over leadership if an operator has drained this node, or if its hung
         disk blocks a move. And it lets groups of two form a quorum without a node that was declared
         lost.
+
+        A diverged replica has the lowest priority, and hands over leadership. It may still win an
+        election, because it may be the only replica of a majority that has the whole log.
         """
         drained = {name for name, node in map.nodes.items() if node.drained_until_ms}
         gone = {name for name, node in map.nodes.items() if node.is_gone}
@@ -195,14 +200,19 @@ class MoveExecutor:
                 for each in placed(group):
                     if each.node in gone and self.host.name not in gone:
                         self.write_off(number, each)
-            self._priority_inputs[number] = (driver, group, drained)
+            diverged = self.diverged.get(number, ())
+            self._priority_inputs[number] = (driver, group, drained, diverged)
             if before.get(number) != self._priority_inputs[number]:
                 core: Any = driver.core
                 order = () if group.move else map.preferred(number)
-                core.set_priorities({each.member: len(order) - at for at, each in enumerate(order)})
+                ranks = {each.member: len(order) - at for at, each in enumerate(order)}
+                if diverged:
+                    fit = (each for each in placed(group) if each.node not in diverged)
+                    ranks = {each.member: ranks.get(each.member, 1) for each in fit}
+                core.set_priorities(ranks)
             # An idle core does not notice a hung disk, but a move needs that disk for a snapshot.
             blocks_move = self.disk_hangs and group.move and len(group.replicas) > 2
-            if self.host.name in drained or blocks_move:
+            if self.host.name in drained or blocks_move or self.host.name in diverged:
                 self._drain(number, map)
 
     def _drain(self, number: int, map: ClusterMap) -> None:
@@ -300,7 +310,10 @@ class MoveExecutor:
         """Return the live voters that could take over leadership, best candidate first."""
         live = self._live(core) - {core.id}
         rank = {each.member: at for at, each in enumerate(map.preferred(number))}
-        transferees = [name for name in core.membership.voters if name in live]
+        diverged = self.diverged.get(number, ())
+        transferees = [
+            n for n in core.membership.voters if n in live and node_of(n) not in diverged
+        ]
         transferees.sort(key=lambda name: (not _is_near(core, name), rank.get(name, len(rank))))
         return tuple(transferees)
 

@@ -9,7 +9,7 @@ from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.map.interfaces import AgentEnvironment
 from ringleader.runtime.membership.moves.messages import NodeReport
 from ringleader.runtime.membership.planner.capacity import Capacity
-from ringleader.runtime.monitor.state import MISSING, Fault, NodeState, ReplicaStates
+from ringleader.runtime.monitor.state import DIVERGED, MISSING, Fault, NodeState, ReplicaStates
 
 
 class NodeLiveness:
@@ -61,6 +61,15 @@ class NodeLiveness:
     def states(self) -> dict[str, NodeState]:
         """Return the health of each node that is up. An older release reports only a part of it."""
         return {name: report.state or _partial_state(report) for name, report in self.up().items()}
+
+    def diverged(self) -> dict[int, set[str]]:
+        """Return the nodes that have last reported a diverged replica, by group."""
+        found: dict[int, set[str]] = {}
+        for name, report in self.reports.items():
+            for number, fault in report.state.replicas.faults.items() if report.state else ():
+                if fault.kind == DIVERGED:
+                    found.setdefault(number, set()).add(name)
+        return found
 
     def capacity(self) -> Capacity:
         """Return the nodes' last reported memory limits and disk space, and the sizes of groups."""

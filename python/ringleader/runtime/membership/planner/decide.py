@@ -20,6 +20,7 @@ from msgspec.structs import asdict, replace
 from ringleader import limits
 from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.config.tables import listed
+from ringleader.runtime.datadir.identity import service_of
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
     PORTS,
@@ -158,6 +159,7 @@ class _Draft:
         self.job = 0
         self.invited = ""
         self.notes: list[str] = []
+        self._is_store = not service_of(map.head.name)
 
     def apply(self, request: AdminRequest) -> Steps[None]:
         """Validate an admin request, and write its effect into this working copy of the map."""
@@ -227,7 +229,7 @@ class _Draft:
                 f"{dcs[0]}=N`"
             )
         first, *others = self.map.nodes.values()
-        if not others and not first.has_joined:
+        if not others and not first.has_joined and self._is_store:
             self.notes.append(
                 f"from now on, start {first.name} with `serve --dir` and without --config: with "
                 "its cluster file, it would bootstrap a new cluster if its data directory were "
@@ -238,7 +240,8 @@ class _Draft:
             self.notes.append(
                 f"without --zone, {request.name} counts as a further zone beside {listed(zones)}"
             )
-        if unknown := [it.name for it in self.map.nodes.values() if it.port and not it.second_port]:
+        unknown = [it.name for it in self.map.nodes.values() if it.port and not it.second_port]
+        if unknown and self._is_store:
             self.notes.append(
                 f"Redis Cluster clients that are already running may not find {request.name}, "
                 f"because there is no second_port on {listed(unknown)}"
@@ -470,7 +473,8 @@ class _Draft:
         validate.check_name_and_place(new)
         if len(place) < len(given):
             for kind in PORTS:
-                validate.check_range(kind, given.get(kind), int(kind != "second_port"), 65_535)
+                is_needed = kind == "peer_port" or (self._is_store and kind != "second_port")
+                validate.check_range(kind, given.get(kind), int(is_needed), 65_535)
             # After `readdress`, a node may have the address that the map still gives to another.
             stale = {*self.observed.misplaced, *self.observed.down}
             is_moving = new.name in self.observed.misplaced

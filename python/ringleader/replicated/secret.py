@@ -1,0 +1,40 @@
+"""Writes the TLS files that follow from a cluster's secrets into a member's data directory.
+
+Only the owner can read them. Neither a secret nor the key of an authority is ever written.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from ringleader.runtime.config.cluster import Tls
+from ringleader.runtime.datadir import identity
+from ringleader.runtime.peers.authority import MEMBERS, Authority, derive_seed
+from ringleader.runtime.peers.cluster_secret import new_secret
+from ringleader.storage import durable
+
+__all__ = ["new_secret", "tls_in", "write_certificates"]
+
+
+def tls_in(directory: Path) -> Tls:
+    """Return the TLS settings that name the files of `write_certificates`.
+
+    The key and its certificate share a file, so that they are replaced together.
+    """
+    folder = directory / identity.CERTIFICATES
+    own = str(folder / "member.pem")
+    return Tls(cert=own, key=own, ca=str(folder / "authorities.pem"), peers=True)
+
+
+def write_certificates(directory: Path, name: str, secrets: Sequence[str]) -> None:
+    """Sign a new certificate for a member with the first secret, and trust all the secrets.
+
+    Raises:
+        OSError: a file cannot be written.
+    """
+    authorities, tls = [Authority(derive_seed(it, MEMBERS)) for it in secrets], tls_in(directory)
+    durable.make_directory(directory)
+    durable.make_directory(directory / identity.CERTIFICATES)
+    durable.replace(Path(tls.ca), b"".join(each.certificate() for each in authorities))
+    durable.replace(Path(tls.cert), authorities[0].issue(name))
