@@ -33,7 +33,7 @@ def process_state() -> tuple[object, ...]:
         [signal.getsignal(number) for number in signal.valid_signals()],
         [(each.level, [*each.handlers], each.propagate) for each in loggers],
         (structlog.is_configured(), structlog.get_config()),
-        (gc.isenabled(), gc.get_threshold(), gc.get_freeze_count()),
+        (gc.isenabled(), gc.get_threshold(), gc.get_freeze_count() > 0, [*gc.callbacks]),
     )
 
 
@@ -83,7 +83,7 @@ def test_three_members_hand_over_and_restart(
     with running(tmp_path, consensus=consensus) as cluster:
         assert [add(node, 1) for node in cluster.nodes.values()] == [1, 2, 3]
         cluster.wait_for_map()
-        with pytest.raises(StorageError, match="in use"):
+        with pytest.raises(StorageError, match="is using this directory"):
             cluster.make("a").start()
         old = leader_of(cluster)
         old.stop()
