@@ -32,7 +32,8 @@ def test_make_says_in_one_line_what_to_install(target, setting, advice, tmp_path
 
 
 def test_two_processes_never_get_the_same_ports():
-    code = "import ports; print(*(ports.free_ports(1)[0] for _ in range(ports.RANGE_PORTS)))"
+    code = "from support import ports\n"
+    code += "print(*(ports.free_ports(1)[0] for _ in range(ports.RANGE_PORTS)))"
     own = free_ports(20)
     other = subprocess.check_output([sys.executable, "-c", code], cwd=ROOT / "tests")
     assert own == list(range(own[0], own[0] + 20))

@@ -408,7 +408,7 @@ def test_upgrade_tells_who_is_missing(
         result = run("cluster", "upgrade", "--dir", str(directory), *options)
         assert result.exit_code == 1
         assert "us-1 does not answer" in result.stdout
-        assert "Not yet: level 1 needs all nodes." in result.stdout
+        assert "Not yet: level 1 needs all nodes to be up" in result.stdout
     assert "no cluster was found" in refused("cluster", "upgrade")
     assert "create a cluster" in refused("cluster", "upgrade", "--dir", "none")
 

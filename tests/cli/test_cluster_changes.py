@@ -4,7 +4,7 @@ import json
 from types import SimpleNamespace
 
 import pytest
-from runtime.membership.agents import World
+from runtime.membership.agents import AgentEnvironment, World
 
 from ringleader.cli.cluster import admin_client
 from ringleader.cli.cluster.screens import job_lines
@@ -17,10 +17,13 @@ from ringleader.runtime.membership.planner import admin_key
 from ringleader.runtime.membership.planner.requests import SetNode, SetPolicy
 from ringleader.runtime.membership.report import ClusterStatus, JobStatus, MoveStatus
 from ringleader.runtime.peers import admin, secret
+from ringleader.services.store.splitter import StoreSplitter
 
 
 @pytest.fixture
 def world(monkeypatch):
+    # These tests only plan a split, so no log is ever prepared for one.
+    monkeypatch.setattr(AgentEnvironment, "make_splitter", lambda _, *a: StoreSplitter(*a, None))
     world = World("raft")
 
     def ask(directory, request, **options):
