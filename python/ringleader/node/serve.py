@@ -49,7 +49,8 @@ def run(
         name: the node's name.
         directory: the data directory; by default the one that the cluster file gives.
         refetch, is_new: the arguments of `Runtime`.
-        as_written: the cluster file, if `config` differs from it. A reload compares with it.
+        as_written: the settings as the cluster file has them, if `config` differs from those. A
+            reload compares the file with them.
 
     Raises:
         ClusterFileError, IdentityError, StorageError: the node cannot start.

@@ -134,7 +134,7 @@ def explain(
 ) -> str:
     """Return a message for the operator on why a node waits at a new address.
 
-    It has the commands to run if the node has moved, and if it is a copy.
+    The message names one command to run if the node has moved, and another if it is a copy.
     """
     move = ["ringleader", "readdress", "--dir", str(directory)]
     for node in config.nodes:
@@ -181,8 +181,8 @@ def record(runtime: Runtime) -> None:
 async def until_missed_change(runtime: Runtime) -> bool:
     """Return True once the node has learnt of an address that was set while it was down.
 
-    This never returns if the node catches up with the cluster map and keeps its address. A later
-    change waits for the operator's restart.
+    If the node catches up with the cluster map and keeps its address, this never returns. An
+    address that is changed after that takes effect only when the operator restarts the node.
     """
     liveness = runtime.agent_host.agent.liveness
     while not await has_saved_new_address(runtime):

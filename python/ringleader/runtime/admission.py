@@ -41,11 +41,12 @@ class Admission:
     The arguments and errors are those of `Runtime`.
 
     Attributes:
-        written: the settings as they were given.
+        written: the settings from the cluster file or `node.toml`, without the cluster map.
         config: the settings with the newest cluster map applied.
         specs: this node's groups at its start, by number.
         has_adopted_map: whether the membership agent, not the cluster file, decides on replicas.
-        is_stopped: whether the node is stopping or its disk has failed; it is not admitted then.
+        is_stopped: whether the node is stopping or its disk has failed; it then does not begin to
+            vote.
         fenced: is set when this node must stop, because it has bootstrapped a second cluster.
     """
 
@@ -130,8 +131,8 @@ class Admission:
     def use(self, map: ClusterMap, config: ClusterConfig) -> None:
         """Take from a newer cluster map how strictly each peer's data directory is checked.
 
-        A node that joined later must keep the disk id that the map has. The disk of an initial
-        member that shares no group with another node does not matter.
+        A node that joined the running cluster must keep the directory whose id the map records. An
+        initial member that shares no group with another node is accepted with any directory.
         """
         self.config = config
         groups = [*config.layout.shards, *([config.cell] if config.cell else [])]
@@ -142,8 +143,7 @@ class Admission:
     def step(self) -> None:
         """Let this node vote if that has become safe, and continue to start its replicas.
 
-        That covers the bootstrap of the lock service, and the rebuilding of lost replicas from
-        peers.
+        This includes bootstrapping the lock service, and rebuilding lost replicas from peers.
 
         Call this every `rejoin.PERIOD_S`, once the peer port is open.
         """
@@ -334,8 +334,8 @@ class Admission:
     def _begin_refetch(self) -> None:
         """Record that this node must fetch all its groups from their other replicas.
 
-        If the lock service's group is bootstrapped only later, it decides for itself whether it
-        must be fetched.
+        The lock service's group is left out if it is not bootstrapped yet. Its bootstrap decides
+        later whether it must be fetched.
         """
         if (group := self.unreplicated_group()) is not None:
             raise SettingError(

@@ -55,9 +55,10 @@ class AgentHost:
     This is the `AgentEnvironment` of a real node.
 
     Args:
-        on_map: is called with each map that contains this node, and the settings that follow.
+        on_map: is called with each cluster map that contains this node, and with the node's
+            settings after that map has been applied.
         wake: schedules the proposal of queued commands and the sending of queued messages.
-        node_state: returns the node's state, for the agent's reports.
+        node_state: returns the node's state, for its periodic status reports to peers.
 
     Attributes:
         removed: is set once the data directory holds a map without this node.
@@ -117,7 +118,7 @@ class AgentHost:
         registry.diverged = lambda: self.agent.executor.diverged
 
     def start(self) -> None:
-        """Start the replicas that `map.json` lists, and update the file with the admin key."""
+        """Start the replicas that `map.json` lists, and bring the file `admin.key` up to date."""
         self.agent.start()
         if self._admission.has_adopted_map:
             identity.update(self._admission.directory, {identity.MAPPED: True})
@@ -135,8 +136,8 @@ class AgentHost:
     def enter(self) -> None:
         """Deliver elapsed ticks before a call into the membership logic (the `Agent`).
 
-        This also schedules the work that the call may leave. The agent relies on leader leases, so
-        this must precede every call into it.
+        The agent relies on leader leases, so this must precede every call into it. It also
+        schedules a later run of the agent, for any computation that the call leaves unfinished.
         """
         self._registry.clock.catch_up()
         if not self._is_work_due:
@@ -234,9 +235,10 @@ class AgentHost:
     def _resume(self, map: ClusterMap) -> None:
         """After a lost disk, start empty replicas of the groups that have no other replica.
 
-        Only a cluster map that has this node's new disk tells which these are: an older one may
-        lack replicas that were added since. The node stays recorded as lost until then, so that its
-        cluster file does not decide after a crash.
+        This waits for a cluster map that has the id of this node's new disk, because an older map
+        may lack replicas that were added since. Until the empty replicas run, the data directory
+        keeps the state "lost". Otherwise, after a crash, the node would start the replicas that its
+        cluster file names.
         """
         if not self._admission.disks.is_resuming or map.nodes[self.name].disk != self._disk:
             return
@@ -307,8 +309,8 @@ class AgentHost:
     def _absent_at_former_addresses(self, map: ClusterMap) -> list[Describe]:
         """Return requests that put the new addresses of absent nodes into the cluster map.
 
-        They are needed after all nodes have got other addresses. This may be a copy of a cluster,
-        and then its map must not keep an address of the original.
+        The requests are needed after all nodes have got other addresses. This cluster may then be a
+        copy of another one, and its map must not keep an address of the original.
         """
         self._former = {
             name: address
@@ -338,8 +340,8 @@ class AgentHost:
     def _follow_refetch(self, map: ClusterMap) -> None:
         """Track which of this node's lost replicas have been rebuilt from other nodes.
 
-        A replica is rebuilt when the cluster map names its replica id, and it has all committed
-        entries.
+        A replica counts as rebuilt once the cluster map lists its new replica id as a current
+        member, and it has applied all committed entries.
         """
         if not self._admission.refetch.shards:
             return

@@ -118,7 +118,8 @@ class NodeObserver:
     def _refuse_writes_without_space(self, *, has_failed: bool) -> None:
         """Refuse more data for the shards whose majority needs a disk that has no free space.
 
-        One such disk of three refuses nothing: for clients, that would be worse than losing it.
+        If only one of three replicas has a full disk, writes are still accepted. Otherwise a full
+        disk would harm clients more than a dead node does.
         """
         peers = self.peers
         if peers.no_room != (self.space.is_short or has_failed):

@@ -114,7 +114,9 @@ class RefetchWaiter:
             self._led[peer] = [number for number, _ in decode_claims(data)]
 
     def _on_peer(self, peer: str, is_connected: bool) -> None:
-        """Tell a new peer that this node leads nothing, or forget which shards a lost peer led."""
+        """Tell a peer that has connected that this node leads no shard, or forget which shards a
+        disconnected peer led.
+        """
         if is_connected:
             self.peers.send_data(peer, encode_claims([]))
             self.peers.flush()
@@ -122,14 +124,18 @@ class RefetchWaiter:
             self._led.pop(peer, None)
 
     def _is_dependable(self, name: str) -> bool:
-        """Return whether a peer has its data and is not stopping, perhaps to discard that data."""
+        """Return whether a peer has its data and is not stopping.
+
+        A peer that is stopping may be about to discard its data too.
+        """
         return self.peers.has_data(name) and not self.peers.draining(name)
 
     @property
     def waiting(self) -> str | None:
         """The reason why this node may not yet discard its log and fetch its data again.
 
-        The text tells the operator how to go back. It is None if the node may begin.
+        The text also tells the operator how to return to the old data. The result is None if the
+        node may begin.
         """
         lacking = rejoin.groups_without_quorum(self.own.name, self.groups, self._is_dependable)
         # A peer also claims to have its data if its disk has failed, or if its release cannot say

@@ -48,7 +48,7 @@ class ReplicaRegistry:
 
     Attributes:
         running: all replicas, by group number.
-        serving: the replicas of services, which are all but that of the cluster map.
+        serving: the replicas that belong to services: all except the replica of the cluster map.
         shards: the replicas of shards, ordered by number.
         sizes: the bytes in memory of each serving replica, as of the last call of `changed`.
         diverged: returns the nodes whose replica has diverged, by group.
@@ -235,7 +235,8 @@ class ReplicaRegistry:
     async def hand_over(self, wake: Callable[[], None]) -> None:
         """Transfer the leadership of each group that this node leads, if another node can lead it.
 
-        This gives up after `DRAIN_SECONDS_MAX`. `wake` has the queued messages sent.
+        This gives up after `DRAIN_SECONDS_MAX`. `wake` is called to make the node send the messages
+        that the transfers have queued.
         """
         deadline_s = self.clock.now_s() + DRAIN_SECONDS_MAX
         retry_s = 2 * self.config.election_ms / 1000

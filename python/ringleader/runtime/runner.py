@@ -64,7 +64,9 @@ class Runner:
         self.is_new = is_new
 
     def create(self, on_step: Callable[[str], None]) -> Runtime:
-        """Build the runtime, which loads the node's data. `on_step` is told each slow step."""
+        """Build the runtime, which loads the node's data. `on_step` is called with a description of
+        each step that may take long.
+        """
         return Runtime(
             self.config,
             self.name,

@@ -253,7 +253,10 @@ class Runtime:
             raise
 
     def _load_log(self) -> None:
-        """Read and check the write-ahead log. Errors name the directory, and damage its remedy."""
+        """Read and check the write-ahead log.
+
+        An error's message names the directory. If the log is damaged, it also names the remedy.
+        """
         try:
             self.wal.load()
         except StorageError as error:
@@ -554,7 +557,8 @@ class Runtime:
     def _record_cluster_age(self) -> None:
         """Record durably if the cluster was created by a release without feature levels.
 
-        This is done while a connected peer still knows that.
+        A node that was rebuilt or has joined can learn this only from a connected peer, so it
+        records the fact while that peer is there.
         """
         if not self.level.is_old and not level.is_new_cluster(self.level, self.peers.abouts()):
             with contextlib.suppress(OSError, RingleaderError):  # the next connection retries
@@ -657,7 +661,7 @@ class Runtime:
         return self._status_with(self._replica_states()) | LocalNodeStatus(lagging=self._lagging())
 
     def _state(self) -> NodeState:
-        """Return the node's health for its periodic report to peers, without its replicas'."""
+        """Return the node's health for its periodic report to peers, with replicas left out."""
         return node_state(self._status_with(ReplicaStates()))
 
     def _status_with(self, replicas: ReplicaStates) -> LocalNodeStatus:

@@ -111,11 +111,11 @@ class ServiceContext(Protocol):
 
 
 class ReservedGroup(Protocol):
-    """A service's consensus group that is not a shard, and may be bootstrapped after them.
+    """A service's consensus group that is not a shard, and may be bootstrapped after the shards.
 
-    The cluster file, the handshake between peers and the cluster map have fields for one such
-    group, the lock service's. The router does not reach it, and it is neither split nor quiesced. A
-    service that only owns the shards needs none of this.
+    The cluster file, the handshake between peers and the cluster map have fields for only one such
+    group, which the lock service uses. The router sends it no commands. It is never split, and
+    keeps ticking while it is idle. A service that only owns the shards needs none of this.
     """
 
     @property

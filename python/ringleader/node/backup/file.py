@@ -205,8 +205,8 @@ class BackupWriter:
     def use(self, shards: Sequence[ShardLayout]) -> None:
         """Set the current layout of shards, and drop the snapshots that a split has outdated.
 
-        Those are the snapshot of the first shard that was split since the last call, and all later
-        ones.
+        The file is written in order. So this drops the snapshot of the first shard that was split
+        since the last call, and all snapshots written after it.
         """
         for at, (old, new) in enumerate(zip(self._shards, shards, strict=False)):
             if old.slots != new.slots:

@@ -42,10 +42,10 @@ class KnownLayout(NamedTuple):
     """The cluster's layout as one stopped node's data directory records it.
 
     Attributes:
-        epoch, key: those of its cluster map, or 0 and b"" without a map. Two clusters have
-            different keys.
+        epoch, key: the version and the admin key of its cluster map, or 0 and b"" without a map.
+            Two clusters have different keys.
         places: the placement of the shards and of any lock service. Their replicas are member ids.
-        coming: the members that a group will have after its move.
+        coming: for each group that is moving a replica, its members after that move.
         members: the directory's own member id in each group where it may have voted.
     """
 
@@ -130,7 +130,8 @@ def salvage(
 ) -> str:
     """Write a backup of all groups from stopped nodes' directories; return the cluster's name.
 
-    A group without any replica here comes from `older`, or else is empty if that is allowed.
+    A group that has no replica in these directories is taken from the earlier backup `older`.
+    Failing that, it is written as empty if `allow_empty` is set.
 
     Raises:
         RingleaderError, OSError: a directory is in use, damaged or foreign, or a group is missing.

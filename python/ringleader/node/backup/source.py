@@ -35,9 +35,9 @@ class _Transfer:
     """The progress of sending one group's snapshot to one client.
 
     Attributes:
-        waiter: the waiter of the command that is not answered yet, or None.
+        waiter: receives the reply to the client's unanswered command; None if there is none.
         until_s: the time at which the transfer is given up.
-        cut: the snapshot, or None until the replica is current.
+        cut: the snapshot, or None until the replica is known to have all committed writes.
         rest: the bytes that are encoded but not sent.
         is_packing: True while a thread owns `cut` and `rest`.
     """
@@ -92,8 +92,8 @@ class BackupSource:
     def begin(self, origin: Origin, group: int, password: bytes, waiter: ReplyWaiter) -> Reply:
         """Start a backup of one group for a client, and return PENDING.
 
-        The waiter is answered once the replica is current and its snapshot is taken. A refusal
-        raises `CommandError`.
+        `waiter` gets the reply once the replica has all committed writes, and its snapshot is
+        taken. A refusal raises `CommandError`.
         """
         self.poll()
         if origin in self._transfers:
@@ -178,7 +178,7 @@ class BackupSource:
     def poll(self) -> None:
         """End the transfers whose clients have left, or that waited too long for a read or leader.
 
-        Each snapshot holds memory.
+        This frees the memory that their snapshots hold.
         """
         now_s = self._loop.time()
         for origin, transfer in list(self._transfers.items()):
@@ -196,8 +196,8 @@ class BackupSource:
 def _may_back_up(cell: Cell, password: bytes) -> bool:
     """Return whether a client with this password may back up the lock service.
 
-    A snapshot ignores ACLs, so only the user "super" may have one. Without that user, anyone may,
-    but only if no ACL is set.
+    A snapshot shows all znodes regardless of ACLs, so only the user "super" may take one. If that
+    user is not configured, any client may, but only while no znode has an ACL.
     """
     settings = cell.shared.settings
     if not settings.super_password:

@@ -98,8 +98,8 @@ class Poller(Generic[T]):
     async def answer(self, question: Callable[[], Coroutine[Any, Any, T | str]]) -> T | str:
         """Start `question` unless a request is in flight, and wait briefly for the answer.
 
-        If the answer does not come in time, return the previous one. If that was not used within
-        `FRESH_S`, return `LATE` instead.
+        If the answer does not come in time, return the previous answer. But if nobody has asked for
+        `FRESH_S`, the previous answer is too old, and the text `LATE` is returned instead.
         """
         wait_s = WAIT_S
         if time.monotonic() - self._needed_s > FRESH_S:

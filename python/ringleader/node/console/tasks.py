@@ -100,8 +100,9 @@ class CachedResult(Generic[T]):
 
     async def get(self, *args: object) -> T:
         """Return the result of `make(*args)`, from the cache or a running computation if the
-        arguments are the same. Other arguments wait for the last computation and a pause after
-        it."""
+        arguments are the same. A call with other arguments first waits until the running
+        computation, and a pause after it, have ended.
+        """
         while (task := self._task) is not None:
             if args == self._args and (not task.done() or time.monotonic() < self._until_s):
                 return await asyncio.shield(task)

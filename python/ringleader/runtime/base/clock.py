@@ -77,7 +77,7 @@ class NodeClock:
         drivers: the objects that get the ticks, in order.
         jumps: how often the system's wall clock has jumped.
         behind_ms: how far `wall_ms` is behind the system's wall clock.
-        is_set: whether the time is set. Until then, drivers get no ticks and must get no messages.
+        is_set: whether the time is set. Until it is, drivers get no ticks and must get no messages.
     """
 
     def __init__(

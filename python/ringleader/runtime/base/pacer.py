@@ -19,10 +19,11 @@ from ringleader.limits import REPLICAS_TURN_S, REPLICAS_WAITING_S_MIN, SNAPSHOT_
 class LoopPacer:
     """Spreads the long work of replicas, such as applying entries, over event-loop iterations.
 
-    It implements `consensus.pacing.Pacer` on an asyncio event loop. Replicas that wait run one
-    slice each, in rotation. In each iteration they get as much time as the rest of the last
-    iteration took, up to a budget of `REPLICAS_TURN_S`. A write needs several iterations, so a
-    snapshot restore that used the whole budget of each would multiply its latency.
+    It implements `consensus.pacing.Pacer` on an asyncio event loop. Replicas with queued work take
+    turns, each for one short piece of it. In each iteration, they together get as much time as all
+    other work took in the previous iteration, up to a budget of `REPLICAS_TURN_S`. A write needs
+    several iterations, so a snapshot restore that used the whole budget of each would multiply its
+    latency.
 
     Args:
         run: runs a call as an event of the node. It must not raise.

@@ -67,11 +67,11 @@ def yield_point(at: int, every: int = SHARDS_PER_STEP) -> tuple[None, ...]:
 
 @final
 class Scheduler:
-    """Runs generator jobs in rotation, within a time budget for each turn of the event loop.
+    """Runs generators in rotation, for a limited time in each turn (iteration) of the event loop.
 
     Args:
         call_soon: calls a function in the next turn. If it is None, jobs run at once, until they
-            sleep or end.
+            wait for a reply or end.
         after: is called after the steps of a turn, to send what they have queued.
     """
 
@@ -138,11 +138,11 @@ class Scheduler:
 
 @final
 class SerialQueue:
-    """Runs generators that never wait one after another, strictly in the order of their arrival.
+    """Runs generators one after another, strictly in the order of their arrival.
 
-    Most are short and urgent, so they run at once. Whenever they have added up to half of
-    `SCHEDULER_TURN_SECONDS`, further ones run in steps through `scheduler`, until this queue is
-    empty.
+    The generators must not wait for a reply. Most are short and urgent, so they run at once.
+    Whenever their run times add up to half of `SCHEDULER_TURN_SECONDS`, further ones run in steps
+    through `scheduler`, until this queue is empty.
     """
 
     def __init__(self, scheduler: Scheduler) -> None:

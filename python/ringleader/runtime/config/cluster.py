@@ -127,7 +127,8 @@ class NodeConfig:
         port, peer_port, http_port: the ports for clients, for other nodes, for metrics and health.
             With another service than the store, each may be 0, and is then not opened.
         locks_port: the port for ZooKeeper clients, if the node holds the lock service.
-        second_port: the port for cluster clients, which lists no keys; 0: none.
+        second_port: the port for Redis Cluster clients, on which KEYS and SCAN return no keys; 0:
+            none.
         weight: its share of the shards relative to other nodes; 0: none.
     """
 
@@ -191,9 +192,11 @@ class ClusterConfig:
         protected_mode: without a password, a new cluster serves only clients on the node's own
             machine.
         data_dir: an absolute path.
-        auto: which timings were "auto".
+        auto: the names of the timing settings that were given as "auto".
         path: the file's path, for messages.
-        epoch, moved, mapped: from the cluster map; without one, `epoch` is 0.
+        epoch: the version of the cluster map that was applied, or 0 if none was.
+        moved: which Redis clients get -MOVED redirects, according to that map.
+        mapped: the nodes of each group, according to that map.
         is_local: whether the settings come from `node.toml`, which says nothing about nodes, shards
             and replicas.
         is_embedded: whether the node runs inside a program, so that messages name arguments.

@@ -172,8 +172,10 @@ def _dealt(children: Sequence[_Child], needs: Needs, where: str) -> dict[str, Ne
     They are spread evenly within each shard, and by weight over all shards.
 
     Args:
-        needs: replicas of each shard; at most the room of all children together.
-        where: the name of this place, so that remainders are distributed differently elsewhere.
+        needs: how many replicas of each shard to divide; at most the number of nodes in all
+            children together.
+        where: the name of the children's parent. It is hashed, so that each parent distributes
+            leftover replicas differently.
     """
     dealt = {child.name: [0] * len(needs) for child in children}
     extra = [0] * len(needs)

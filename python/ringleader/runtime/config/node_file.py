@@ -1,6 +1,7 @@
 """Reads and writes `node.toml`, the settings of a node that runs without a cluster file.
 
-The file has the keys of a cluster file, except those that the cluster map holds, and also `bind`.
+The file has the keys of a cluster file, except those that the cluster map holds. It also has
+`bind`, the address to listen on.
 """
 
 from __future__ import annotations

@@ -84,7 +84,7 @@ class Disks:
         name: the node's name.
         shards: for each shard of the node, the names of its replicas.
         refetch: the progress of fetching shards from other replicas.
-        cell: the nodes of the lock service.
+        cell: the names of the nodes that hold the lock service.
         has_all_records: whether the node's records of other disks go back to its first start.
         is_new: whether the operator asserts (`--new`) that this name never held data.
         on_report: is called after each HELLO of a peer, which may change this node's state.

@@ -97,9 +97,9 @@ def is_new_cluster(own: Level, peers: Mapping[str, About | None]) -> bool:
     """Return whether, as far as is known now, a release with feature levels created the cluster.
 
     Args:
-        peers: the `About` of every other node; None for nodes not connected. The directory of a
-            node that came back by --refetch is newer than the cluster, so such a node knows the
-            answer only from others, or not at all.
+        peers: the `About` of every other node; None for nodes not connected. A node that was
+            rebuilt with --refetch has a data directory that is newer than the cluster. It can learn
+            the answer only from its peers.
     """
     return not own.is_old and not any(
         about is not None and (about.old or (about.made_at == FIRST and not about.refetched))

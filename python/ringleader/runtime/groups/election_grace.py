@@ -40,8 +40,9 @@ class ElectionGrace:
     def _allow_for_stall(self, count: int) -> None:
         """Postpone the followers' elections after this node was stalled for `count` ticks.
 
-        During the stall, heartbeats waited in the node's sockets. So a stall counts as one missed
-        heartbeat at most. A node that stalls all the time still campaigns in the end.
+        During the stall, heartbeats waited in the node's sockets. So however long the process stood
+        still, that counts as one missed heartbeat at most. A node that stalls all the time still
+        campaigns in the end.
         """
         for replica in self._groups.values():
             core = replica.core

@@ -43,7 +43,7 @@ class ReplicaStatus(NamedTuple):
         role: "leader", "follower", "candidate" or "learner".
         term: the Raft term or Paxos ballot.
         commit: the index of the last entry that this replica knows to be committed.
-        applied: the index of the last entry that its machine has applied.
+        applied: the index of the last entry that its state machine has applied.
         lag: on a leader, how many entries each other replica lacks.
         has_lease: whether the replica may serve reads without asking a quorum.
     """

@@ -43,7 +43,8 @@ class LeaderCache:
         shard_count: the number of shards that commands are routed to.
         local_replicas: this node's replica of each shard, or None.
 
-    Both lists are only changed in place, because `SplitRouting` and `ReplicationWaits` share them.
+    This list and `nodes_of_shard` are only changed in place, because `SplitRouting` and
+    `ReplicationWaits` share them.
     """
 
     def __init__(
@@ -73,9 +74,11 @@ class LeaderCache:
         return self._claimant(number)
 
     def _is_unaware(self, replica: Replica) -> bool:
-        """Return whether a peer's announcement that it leads a shard is newer than `replica` knows.
+        """Return whether a peer has announced that it leads a shard, and the local `replica` of
+        that shard knows no leader or only an older term.
 
-        No leader talks to a replica that is not yet a member of its group, or no longer one.
+        This happens to a replica that is not yet a member of its group, or no longer one, because
+        no leader sends it messages.
         """
         return (
             self._has_map

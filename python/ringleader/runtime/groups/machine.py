@@ -66,8 +66,8 @@ class ReplicaMachine(ABC):
     Attributes:
         answering: whether a client on this node waits for the replies of `apply`. The replica sets
             it. While it is False, the machine may save the work of making replies.
-        generation: a number that rises with each split of the shard. A batch that was encoded in
-            an earlier generation must do nothing, and its result must be None.
+        generation: a number that rises with each split of the shard. A log entry that was encoded
+            before the last split must do nothing, and its result must be None.
         divergence: None, or a sentence that says how this machine differs from the other replicas,
             with the remedy. The replica then still stores the log and votes. It takes and sends no
             snapshot, leads only while no other replica can, and is reported as a fault.

@@ -39,7 +39,8 @@ class GroupMember:
         number: the group's number, which is the same on all nodes.
         driver: the consensus driver, which applies the log to `machine`.
         core: the driver's Raft or Multi-Paxos core.
-        stall: the ticks of the node's last long stall that the core has not noticed.
+        stall: the range of ticks during which this process last stood still for long, unless the
+            core has allowed for that itself. They do not count as silence of the disk.
     """
 
     def __init__(
@@ -114,7 +115,7 @@ class GroupMember:
 
     @property
     def is_backpressured(self) -> bool:
-        """Return whether the proposal just refused was refused because too much is uncommitted.
+        """Return whether too many uncommitted entries are the reason for the last refused proposal.
 
         Otherwise the cause is a change of leader or members, or a failure, and the caller should
         retry.

@@ -250,8 +250,9 @@ class QuorumRejoin:
 class TwoReplicaRejoin:
     """Brings a replica that lost its log back into a group with only one other replica.
 
-    The other replica has every acknowledged entry. So this one starts as a voter with an empty log,
-    as soon as the other knows no leader.
+    In a group of two, every quorum includes both replicas, so the surviving one has every
+    acknowledged entry. The local replica therefore starts as a voter with an empty log, as soon as
+    the survivor knows no leader.
 
     Args:
         number: the shard's number.

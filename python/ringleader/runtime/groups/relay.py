@@ -86,8 +86,8 @@ def _held_bytes(stream: ReplyStream) -> int:
 class _ExportedStream:
     """Holds a long reply on this node while another node pulls it piece by piece.
 
-    Each request in `pulls` has a deadline, at which it is answered with whatever is ready.
-    Otherwise the reader could not tell a busy node from a lost one.
+    `pulls` holds that node's unanswered requests. Each has a deadline, at which it is answered with
+    whatever is ready. Otherwise the pulling node could not tell a busy node from a lost one.
     """
 
     def __init__(self, stream: ReplyStream, now_s: Callable[[], float]) -> None:
@@ -289,8 +289,8 @@ class StreamRelay:
     def _has_room(self) -> bool:
         """Return whether this node can keep one more long reply for another node to pull in pieces.
 
-        This is for replies that could also be sent whole. Half of the places are reserved for those
-        that cannot.
+        This is asked only for replies that could also be sent whole. They may use half of
+        `STREAMS_SERVED_MAX`, and the rest is reserved for replies that must be streamed.
         """
         has_slot = len(self.exported) < STREAMS_SERVED_MAX // 2
         return has_slot and self._exported_bytes < STREAM_VALUES_BYTES_MAX

@@ -159,7 +159,8 @@ class Replica(GroupMember):
         driver: the group's consensus driver, whose state machine is `machine`.
         on_dirty: is called with the replica when it needs a `flush()` soon.
         on_refused: is called for commands that will never take effect. It gets the replica, the
-            commands, their waiters and origins, and a time by which they had arrived.
+            commands, the receivers of their replies (waiters), their client connections (origins),
+            and a time by which they had arrived.
         on_unknown: is called for commands whose outcome is unknown. It gets the replica, the
             commands and their waiters.
         meter: counts commands, in bulk.
@@ -168,11 +169,11 @@ class Replica(GroupMember):
     Attributes:
         sequence: the number of the last queued command. The first command has number 1.
         settled: all commands up to this number have an outcome.
-        inflight: the number of batches without an outcome.
+        inflight: the number of proposed log entries (batches of commands) without an outcome.
         reads, stale_reads: the numbers of reads answered outside the log since `report_reads`.
-        fresh_s: the machine has every write that was acknowledged before this time.
-        generation: the generation of the shard by which the caller routes. Change it only after
-            `drain` has returned True.
+        fresh_s: a time such that the state machine has every write that was acknowledged before it.
+        generation: the shard's split counter in the table by which the caller routes commands.
+            Change it only after `drain` has returned True.
     """
 
     def __init__(
@@ -254,9 +255,10 @@ class Replica(GroupMember):
 
     @property
     def projected_sequence(self) -> int:
-        """Return the last command's sequence number, as if the reads that wait were queued too.
+        """Return the sequence number that the last command would have if the waiting reads were
+        queued for the log too.
 
-        Those are the linearizable reads that wait for a read index.
+        The waiting reads are the linearizable reads that have no read index yet.
         """
         return self.sequence + sum(map(len, self._waiting))
 
@@ -409,8 +411,8 @@ class Replica(GroupMember):
     def drain(self) -> bool:
         """Refuse new commands before a shard is split, and return whether all earlier ones ended.
 
-        Commands are refused until the router sets `generation` (the shard's split counter) again,
-        which it does when it starts to route by the split.
+        Commands are refused until the router sets `generation` (the shard's split counter) again.
+        It does so when it switches to the table of hash slots that includes the new shard.
         """
         self.generation = -1
         if self._waiting:

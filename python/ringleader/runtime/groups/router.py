@@ -70,10 +70,11 @@ class _PendingCommand:
 
     Attributes:
         number: the command's shard.
-        order: the parked commands of a shard are retried in this order.
+        order: the commands that wait for a shard's leader are retried in the order of this number.
         deadline_s: when the command times out. Retries do not extend this.
         peer: the node that the command was sent to, or "" while it is here.
-        epoch: the epoch of that request.
+        epoch: the counter that was sent with the command. It rises after each refusal by that node,
+            to keep commands in order.
         attempt: how often the command was sent. Responses to earlier attempts are ignored.
     """
 
@@ -125,7 +126,8 @@ class _PendingCommand:
     def answered(self, attempt: int, response: PeerResponse) -> None:
         """Handle the response to a forwarded command: reply to the client, or queue it for a retry.
 
-        The statuses "lost" and "unsent" come from this node, and not from the leader.
+        This node's own transport makes up a response with the status "lost" (possibly executed) or
+        "unsent" if the leader gives none.
         """
         router = self.router
         if not self.peer or attempt != self.attempt:
@@ -459,7 +461,8 @@ class Router(LeaderCache):
     def _is_readable(self, replica: Replica) -> bool:
         """Return whether a local replica may serve READONLY reads.
 
-        It may not while it is being added to its group, removed from it, or split.
+        It may not while it is being added to its group or removed from it, or while its shard is
+        being split.
         """
         return not self._has_map or (
             not replica.has_wrong_generation

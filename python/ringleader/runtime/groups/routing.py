@@ -48,8 +48,10 @@ class Origin:
         is_paused: whether one of its READONLY reads is queued on a replica that is recent enough.
             No further command may begin until that read is answered, or the read could see a later
             write.
-        pending: for each shard, the sequence number of its last command in the local queue.
-        remote: for each shard, the count, node and epoch of its commands that are forwarded.
+        pending: for each shard, the sequence number of the connection's last command in the queue
+            of the local replica.
+        remote: for each shard, how many of the connection's commands are forwarded and unanswered,
+            the node that has them, and the retry counter (epoch) that they carry.
     """
 
     __slots__ = ("is_closed", "is_paused", "lag_max_s", "pending", "readonly", "remote")

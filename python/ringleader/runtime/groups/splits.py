@@ -24,9 +24,11 @@ class SplitRouting:
     The next table takes effect once the commands in flight on the split shards have ended.
 
     Attributes:
-        shard_of_slot: the shard of each of the 16384 slots. It is only changed in place.
-        generations: the generation of each shard in that table. It is only changed in place.
-        draining: the shards that are split in the next table, but not yet in this one.
+        shard_of_slot: the shard of each of the 16384 hash slots. The list is only changed in place.
+        generations: for each shard in `shard_of_slot`, a counter that rises with each split. The
+            list is only changed in place.
+        draining: the shards that are split in the next table, but not yet in the table in use. They
+            take no new commands.
     """
 
     def __init__(
@@ -61,7 +63,7 @@ class SplitRouting:
     def drain_replicas(self) -> bool:
         """Make the local replicas of the shards being split refuse new commands.
 
-        Return whether all their earlier commands have an outcome.
+        Return whether all commands that these replicas accepted earlier have ended.
         """
         replicas = (self._local_replicas[number] for number in sorted(self.draining))
         are_empty = [replica.drain() for replica in replicas if replica is not None]
@@ -81,9 +83,12 @@ class SplitRouting:
         return {number: self.children(number, old_count) for number in numbers}
 
     def children(self, number: int, old_count: int) -> list[int]:
-        """Return a shard and the shards split off it since the cluster had `old_count` shards.
+        """Return the number of a shard, and those of the shards split off it since the cluster had
+        `old_count` shards.
 
-        The new shards have numbers from `old_count` on, and their slots follow those of the shard.
+        A split gives the upper half of a shard's hash slots to a new shard, with the next free
+        number. So the wanted shards are those with a number of at least `old_count` whose slot
+        ranges lie directly above that of shard `number`.
         """
         following = dict.fromkeys(self.shard_of_slot[self.shard_of_slot.index(number) :])
         return list(takewhile(lambda each: each == number or each >= old_count, following))
@@ -98,9 +103,9 @@ class SplitRouting:
     ) -> list[tuple[int, Args, ReplyWaiter]]:
         """Divide a command among the shards `children`, into which its shard has been split.
 
-        Return the shard number, the arguments and the reply's receiver for each part. `waiter` gets
-        the merged reply when all parts are answered. If the command cannot be divided, `waiter`
-        gets the error at once, and there are no parts.
+        Return one tuple for each part: its shard's number, its arguments, and the object that
+        receives its reply. `waiter` gets the merged reply when all parts are answered. If the
+        command cannot be divided, `waiter` gets the error at once, and there are no parts.
         """
         try:
             parts, merge = table.divided(command, args, self.shard_of_slot, children)

@@ -50,8 +50,9 @@ class ReplicationWaits:
         """Return the number of followers that hold all writes of a connection, or `PENDING`.
 
         After `PENDING`, `waiter` gets the number when it reaches `count`, or at the timeout. A
-        timeout of 0 means none. A quorum always holds the writes. If another node leads a shard,
-        only that quorum is counted, so there is nothing to wait for.
+        timeout of 0 means none. Acknowledged writes are always on a quorum. If another node leads a
+        shard, this node cannot see its followers. It then counts only the followers that a quorum
+        needs, and answers at once.
         """
         targets = [
             (number, replica.core.commit)

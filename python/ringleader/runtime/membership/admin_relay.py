@@ -50,7 +50,7 @@ class _PendingCall:
 class AdminRelay:
     """Forwards admin requests to the coordinator, the node that leads the cluster map's group.
 
-    On that node, it answers them.
+    If this node is the coordinator, this class also answers the requests.
     """
 
     def __init__(self, gossip: MapGossip, liveness: NodeLiveness, boot: int, send: Send) -> None:
@@ -149,8 +149,8 @@ class AdminRelay:
     def _give_up(self, waiting: _PendingCall) -> None:
         """Answer an admin request to which the cluster's coordinator has not replied in time.
 
-        A request for the status gets this node's own view. A request for a change is told to try
-        later.
+        A request for the status gets this node's own view. A request for a change gets the reply
+        "later", so that its sender repeats it.
         """
         map = self._gossip.map
         if not waiting.is_change:
@@ -182,8 +182,8 @@ def _decide(
 ) -> None:
     """Queue the cluster map edit that an admin request asks for, and respond with the outcome.
 
-    If the edit's outcome is unknown, call `forget` instead, so that a repeated call is decided
-    again.
+    If it is unknown whether the edit was committed, call `forget` instead of responding. That drops
+    the record of the request, so that a repetition of it is processed anew.
     """
     reply = AdminReply("later")
 

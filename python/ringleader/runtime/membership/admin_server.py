@@ -90,7 +90,8 @@ class AdminServer:
     Args:
         context: the TLS context for calls to other nodes.
         settings: returns the encoded settings that a joining node takes over.
-        enter: is called before each call into the agent.
+        enter: is called before each call into the membership logic (`Agent`), to deliver elapsed
+            ticks.
         status: returns this node's status.
         raise_level: raises the cluster's feature level, and returns the obstacles.
     """
@@ -345,9 +346,10 @@ class AdminServer:
     def _may_be_of_a_copy(self, caller: str, offered: cluster_map.ClusterMap) -> bool:
         """Return whether an offered map must be ignored, as it may come from a copy of the cluster.
 
-        A caller is not verified by dialling back, so its map is accepted only by a node that has no
-        other source. The coordinator has the newest map, and a connected peer sends its own over
-        the connection.
+        Nothing verifies the address of an RPC's caller, so this node accepts the caller's map only
+        if it has no other source. It has one if it is the coordinator (the leader of the cluster
+        map's group), or is connected to the coordinator or to the caller. A map that gives a
+        connected peer an unfamiliar address is ignored too.
         """
         now, is_up = relocation.addresses_of(self._config.nodes), self._peers.connected
         coordinator = self._agent.liveness.coordinator() or ""
@@ -372,8 +374,9 @@ class AdminServer:
     def _is_removed(self, other: _MapExchange) -> bool:
         """Return whether the node that offers a cluster map counts as removed from the cluster.
 
-        An unknown sender does not, because it may have joined while this node was away. A sender
-        without a name does, once the feature level requires names.
+        A sender that this node's map does not know is not counted as removed, because it may have
+        joined while this node was away. A sender that gives no name is counted as removed, once the
+        feature level requires names.
         """
         if not other.name:
             return self._map.head.level >= admin_key.LEVEL

@@ -54,7 +54,8 @@ REPORTS_MISSED: Final = 4
 class Agent:
     """Runs cluster membership on one node: follows the cluster map, moves replicas, and reports.
 
-    While the node leads the map group, its agent is also the coordinator of the cluster.
+    While the node leads the cluster map's consensus group, it is also the coordinator, which plans
+    and drives all replica moves.
 
     Args:
         saved: the state that was last passed to `host.save`.
@@ -192,8 +193,8 @@ class Agent:
     def replica_states(self, drivers: Mapping[int, Driver]) -> ReplicaStates:
         """Return the health of the given replicas of this node, and which replicas are missing.
 
-        The caller passes the drivers, because this object does not own them before there is a
-        cluster map.
+        The caller passes the replicas' consensus drivers, because this object manages no replicas
+        until there is a cluster map.
         """
         return self._inspector.look(drivers, self.map, self.replicas.lost(), self.host.now_s())
 

@@ -78,7 +78,7 @@ class JoinApplication(Struct):
 
 
 class JoinAccepted(Struct, tag="Welcome"):
-    """The reply to a successful join: the cluster map with the new node, and its settings."""
+    """The reply to a successful join: the cluster map, and the settings for the new node."""
 
     map: bytes
     settings: bytes

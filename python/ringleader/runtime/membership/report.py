@@ -46,10 +46,11 @@ class ClusterNodeStatus(Struct, frozen=True):
     Attributes:
         state: "up", "joining", "leaving", "drained" or "down".
         shards, goal, leads: how many shards the node holds, should hold, and leads.
-        knows: the highest feature level that its release supports.
-        leads_services: whether the node leads the map group or the lock service.
+        knows: the highest feature level (cluster version) that the node's release supports.
+        leads_services: whether the node leads the consensus group of the cluster map, or that of
+            the lock service.
         debts: the number of former replicas that the node has yet to delete.
-        drained_s: the seconds until its drain ends.
+        drained_s: for how many more seconds the node is drained (kept from leading), or 0.
         problems: the node's own problems, which `ClusterStatus.problems` lists too.
         stop_risks: why it is not safe to stop the node now. It is empty if a stop is safe.
     """
@@ -80,7 +81,8 @@ class MoveStatus(Struct, frozen=True):
     """One replica move's entry in the output of `ringleader cluster status`.
 
     Attributes:
-        step: the name of a `MoveStep` in lower case, "undo", or "waits" if the move has not begun.
+        step: the move's current `MoveStep` in lower case. It is "undo" while the move is rolled
+            back, and "waits" if the move has not begun.
         why: what the move is waiting for, if that is known. A stuck move always has a reason.
         still_s: the seconds since the move last made progress.
     """
@@ -98,7 +100,7 @@ class MoveStatus(Struct, frozen=True):
 
 
 class JobStatus(Struct, frozen=True):
-    """The progress of one job, such as adding a node, in `ringleader cluster status`.
+    """The progress of one admin job, such as adding a node, in `ringleader cluster status`.
 
     Attributes:
         rate: the copy rate in bytes per second.
@@ -120,19 +122,22 @@ class JobStatus(Struct, frozen=True):
 
 
 class ClusterStatus(Struct, frozen=True):
-    """The status of a whole cluster as one node sees it: health, nodes, jobs and moves.
+    """The status of a whole cluster as one node sees it: health, nodes, admin jobs (such as adding
+    a node) and replica moves.
 
     Attributes:
-        epoch: the epoch of that node's map, or 0 if it has no map yet.
-        coordinator: the coordinator's name, or "" if none answered. Moves then show only what the
-            map records.
+        epoch: the version of the cluster map on the reporting node, or 0 if it has no map yet.
+        coordinator: the node that leads the cluster map's group and drives replica moves, or "" if
+            no such node answered. In that case `moves` lacks the progress of each move.
         problems: one sentence for each problem. A healthy cluster has none.
-        invited: the names under which machines may join.
-        warnings: one sentence for each finding that leaves the cluster healthy.
-        stop_risks: sentences that name the groups without an up-to-date majority, even if no node
-            stops.
-        unchecked: the nodes whose release is too old to check replicas, so that `stop_risks` may be
-            incomplete. It is None if this status comes from such a node.
+        invited: the names of the nodes that an operator has invited, and that have not joined yet.
+        warnings: one sentence for each finding that needs attention, but does not make the cluster
+            unhealthy.
+        stop_risks: why it is not safe to stop any node now. Each sentence names consensus groups in
+            which no majority of the replicas is known to be up to date.
+        unchecked: the nodes that run an older release, which does not fully report lagging
+            followers. If there are any, `stop_risks` may be incomplete. The value is None if an
+            older release, which lacks this field, has computed the status.
     """
 
     name: str = ""
@@ -155,9 +160,10 @@ class ClusterStatus(Struct, frozen=True):
 def assess(map: ClusterMap, liveness: NodeLiveness, epoch: int) -> Steps[ClusterHealth]:
     """Judge from the nodes' last reports whether the cluster is healthy, and which nodes may stop.
 
-    Whether a stop is safe is judged only by nodes that have saved version `epoch` of the cluster
-    map. Draining a node creates a new version, so the reports of such nodes are newer than the
-    drain, and their disks have worked since.
+    A node may stop if every group keeps an up-to-date majority without it. Only replicas on nodes
+    that are not drained, and have saved version `epoch` of the cluster map, count towards that
+    majority. Draining a node creates a new version. So a node that has saved it has reported after
+    the drain began, and its disk was working then.
     """
     away = {
         name: f"{name} has not saved the newest cluster map"
@@ -180,9 +186,10 @@ def status(
     progress: MoveProgress | None = None,
     postponed: Container[int] = (),
 ) -> Steps[ClusterStatus]:
-    """Compute the cluster's status from the map and the nodes' reports, in short steps.
+    """Compute the cluster's status from the cluster map and the nodes' reports, in short steps.
 
-    Only the coordinator passes the `progress` of moves, and the groups whose moves are `postponed`.
+    `progress` tracks the running replica moves, and `postponed` has the groups whose moves were put
+    off. Only the coordinator (the leader of the cluster map's group) knows and passes them.
     """
     if map is None:
         return ClusterStatus(problems=("the cluster has no map yet",))
@@ -271,7 +278,8 @@ class _Tally:
     ) -> None:
         """Count a group's replicas and remaining replica moves for the cluster's status.
 
-        Its current or next move is listed there too.
+        The group's running move is added to `moves`. Without one, its next planned move is added to
+        `waiting`, if that list has room.
         """
         if group.number < MAP_GROUP:
             self.held.update(group.nodes)
@@ -296,7 +304,7 @@ class _Tally:
     def node(
         self, node: NodeDescriptor, report: NodeReport | None, down_ms: int | None, now_ms: int
     ) -> ClusterNodeStatus:
-        """Return a node's entry in the cluster's status. Call this after counting all groups."""
+        """Return a node's entry in the cluster's status. Call `add` for all groups first."""
         name = node.name
         states = {
             "down": down_ms is not None,
@@ -330,7 +338,7 @@ class _Tally:
     def job(self, job: AdminJob, rate: float, now_ms: int) -> JobStatus:
         """Return the progress and remaining time of an admin job, such as adding a node.
 
-        Call this after all groups have been counted.
+        Call `add` for all groups first.
         """
         done, left, bytes_left = job.moves_done, self.moves_left[job.id], self.bytes_left[job.id]
         note = job.note

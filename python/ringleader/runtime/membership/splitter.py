@@ -21,8 +21,9 @@ class Splitter(Protocol):
     """Carries out one node's share of the shard splits that the cluster map orders.
 
     Attributes:
-        prepared: the numbers of the parent and the child whose split need not wait for this node
-            any longer, or None. The node's report carries it.
+        prepared: the numbers of the shard to be split next and of the new shard, once that split
+            need not wait for this node; otherwise None. The node's periodic status report carries
+            it.
     """
 
     prepared: tuple[int, int] | None

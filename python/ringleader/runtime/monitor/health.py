@@ -64,8 +64,8 @@ class LocksStatus(TypedDict, total=False):
     Attributes:
         waiting, failed: why the replica does not serve yet, or has stopped for good; else None.
         leader, term: the name of the leader, or None if it is unknown, and the term.
-        zxid, znodes, bytes, sessions: the last applied write and the totals of the whole cell, as
-            this replica has them.
+        zxid, znodes, bytes, sessions: the last applied write and the totals of the whole lock
+            service, as this replica has them.
         connections, watches, requests: the counts for this node's clients.
         closed: the connections that this node has closed, by reason.
         refused: the refused requests and connections, by the limit that they exceeded.
@@ -102,8 +102,9 @@ class LocalNodeStatus(TypedDict, total=False):
         ready: whether it accepts commands: it has recovered, and is not stopping.
         failed: why the node has stopped for good, or None.
         waiting: why it does not vote in all its shards yet, or None.
-        cut_off: whether it reaches the leader of no shard at all.
-        refuses_writes: whether it lacks memory, or one of its shards disk space, for more data.
+        cut_off: whether it cannot reach the leader of any shard.
+        refuses_writes: whether it refuses writes that add data, because its memory limit is reached
+            or one of its shards lacks disk space.
         data_bytes, memory_bytes_max, memory_full, no_room: as in `state.NodeState`.
         replica_states: the faults of its replicas, and what it knows as a leader.
         lagging: the groups whose leaders say that its replica lags.
@@ -223,8 +224,8 @@ def known_lag(lag: Mapping[str, int], last: int, targets: Container[str] = ()) -
     """Return how many entries each follower lacks, omitting those whose position is unknown.
 
     A new leader knows no position until a replica answers, so that replica seems to lack all
-    entries up to `last`. Only the `targets`, to which replicas are being moved, do lack the whole
-    log, until their copy has arrived.
+    entries up to `last`. Such followers are omitted, except for `targets`. Replicas are being moved
+    to those nodes, so they really lack the whole log until their snapshot has arrived.
     """
     return {name: count for name, count in lag.items() if count < last or name in targets}
 

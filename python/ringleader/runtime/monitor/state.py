@@ -54,7 +54,8 @@ class ReplicaStates(Struct, frozen=True, omit_defaults=True):
             and for how many seconds that has been so.
         voters: for groups that it leads, the nodes of the voters, if a reader cannot know them
             from the layout. During a change of members, each of the sets needs a majority.
-        checks_followers: False for an older release, whose `behind` is incomplete.
+        checks_followers: False if the node runs an older release, which does not list all lagging
+            followers in `behind`.
     """
 
     faults: dict[int, Fault] = {}
@@ -78,7 +79,8 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
         disk_low, disk_full: free space is low; only the reserve for the log is left.
         disk_free_bytes: None if unknown.
         disk_size_bytes: the size of the whole disk; 0 if unknown.
-        no_room: its shards that refuse more data, because no majority has disk space.
+        no_room: its shards that refuse writes which add data, because no majority of their replicas
+            has free disk space.
         data_bytes: the size of the data that counts towards `memory_bytes_max`.
         memory_bytes_max: that limit; 0 if there is none, or if it is unknown.
         memory_full: the limit is reached, so the shards that it leads refuse more data.

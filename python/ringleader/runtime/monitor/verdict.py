@@ -86,10 +86,11 @@ class ClusterHealth:
         nodes: the problems of each node.
         unhealthy_replicas: for each group that has any, the nodes whose replica is a problem. Each
             has one word: a kind of fault, "down", or "unavailable" if the node has the fault.
-        unchecked: the nodes of an older release, which reports too little for a safe stop.
-        at_risk: the groups that need a node for an up-to-date majority, by that node and by the
-            reasons why other replicas do not count. The node "" has those that have no such
-            majority even now.
+        unchecked: the nodes that run an older release, which does not fully report lagging
+            followers. With any such node, `at_risk` may be incomplete.
+        at_risk: for each node, the groups that would have no majority of up-to-date replicas if it
+            stopped. They are keyed by the reasons why their other replicas do not count. The entry
+            for the name "" has the groups that lack such a majority already.
     """
 
     leaderless: list[int] = field(default_factory=list)
@@ -113,8 +114,11 @@ class ClusterHealth:
         return [it.text for it in self.nodes[node] if it.is_refusal]
 
     def stop_risks(self, node: str) -> list[str]:
-        """Return the reasons why it is not safe to stop a node, which need not be a member. The
-        list is empty if every group would keep an up-to-date majority."""
+        """Return the reasons why it is not safe to stop a node.
+
+        The list is empty if every consensus group would keep a majority of up-to-date replicas. For
+        a name that is not in the cluster, it names the groups that lack that majority already.
+        """
         by_reason: dict[str, set[int]] = {}
         for key in {"", node}:
             for reasons, numbers in self.at_risk.get(key, {}).items():
@@ -230,8 +234,9 @@ def assess(
 
     Args:
         groups: the nodes that should have a replica of each group.
-        states: the state of every node.
-        away: nodes that no stop may rely on although they work, each with the reason.
+        states: the state of every node, or a text that says why it has reported none.
+        away: working nodes whose replicas must not count when judging whether another node may
+            stop, each with the reason.
     """
     up = {name: state for name, state in states.items() if not isinstance(state, str)}
     leaders: dict[int, list[NodeState]] = {}
@@ -274,9 +279,9 @@ def _assess_group(
 ) -> None:
     """Judge one consensus group: record its faulty replicas and its risk of losing a quorum.
 
-    The results go into `health`. `faults` has the nodes that are up, and is corrected by what the
-    leader knows. A deposed leader may still claim to lead the group, so the worst of the leaders'
-    reports counts.
+    The results go into `health`. `faults` has the faults that each live node reports of its
+    replicas. It is corrected in place by what the group's leader knows. A deposed leader may still
+    claim to lead the group, so the worst of the leaders' reports counts.
     """
     behind: dict[str, float] = {}
     voters: list[Sequence[str]] = []

@@ -102,7 +102,8 @@ def ask(
         directory: the directory that contains `admin.key`.
         seconds: how long to wait for each node.
         new_key: is tried if the file's key is refused, because the caller is rotating the key.
-        purposes: are tried in this order. Add `WATCH` to follow work that changes the key.
+        purposes: the kinds of RPC to try, in this order. Add the read-only kind `WATCH` to keep
+            getting the status during an operation that changes the admin key.
 
     Raises:
         RefusedError: the file is missing or damaged, or all nodes that answer refuse it.

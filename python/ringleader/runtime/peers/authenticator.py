@@ -29,8 +29,9 @@ class Authenticator:
     Args:
         name: this node's name.
         peers: returns the node's present peers.
-        refuse: closes a link, with a reason and a text.
-        say_hello: sends this node's HELLO on a link that it has dialled.
+        refuse: closes a connection, with a one-word reason and a sentence for the operator.
+        send_hello: sends the frame that identifies this node (HELLO) on a connection that it has
+            dialled.
     """
 
     def __init__(
@@ -60,9 +61,10 @@ class Authenticator:
     def needs_proof(self) -> bool:
         """True if this node refuses every connection that has not authenticated.
 
-        Below `auth.LEVEL`, its peers may run a release that cannot authenticate. But a node with a
-        new directory does not believe that of an unauthenticated caller. It must learn it from a
-        peer that has authenticated or, with --refetch, at the addresses of most of its peers.
+        Below the feature level `auth.LEVEL`, peers may run an older release that cannot
+        authenticate. But a node with a new data directory does not take an unauthenticated caller's
+        word for that. It needs a peer that has authenticated to say so. With --refetch, it is also
+        enough that older releases answer at the addresses of most of its peers.
         """
         credentials, level = self.credentials, self._level
         if not credentials.passwords_count:
@@ -79,10 +81,12 @@ class Authenticator:
     def _begins_with_challenge(self, name: str) -> bool:
         """Return whether a connection to the named peer must authenticate before its HELLO.
 
-        A node without a password proves its key too, because its peer may have a password.
+        A node without a password still authenticates, with the admin key, because its peer may have
+        a password.
 
-        A node that has missed the rise of the feature level learns of it only on a connection that
-        it has dialled, because it dials every caller back. So it also proves itself on demand.
+        A node also authenticates to a peer that has refused it for not doing so. The node may have
+        missed the rise of the feature level that requires this. It can learn of that rise only on a
+        connection that it has dialled, because it dials every caller back.
         """
         is_expected = self._level.active >= auth.LEVEL or name in self._insisting
         return (is_expected and bool(self.credentials.generators)) or self.needs_proof

@@ -177,7 +177,8 @@ class PeerRequest(msgspec.Struct, array_like=True, gc=False):
         args: the command and its arguments.
         budget_ms: how long the caller waits, in milliseconds. A node that was stalled for longer
             refuses the request.
-        epoch: the caller's epoch for this shard. A new one begins after each refusal.
+        epoch: a counter that the caller raises after each refusal for this shard. After one
+            refusal, the receiver refuses all requests with the same value, which keeps their order.
     """
 
     id: _Natural

@@ -52,7 +52,8 @@ _MAP_REASONS = frozenset({"disk", "removed", "unknown"})
 class Connections(Dialer):
     """Keeps a connection to and from every other node, and verifies each by its HELLO frame.
 
-    The subclass `Peers` handles the traffic on them, and documents the arguments.
+    HELLO is the frame in which a node identifies itself. The subclass `Peers` handles the traffic
+    on the connections, and documents the arguments.
     """
 
     def __init__(
@@ -130,19 +131,27 @@ class Connections(Dialer):
     ) -> None:
         """Replace the set of peers with the nodes of a new cluster map.
 
-        Pending calls to nodes that have left end as "lost" or "unsent".
+        Pending requests to nodes that have left the cluster end with the status "lost" (possibly
+        executed) or "unsent".
 
-        A connection that works stays if its node gets another address: the node may not have moved
-        yet. This node's own port changes at its next start.
+        If the map gives a peer a new address, a working connection to the old address stays open,
+        because the peer may not have moved yet. This node listens on a new address of its own only
+        after a restart.
 
-        A removed node may have clients, whose commands it answers before it stops. So the
-        connection that it has dialled stays for a while, but only for requests.
+        A removed node still answers its clients before it stops, and must forward their commands to
+        do so. So its connection to this node stays open for `CLIENT_DRAIN_SECONDS`. Forwarded
+        commands are served on it, but consensus messages are ignored.
 
         Args:
-            config: has the map's nodes. If this node is not among them, it has no peers.
-            disks: the disk of each node, as far as the map knows.
-            removed: nodes that are told so when they dial.
-            admin_key: peers whose map has another one are refused.
+            config: the settings with the map's nodes. If this node is not among them, it has no
+                peers.
+            epoch: the version of the cluster map.
+            disks: the random id of each node's data directory, by the node's name, where the map
+                has one.
+            removed: the names of removed nodes. If one connects, the refusal says that it was
+                removed.
+            admin_key: the cluster's first admin key, which identifies the cluster. A peer whose map
+                has a different first key is refused.
         """
         self.config, self.epoch, self._removed = config, epoch, removed
         nodes = {node.name: node for node in config.nodes}
@@ -215,10 +224,11 @@ class Connections(Dialer):
     def announce(self) -> None:
         """Tell the connected peers of a change in this node's state, such as its feature level.
 
-        Each peer that has not seen the current state gets a new HELLO frame.
+        Each peer that has not seen the current state gets a new HELLO, the frame in which this node
+        describes itself.
 
-        The HELLO precedes all messages that are still queued. Releases without feature levels are
-        skipped, because they refuse a second HELLO.
+        The HELLO precedes all messages that are still queued. Peers that run a release without
+        feature levels get none, because they refuse a second HELLO.
         """
         for peer in self._peers.values():
             if peer.about.knows == FIRST:
@@ -250,7 +260,8 @@ class Connections(Dialer):
     def _on_rpc_frame(self, link: Link[Peer], kind: int, value: Any) -> None:
         """Open or continue an RPC, or refuse a client that has no valid key.
 
-        The connection counts as unidentified until it closes, which bounds the number of RPCs.
+        Until it closes, the connection counts towards the limit of connections that have not
+        identified themselves. That bounds the number of concurrent RPCs.
         """
         if link in self._rpc_calls:
             self._rpc_calls[link].receive(kind, value)
@@ -347,9 +358,11 @@ class Connections(Dialer):
         return self.on_prior_cluster(evidence, is_peer)
 
     def _record_about(self, peer: Peer, about: About) -> tuple[str, str]:
-        """Durably record a peer's feature level and disk id, before anything else is read from it.
+        """Durably record the feature level and the data directory's id that a peer reports, before
+        any further frame of that peer is read.
 
-        Returns the reason and text of a refusal, or two empty strings.
+        If the peer must be refused, return a one-word reason and a sentence for the operator.
+        Otherwise return two empty strings.
         """
         if self.restored is None:
             self.restored = about.restored

@@ -70,10 +70,10 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         peer: the other end. On an accepted connection, None until its HELLO arrives.
         ready: whether both sides have sent their HELLO.
         done: completes when the connection is closed.
-        quiet: the owner's ticks since bytes last arrived.
+        quiet: the number of ping intervals since bytes last arrived.
         was_ready: whether the link was ever ready.
         ended: whether the owner has handled the disconnect.
-        told: the last `About` that this node sent on it.
+        told: the state (`About`) that this node last reported on this connection.
         slow: whether it was closed for a lasting reason, so that the next dial should wait.
         handshake: the authentication of the other end, once one has begun.
     """

@@ -166,7 +166,7 @@ class Peer:
 
 
 class Responder:
-    """Sends the responses to the requests of one process of one peer, at most one for each.
+    """Sends at most one response to each request that one run of a peer's process has sent.
 
     Requests for a shard are executed in the order in which they were sent. After a refusal, all
     requests with the same or a lower epoch are refused too. The epoch is a counter that the sender

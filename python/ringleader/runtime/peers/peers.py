@@ -88,14 +88,14 @@ class Peers(Connections):
         loop: the event loop.
         on_messages: called with a peer's name and its consensus messages, [(group, message), ...].
         on_requests: called with a peer's name, a few of its requests, and their `Responder`.
-            Responses leave with the next `flush`. If they pile up, the remaining requests are
-            refused without a call.
-        on_data: called with a peer's name and its node data.
+            Responses leave with the next `flush`. If too many are unsent, the remaining requests
+            are refused without calling this.
+        on_data: called with a peer's name and a message of it that belongs to no consensus group.
         on_peer: called when a peer becomes reachable (True) or unreachable.
         on_call: called within `call`, when a request waits for `flush`.
         scheduler: processes bursts of requests and responses in steps, so that heartbeats overtake
             them.
-        level: the cluster's level. It rises when a peer reports a higher one.
+        level: the cluster's feature level. It rises when a peer reports a higher one.
         disks: the disk ids of all nodes; None: they are not checked.
         credentials: the secrets with which nodes authenticate; None: this node has none.
         incarnation: grows with each start of this node; the default is the time in ms.
@@ -211,7 +211,7 @@ class Peers(Connections):
         """Queue the consensus messages of one group, each for the node that holds its receiver.
 
         If that node is not connected or its queue is full, the message is dropped and counted. If
-        `may_wait` is False, no snapshot chunk is offered to `defer_chunk`.
+        `may_wait` is False, snapshot chunks bypass `defer_chunk`, the hook that limits their rate.
         """
         for message in messages:
             peer = self._peers.get(message.to)

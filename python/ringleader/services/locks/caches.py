@@ -62,8 +62,9 @@ class Caches:
 
     def check_memory(self, session: int, path: bytes) -> None:
         """Refuse to let a session cache another subtree if the registrations of all sessions take
-        too much memory. This is checked before the log, because every replica must keep what is in
-        it."""
+        too much memory. This is checked before the request is proposed, because every replica must
+        accept a registration that is in the log.
+        """
         machine = self.machine
         is_new = session not in machine.cached.get(path, ())
         if is_new and machine.cached_bytes > self.settings.clients_bytes_max * _MEMORY_SHARE:

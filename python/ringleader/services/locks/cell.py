@@ -35,8 +35,9 @@ from ringleader.services.locks.watches import WatchManager
 class Cell(CellObserver):
     """One replica of the lock service: it serves ZooKeeper clients from a replicated state machine.
 
-    After any input, and at each tick, the owner calls `turn`, lets the consensus group propose and
-    send, and then calls `flush`.
+    After any input, and at each tick, the owner does three things in order. It calls `turn` to
+    process requests, lets the consensus group propose commands and send messages, and calls `flush`
+    to write the replies.
     """
 
     def __init__(
@@ -145,7 +146,8 @@ class Cell(CellObserver):
 
     def _serve(self, until_s: float) -> None:
         """Process the requests of the connections that have some, until the time `until_s`.
-        Connections that are left over come first next time."""
+        Connections that were not reached in time are served first at the next call.
+        """
         busy = self.shared.busy
         for connection in list(busy):
             del busy[connection]

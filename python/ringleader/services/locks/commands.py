@@ -193,8 +193,8 @@ class Reap(ArrayStruct, tag=6):
 class Checkpoint(ArrayStruct, tag=7):
     """The command that records session deadlines for later leaders; see `deadlines.py`.
 
-    It is ignored unless its number is the next one, and its term is that of the newest `Lead`. It
-    needs feature level 5.
+    It is ignored unless its number follows that of the last such command, and its term is that of
+    the newest leader whose first command (`Lead`) was applied. It needs feature level 5.
     """
 
     term: int
@@ -230,8 +230,8 @@ class Forward(ArrayStruct, tag=1):
 class SessionHeartbeat(ArrayStruct, tag=2):
     """A message that tells the leader which sessions are alive.
 
-    The sender has heard from the connections in `attachments`, and those in `closed` have ended.
-    Older releases ignore `closed`.
+    `attachments` has the ids of the client connections from which the sender has heard, and
+    `closed` the ids of those that have ended. Older releases ignore `closed`.
     """
 
     round: Natural

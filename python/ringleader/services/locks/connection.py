@@ -46,12 +46,15 @@ class SharedState:
     """The state that all client connections of one node share.
 
     Attributes:
-        word: returns the reply to a four-letter word.
+        word: returns the reply to one of ZooKeeper's four-letter commands, such as `ruok`.
         connections: all open connections, oldest first.
         unauthenticated: the connections that have no session yet, or have not given the password.
-        connecting: the connections whose `Open` or `Attach` is on its way, by token.
-        attached: the connections that have a session, by attachment.
-        busy, dirty: the connections that need a `turn`, and those that need a `flush`.
+        connecting: the connections that wait for their session to be created or resumed, by their
+            random id (token).
+        attached: the connections that have a session, by the zxid at which they got it
+            (attachment).
+        busy, dirty: the connections that have input to process, and those that have output to
+            write.
         overtaking: the connections with a confirmed ping behind an unanswered request, each with
             the time at which the ping is answered anyway.
         closed: how many connections this node has closed, by reason.
@@ -85,7 +88,8 @@ class _Request(Struct, gc=False):
     """A client's request that has no reply yet.
 
     Attributes:
-        round: the first heartbeat round that begins after the request arrived.
+        round: the number of the first session heartbeat that this node sends to the leader after
+            the request arrived.
         pings: the number of pings that arrived before the request.
         code: the error with which the request is refused, or OK.
     """
@@ -330,8 +334,10 @@ class ClientConnection:
             self.shared.group.wake()
 
     def _may_move(self, session: CellSession) -> bool:
-        """Return whether a session may move to another connection. A session that has never
-        authenticated may not, or it would escape being ended when its first connection closes."""
+        """Return whether a session may move to another connection. If a password is required, a
+        session that has never authenticated may not move. It must end when its first connection
+        closes, and moving would let it escape that.
+        """
         is_unused = session.id == SESSION_BASE + session.attachment and not session.written
         return not (is_unused and self.shared.settings.password)
 
@@ -543,7 +549,8 @@ class ClientConnection:
     def invalidate(self, changes: list[Change]) -> None:
         """Tell the client to drop the changed paths from its cache.
 
-        The empty path stands for all paths. It replaces those that the client may not read.
+        The empty path stands for all paths. It is sent in place of any path that the client may not
+        read.
         """
         stale = {
             path

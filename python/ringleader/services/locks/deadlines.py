@@ -38,15 +38,18 @@ _OVERDUE = 0.4
 class Deadlines:
     """The session deadlines that one leader keeps during one term.
 
-    Sessions are identified by their attachments. Every `now_s` is a time of the node's monotonic
-    clock. All other times are uptimes, which stand still during outages.
+    A session is identified by the id of its current connection (attachment). Every `now_s` is a
+    time of the node's monotonic clock. All other times are uptimes, which stand still during
+    outages.
 
     Args:
-        stall_s: a longer wait for a confirmation, or for a checkpoint, counts as an outage.
+        stall_s: if the leader takes longer than this to confirm a session heartbeat, or to commit
+            recorded deadlines (a checkpoint), the time counts as an outage.
 
     Attributes:
         uptime_s: the uptime at the last confirmation of a heartbeat.
-        expired: the sessions whose `Expire` may be on its way. Their heartbeats are refused.
+        expired: the sessions for which the command that ends them (`Expire`) may have been
+            proposed. Their heartbeats are refused.
         pending: the checkpoint that has been proposed and not applied yet.
     """
 

@@ -16,8 +16,9 @@ class CellSettings:
     """The settings of one replica of the lock service.
 
     Attributes:
-        name, replicas: the name of this node, and the names of all nodes of the cell.
-        bounds: the limits that apply to the whole cell while this node leads.
+        name, replicas: the name of this node, and the names of all nodes that hold the lock
+            service.
+        bounds: the limits that apply to the whole lock service while this node leads.
         election_s: the group's election timeout. Waits for the leader are multiples of it.
         request_timeout_s: a connection is closed if none of its pending commands is applied for
             this long.

@@ -73,12 +73,12 @@ class LockListing(Struct, frozen=True):
     """The locks with the longest queues, and the sessions that will expire first.
 
     Attributes:
-        count, doubt_count: the numbers of matching locks and of sessions in doubt, including those
-            that the lists leave out.
+        count, doubt_count: the numbers of matching locks and of sessions that are about to expire,
+            including those that the lists leave out.
         hidden: the number of locks that ACLs hide, whatever was searched for.
         knows_doubts: whether the leader made the listing. Only the leader knows sessions'
             deadlines.
-        at_ms: the cell's time when the listing began.
+        at_ms: the lock service's time when the listing began.
     """
 
     locks: list[ListedLock]

@@ -55,8 +55,9 @@ def has_password(identities: Identities) -> bool:
 def for_log(identities: Identities, operation: c.Operation, tree: DataTree) -> Identities:
     """Return the identities that a write carries in the log.
 
-    The digest of the cluster's password is left out, unless an ACL that the write must pass names
-    it. Such an ACL is from an older release, or from before the password was set.
+    The hash of the cluster's password is left out, to keep it out of the log. It is included only
+    if an ACL that the write must pass names that hash. Such an ACL was created by an older release,
+    or before the password was set.
     """
     if acl.DEFAULT not in identities:
         return identities

@@ -41,12 +41,13 @@ class CellSession(ArrayStruct):
 
     Attributes:
         secret: the hash of the session's password.
-        cache_ms: how long the client may trust its cache after a ping.
-        attachment: the zxid at which the current connection attached. It identifies that
-            connection, and is never used again.
-        token, node: the random id of that connection, and the node that has it.
-        written: the number of that connection's last write.
-        caches: the subtrees that the client caches.
+        cache_ms: how long the client may trust its cache of znodes after a ping that was answered.
+        attachment: the id of the session's current connection. It is the zxid (ZooKeeper's
+            transaction id) at which that connection took the session, so it is never used again.
+        token, node: the random bytes by which the serving node recognizes that connection, and the
+            name of that node.
+        written: the sequence number of that connection's last write.
+        caches: the paths of the subtrees of znodes that the client caches.
     """
 
     id: Natural
@@ -66,9 +67,12 @@ class RecordedDeadlines:
     restart the timeouts; see `deadlines.py`.
 
     Attributes:
-        number, uptime_ms: the number of the last checkpoint, and the cell's uptime in it.
-        deadlines: the uptime at which each overdue session or lock-delay ends. The key is the
-            session's attachment or the placeholder's czxid. Both are zxids, and never the same one.
+        number, uptime_ms: the sequence number of the last `Checkpoint` command, which records
+            deadlines, and the uptime in that command. Uptime is a clock that stands still while the
+            lock service has no working leader.
+        deadlines: the uptime at which each silent session expires, or each lock of an expired
+            session is freed. The key is the zxid at which the session's connection attached, or at
+            which the lock's placeholder znode was created. No zxid is used for both.
     """
 
     number: int = 0
@@ -89,7 +93,10 @@ _NODES = msgspec.msgpack.Decoder(dict[bytes, Znode])
 
 
 class CellObserver:
-    """Is notified of each applied command before the next one runs. This base class ignores all."""
+    """Is notified of each command that the lock service applies, before the next one runs.
+
+    This base class ignores all notifications.
+    """
 
     def on_connect(self, token: bytes, session: CellSession | None) -> None:
         """Handle an applied command that creates or resumes a session (`Open` or `Attach`). It
@@ -112,10 +119,10 @@ class CellStateMachine:
     `consensus.driver.StateMachine`.
 
     Attributes:
-        term: the term of the newest leader whose `Lead` was applied.
+        term: the term of the newest leader whose first command (`Lead`) was applied.
         sessions: the sessions by id.
-        attached: the same sessions by attachment.
-        cached: for each cached subtree, the sessions that cache it, by id.
+        attached: the same sessions, by the id of their current connection (attachment).
+        cached: for the path of each subtree that clients cache, their sessions by id.
         cached_bytes: an estimate of the memory that `cached` takes.
     """
 
@@ -138,11 +145,11 @@ class CellStateMachine:
         return c.encode((max(0, min(time_ms, CLOCK_MS_MAX)), commands))
 
     def apply(self, entries: Entries) -> list[list[None]]:
-        """Apply committed log entries. Results go to the observer, so the return value has None for
-        each command.
+        """Apply committed log entries. The results of their commands go to `observer`, so the
+        return value has None for each command.
 
         Raises:
-            FormatError: an entry is not a batch.
+            FormatError: an entry is not an encoded list of commands.
         """
         results = []
         for payload in entries.commands():
@@ -268,12 +275,14 @@ class CellStateMachine:
         self._report(write.attachment, code, body)
 
     def _report(self, attachment: int = 0, code: int = Code.OK, body: bytes = b"") -> None:
-        """Pass the result of a command, and its changes to the tree, to the observer."""
+        """Pass a command's result, and its changes to the tree of znodes, to the observer."""
         changes, self.tree.changes = self.tree.changes, []
         self.observer.on_write(attachment, code, body, changes)
 
     def _open(self, command: c.Open) -> None:
-        """Create a session, unless this command has run before or `sessions_max` is reached."""
+        """Create a client session, unless this command has run before or the limit of sessions is
+        reached.
+        """
         session, bounds = self._by_secret.get(command.secret), self.writes.bounds
         if session is None and len(self.sessions) < bounds.sessions_max:
             id = SESSION_BASE + self.tree.zxid + 1
@@ -303,7 +312,10 @@ class CellStateMachine:
         self.attached[session.attachment] = session
 
     def _expire(self, command: c.Expire) -> None:
-        """End a session that has timed out, and start the lock-delays of the locks that it held."""
+        """End a client session that has timed out.
+
+        Each lock that it held stays taken for that lock's delay (lock-delay), if one is set.
+        """
         session = self.attached.get(command.attachment)
         if session is not None and command.term == self.term:
             self.tree.zxid += 1
@@ -313,7 +325,7 @@ class CellStateMachine:
             self._report()
 
     def _end(self, session: CellSession) -> None:
-        """Remove a session with its ephemeral znodes and its cache registrations."""
+        """Remove a session, its ephemeral znodes, and the record of which subtrees it caches."""
         for path in list(self.tree.ephemerals.get(session.id, ())):
             self.tree.remove(path)
         for path in session.caches:
@@ -322,8 +334,12 @@ class CellStateMachine:
         del self.attached[session.attachment]
 
     def _reap(self, command: c.Reap) -> None:
-        """Remove a container, TTL znode or lock-delay placeholder, unless it was re-created or is
-        no longer due for removal."""
+        """Remove a znode whose time is up, unless it was re-created or is no longer due for
+        removal.
+
+        It is a ZooKeeper container or TTL znode, or a placeholder that has kept a lock taken after
+        its holder's session expired.
+        """
         tree, path = self.tree, command.path
         # A lock-delay is measured by the leader's steady clock: the log's time can jump ahead.
         is_due = path in tree.placeholders or tree.is_due(path, tree.now)
@@ -333,7 +349,9 @@ class CellStateMachine:
             self._report()
 
     def _prune(self, command: c.Prune) -> None:
-        """Remove an empty container, if it has not changed since the leader chose it."""
+        """Remove a ZooKeeper container znode that has no children, unless it has changed since the
+        leader proposed its removal.
+        """
         tree, path = self.tree, command.path
         node = tree.nodes.get(path)
         if node is None or node.kind != c.CONTAINER or path in tree.children:
@@ -354,7 +372,9 @@ class CellStateMachine:
             recorded.deadlines |= command.added
 
     def _cache(self, session: CellSession, op: c.Cache, identities: c.Identities) -> bytes:
-        """Register or unregister a subtree that a session caches, and return the reply's body."""
+        """Record that a client starts or stops caching a subtree of znodes, and return the body of
+        the reply to that client.
+        """
         if op.begins and op.path not in session.caches:
             nodes = self.tree.nodes
             nearest = next(

@@ -80,7 +80,7 @@ class Reads:
         """Run a read or watch request, and return the body of its reply.
 
         Raises:
-            Refused: the reply is an error.
+            KeeperError: the reply is an error.
             FormatError: the request is malformed.
         """
         handler = self._handlers.get(op)
@@ -236,10 +236,11 @@ class Reads:
         raises, it has set no watch.
 
         Raises:
-            WatchesFired: there is no memory for them, so all have fired. The client reads again,
-                and gets an error for each watch that still does not fit.
-            Refused: they can be neither set nor fired. Clients ignore the reply to this request,
-                so the connection must be closed, or they would wait for events that never come.
+            WatchesFired: there is no memory for the watches, so all have fired. The client reads
+                again, and gets an error for each watch that still does not fit.
+            KeeperError: the watches can be neither set nor fired. Clients ignore the reply to this
+                request, so the connection must be closed, or they would wait for events that never
+                come.
             FormatError: the request is malformed.
         """
         try:
@@ -285,8 +286,9 @@ class Reads:
     def _fire_missed(
         self, place: int, listed: list[bytes], seen: int, client: Watcher
     ) -> list[bytes]:
-        """Send the client the events that it has missed since the zxid `seen`. Return the paths
-        that had none."""
+        """Send the client the events that it has missed since the zxid `seen`. Return the paths for
+        which it has missed no event.
+        """
         kind, nodes, unchanged = _LISTS[place], self.machine.tree.nodes, []
         for path in listed:
             since = -1 if self.config and path == CONFIG else seen  # it changes without a zxid

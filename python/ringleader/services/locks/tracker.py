@@ -184,8 +184,10 @@ class SessionTracker:
         return due
 
     def _removal(self, path: bytes) -> c.Reap | c.Prune:
-        """Return the command that removes a znode. `Prune` is preferred for a container, because
-        only it spares one that gets data while the command is under way."""
+        """Return the command that removes a znode. For a ZooKeeper container znode this is `Prune`,
+        if the feature level allows it. Unlike `Reap`, that command keeps a container to which a
+        client writes before the command is applied.
+        """
         node = self.machine.tree.nodes[path]
         if node.kind == c.CONTAINER and self._has_level:
             return c.Prune(path, max(node.pzxid, node.mzxid), node.delay_ms)

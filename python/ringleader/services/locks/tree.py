@@ -47,7 +47,8 @@ class Znode(ArrayStruct):
         ttl_ms: how long a TTL znode or a lock-delay placeholder stays.
         ptime: when the znode last lost a child.
         sequence: the number that its next sequential child gets.
-        delay_ms: its lock-delay, if it is a lock.
+        delay_ms: if the znode is a lock, how long it stays taken after its holder's session has
+            expired (the lock-delay).
     """
 
     data: bytes | None
@@ -76,7 +77,8 @@ def _next(version: int) -> int:
 class DataTree:
     """All znodes of the lock service, with indexes of children, ephemerals and quotas.
 
-    Only `nodes` is stored. The indexes follow from it, in the same order.
+    A snapshot stores only `nodes`. The indexes are rebuilt from it, with their entries in the same
+    order as before.
 
     Attributes:
         zxid, now: the id and the time of the write that is being applied. The state machine

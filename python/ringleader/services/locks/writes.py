@@ -185,6 +185,8 @@ class Writes:
 
     def limit_error(self, limit: str) -> KeeperError:
         """Record that a write exceeded a limit, and return the error to raise. Its code is
-        BadArguments, because QuotaExceeded ends kazoo before 2.10."""
+        BadArguments, because the Python client kazoo before version 2.10 cannot handle
+        QuotaExceeded.
+        """
         self.exceeded = limit
         return KeeperError(Code.BAD_ARGUMENTS)

@@ -116,7 +116,8 @@ class StoreService(Service):
     def _is_protected(self) -> bool:
         """Return whether only clients on this machine are served while no password is set.
 
-        A cluster that was created before protected mode existed does not have it.
+        This is Redis's protected mode. It is off in a cluster that was created by a release without
+        it.
         """
         is_new = level.is_new_cluster(self.level, self.runtime.peers.abouts())
         return self.runtime.config.protected_mode and is_new

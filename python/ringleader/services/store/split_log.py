@@ -74,7 +74,9 @@ class SplitLog:
 
     def follow(self, parent: Store, middle: int) -> None:
         """Append to the snapshot what has changed in the parent shard's keys from hash slot
-        `middle` on. Do nothing while earlier changes are being written, or if too many were."""
+        `middle` on. Do nothing while earlier changes are being written, or if the changes written
+        so far have made the file too large.
+        """
         if self._idle is None or self._is_too_large:
             return
         if parent.prepared_split is None or parent.prepared_split.middle != middle:
@@ -118,8 +120,9 @@ class SplitLog:
             self._pull(take)
 
     def _pull(self, take: Take) -> None:
-        """Pass the snapshot's next bytes to the storage through `take`, once there are some. []
-        ends the file, and None abandons it."""
+        """Pass the snapshot's next bytes to the storage through `take`, once there are some.
+        Passing [] to `take` ends the file, and passing None abandons it.
+        """
         if self._is_abandoned:
             take(None)
         elif self._cut is not None:

@@ -44,13 +44,14 @@ class StoreSplitter:
 
     Args:
         replicas: this node's replicas.
-        reports: returns the reports of the nodes that are up.
+        reports: returns the last status reports of the nodes that are up.
         send_report: sends this node's report at once.
         prepare_split: creates the first log of the new shard with this number. The node must later
             start that shard's replica from this log, or drop it.
 
     Attributes:
-        prepared: the parent and the child whose split need not wait for this node, or None.
+        prepared: the numbers of the shard to be split next and of the new shard, once that split
+            need not wait for this node; otherwise None.
     """
 
     def __init__(

@@ -136,7 +136,7 @@ class NodeDescriptor(Struct, frozen=True, omit_defaults=True):
         knows: the highest feature level that the node's release supports.
         leaving: the node gets no new replicas, and is removed from the map once it has none.
         is_gone: the node is leaving and was declared lost, so groups of two replicas go on without
-            it. This is never taken back.
+            it. This flag is never cleared.
         drained_until_ms: if not 0, the node should lead no group, and its replicas are not rebuilt
             elsewhere. The coordinator resets it to 0, so readers need no clock.
         file_fields: the names of the fields that follow the cluster file instead of the map. For an
@@ -172,7 +172,8 @@ class NodeDescriptor(Struct, frozen=True, omit_defaults=True):
     def has_joined(self) -> bool:
         """Return whether the node joined a running cluster, instead of being an initial member.
 
-        If so, any other disk under its name belongs to an earlier node of that name.
+        For a node that joined, the map has the only valid data directory id. Any other directory
+        under its name belongs to an earlier node of that name.
         """
         return not self.file_fields
 
@@ -222,9 +223,11 @@ class Move(Struct, frozen=True, omit_defaults=True):
     Without a source, the move adds a replica to the group. Without a target, it removes one.
 
     Attributes:
-        step: the last step that was recorded in the map. The group may be further along.
+        step: the last step of the move that was recorded in the cluster map. The group may be
+            further along.
         since_ms: when that step was recorded.
-        undo: the move is to be rolled back, unless its voters have been swapped already.
+        undo: the move is to be rolled back, unless the target has already replaced the source as a
+            voter.
     """
 
     source: ReplicaDescriptor | None
@@ -238,18 +241,18 @@ class GroupDescriptor(Struct, frozen=True, omit_defaults=True):
     """The cluster map's record of one consensus group: a shard, the lock service or the map group.
 
     Attributes:
-        replicas: the current replicas, preferred leaders first. A move changes them only at its
-            step ROUTE.
+        replicas: the current replicas, preferred leaders first. A replica move changes them only
+            once its target has replaced its source as a voter.
         start, stop: the shard's hash slots, as in `range`.
         generation: a counter that rises with each split.
         next_replica_id: an id above every replica id that the group has ever used.
         goal: the nodes that should hold the group, preferred leaders first. If it is empty, the
             group stays where it is.
-        job: the id of the job that set the goal.
+        job: the id of the admin job, such as adding a node, that set `goal`.
         move: the group's move in progress. There is at most one.
         pending_deletes: former replicas that their nodes have not deleted yet.
-        parent: the shard that this one is being split from, until a majority of this one's replicas
-            runs.
+        parent: the shard that this one is being split from, until a majority of this shard's
+            replicas run.
         is_next: this shard will be split next, and its replicas are preparing for that.
     """
 
@@ -320,8 +323,8 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
     Versions share their dicts, so never modify one.
 
     Attributes:
-        epoch: the version number, which is 0 until a first map is committed. The methods keep it,
-            and `changes.changed` increments it.
+        epoch: the version number, which is 0 until a first map is committed. The `with_...` methods
+            leave it unchanged, and `changes.changed` increments it.
         jobs: the running jobs, and the last few that have ended.
         removed: the disk ids of the most recently removed nodes, by name.
     """
@@ -458,8 +461,8 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
     def with_move_undone(self, number: int) -> ClusterMap:
         """Return a copy of the map in which a group's replica move has been rolled back.
 
-        The new replica on the move's target then awaits deletion. Call this only when that replica
-        is not a learner.
+        The new replica on the move's target then awaits deletion. Call this only when the group
+        does not have that replica as a learner: it was removed again, or never added.
         """
         group, move = self._moving(number)
         pending_deletes = (

@@ -30,10 +30,10 @@ class LocalReplica(msgspec.Struct, frozen=True):
 
 
 class AgentState(msgspec.Struct, frozen=True):
-    """The durable state of a node's agent: the newest cluster map, and its replicas by group.
+    """What a node stores for cluster membership: the newest cluster map, and its replicas by group.
 
-    `held` describes the logs on this disk, so whoever discards the logs must empty it first. The
-    agent then reports its replicas as lost, and the coordinator has them rebuilt.
+    `held` lists the replicas whose logs are on this disk, so code that discards the logs must empty
+    `held` first. The node then reports these replicas as lost, and the cluster rebuilds them.
     """
 
     map: ClusterMap | None = None
@@ -72,7 +72,7 @@ class AgentEnvironment(Protocol):
     def save(self, state: AgentState, done: Callable[[], None]) -> None:
         """Store the cluster map and the list of local replicas atomically, and then call `done`.
 
-        No second call comes before `done`.
+        The caller does not save again until `done` has been called.
         """
 
     def use_map(self, map: ClusterMap) -> None:

@@ -63,7 +63,8 @@ class Coordinator:
         can_split: whether the service that owns the shards is able to split them.
 
     Attributes:
-        postponed: the time at which each postponed group may move again. Raising the rate ends all
+        postponed: for each group whose move was put off because writes outran its copy, the time at
+            which it may move again. Raising the cluster's limit on the copy rate ends all
             postponements.
     """
 
@@ -133,14 +134,14 @@ class Coordinator:
     def approve_write_off(self, number: int, lost: ReplicaDescriptor) -> None:
         """Permit the other replicas of a group to form a quorum without one whose data is lost.
 
-        Replicas on nodes that an operator has declared lost get no permission, because the lost
-        replica may have gone on without them. Only a cluster map that a quorum confirms after the
-        loss tells which nodes these are.
+        A replica gets no permission if an operator has removed its node with `--gone`, because
+        `lost` may have committed entries without it. To know all such nodes, this first confirms
+        the cluster map with a quorum.
 
-        The lost replica's successor on the same node gets the permission too. It may have the
-        longest log while the two are exchanged as voters, and then only it can be elected. It gets
-        none if a node was declared lost, because it would then regard the replica on that node as a
-        quorum.
+        The new replica that replaces `lost` on the same node gets the permission too. While it
+        replaces `lost` as a voter, it may have the longest log, and then only it can be elected. It
+        gets no permission if any of the group's nodes was removed with `--gone`, because it would
+        then regard the replica on that node as a quorum.
         """
 
         def confirmed() -> None:
@@ -179,7 +180,7 @@ class Coordinator:
     def _reconcile(self, initial_map: ClusterMap | None, old: ClusterMap) -> Steps[ClusterMap]:
         """Return the updated cluster map, with the progress of replica moves and shard splits.
 
-        The moves that are due are begun in it.
+        The new map also records the start of the replica moves that are due.
         """
         if not old.epoch:
             return initial_map or old
@@ -242,7 +243,8 @@ class Coordinator:
     def _log_lack_of_room(self, map: ClusterMap, load: ProjectedUsage) -> Steps[None]:
         """Log, once for each node, that replica moves wait because it lacks memory or disk space.
 
-        Replicas of a dead node are rebuilt without a request, so no operator has seen a warning.
+        This is needed because the replicas of a dead node are rebuilt automatically, so no operator
+        has seen a warning about room.
         """
         full: dict[str, str] = {}
         waiting = (group for group in map.groups.values() if group.goal and not group.move)

@@ -81,7 +81,8 @@ class _MoveState:
         cut: the log index that a snapshot must cover before the copy starts.
         commit: the commit index when the last order arrived, which was at `ordered_s`.
         behind_s: when the target was last seen to lag.
-        is_sealed: this leader has proposed a membership change for the move in its present form.
+        is_sealed: this leader has proposed a membership change since the move's record in the
+            cluster map last changed, as it does when the move is to be rolled back.
         copied: the bytes of the snapshot sent by the last order, or None if none was being sent.
         copies: how often this leader has started to send a snapshot.
     """
@@ -105,7 +106,7 @@ class MoveExecutor:
     steers leadership. `drivers` holds the replicas that run on this node, by group.
 
     Attributes:
-        disk_hangs: this node's disk does not respond. The agent sets it.
+        disk_hangs: whether this node's disk does not respond. `Agent` sets it before each report.
         diverged: the nodes whose replica has diverged, by group. The agent sets it.
         log_bytes_max: `LOG_BYTES_MAX`, unless a simulation lowers it.
     """
@@ -128,9 +129,9 @@ class MoveExecutor:
     def execute_order(self, node: str, order: MoveOrder, map: ClusterMap) -> None:
         """Take the next step of a replica move, as ordered by the cluster's coordinator on `node`.
 
-        The progress is reported back to that node. Nothing happens unless a quorum confirms that
-        this node leads the moving group, or if an order based on a later version of the cluster map
-        has arrived.
+        The progress is reported back to that node. The order is ignored unless a quorum confirms
+        that this node leads the moving group. It is also ignored if an order based on a later
+        version of the cluster map has arrived.
         """
         number = order.group
         driver = self._drivers.get(number)

@@ -241,8 +241,8 @@ class LocalReplicas:
     def _begin_children(self) -> None:
         """Start an empty replica of each shard that was split off while this node was away.
 
-        This is safe beside the replica of the original shard, because only this disk can have run
-        it.
+        This needs a replica of the original shard on this disk. The new shard's replica can then
+        have run on no other disk, so an empty start forgets no vote.
         """
         groups = self._map.groups if self._map else {}
         for number in [n for held in self.held.values() for n in held.children]:
@@ -288,7 +288,7 @@ class LocalReplicas:
     def _write(self) -> None:
         """Save the cluster map and the list of local replicas, and call those who wait for that.
 
-        Nothing is started if nobody waits, or while a save is in progress.
+        This does nothing if no callback waits for a save, or while another save is in progress.
         """
         if self._is_saving or not self._after_save:
             return

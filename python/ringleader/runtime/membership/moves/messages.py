@@ -27,8 +27,9 @@ class _Message(Struct, frozen=True, omit_defaults=True):
 class MoveOrder(_Message, frozen=True, tag="Order"):
     """The coordinator's order to a group's leader to take the next step of a replica move.
 
-    The leader acts only if it leads in `term`. Otherwise it only reports what the next step is.
-    `epoch` is that of the coordinator's map.
+    The coordinator is the leader of the cluster map's group, and `epoch` is the version of its map.
+    The receiver takes the step only if its own term is `term`. Otherwise it only reports what the
+    next step is.
     """
 
     group: Count
@@ -76,7 +77,7 @@ class NodeReport(_Message, frozen=True, tag="Report"):
     Attributes:
         boot: the random id of this run of the sender's process.
         sequence: the number of the report within that run.
-        epoch: the epoch of the sender's newest map.
+        epoch: the version of the sender's newest cluster map.
         term: the term of the map group if the sender leads it, or else 0.
         leads: the size in bytes of each group that the sender leads.
         bytes: the total size of the sender's replicas.
@@ -85,9 +86,10 @@ class NodeReport(_Message, frozen=True, tag="Report"):
         deleted: the group and replica id of each former replica that the sender has deleted.
         born: for the new shard of a split, whether it runs on the sender (True) or cannot start
             there (False).
-        prepared: the parent and child of the next split, if that need not wait for the sender.
+        prepared: the numbers of the shard to be split next and of the new shard, once that split
+            need not wait for the sender.
         state: the health of the node and its replicas. An older release sends none.
-        saved: the epoch of the map on the sender's disk.
+        saved: the version of the cluster map on the sender's disk.
         memory: the bytes in memory of each group that the sender leads, except the map group.
     """
 
@@ -112,7 +114,8 @@ class NodeReport(_Message, frozen=True, tag="Report"):
 class CreateReplica(_Message, frozen=True, tag="Make"):
     """The coordinator's request to start an empty replica, to the node that a replica moves to.
 
-    That node ignores it if it has restarted, so that `boot` is no longer the id of its process.
+    `boot` is the random id of that node's process. If the node has restarted since, it has another
+    id, and ignores the request.
     """
 
     group: Count
@@ -169,7 +172,7 @@ class MapUpdate(_Message, frozen=True, tag="Newer"):
 class AdminCall(_Message, frozen=True, tag="Call"):
     """An encoded admin request, which a node forwards to the leader of the cluster map's group.
 
-    `boot` and `id` identify the call, so that that leader recognizes a repetition.
+    `boot` and `id` identify the call, so that the receiver recognizes a repetition.
     """
 
     boot: Count

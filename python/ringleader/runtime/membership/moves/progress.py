@@ -20,7 +20,8 @@ class TrackedMove:
     """The coordinator's view of the progress of one replica move.
 
     Attributes:
-        epoch: the map epoch at which the coordinator first saw the move in this form.
+        epoch: the version of the cluster map in which the coordinator first saw the move's current
+            record.
         moved_s: when the move last made progress.
         heard_s: when the group's leader last replied.
         seen: the leader's last reply.

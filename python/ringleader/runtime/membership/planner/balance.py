@@ -109,9 +109,10 @@ def _rounded(
     total: int,
     held: Counter[str],
 ) -> list[int]:
-    """Round each group of nodes' share of replicas to a whole number, so that they sum to `total`.
+    """Round fractional numbers of replicas (`shares`) to whole ones that sum to `total`.
 
-    Groups of nodes that already hold more than their rounded-down share are rounded up first.
+    Each share belongs to one set of nodes in `parts`. Sets that already hold more than their
+    rounded-down share are rounded up first.
     """
     counts = [math.floor(share) for share in shares]
 

@@ -616,8 +616,8 @@ class _Draft:
     def _drop_goals(self, job: AdminJob) -> Steps[None]:
         """Drop the planned replica moves of all groups for which a cancelled admin job was waiting.
 
-        One group's moves can serve several jobs. They are planned again for nodes that are leaving
-        or long dead, and other jobs get a note that they were cut short.
+        One group's moves can serve several jobs. Moves off leaving or long-dead nodes are planned
+        again later. Any other job that loses moves gets a note that it was cut short.
         """
         map, stopped, cut = self.map, [], {}
         others = [each for each in jobs.running(map) if each.kind != "split"]

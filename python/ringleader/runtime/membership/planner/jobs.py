@@ -32,7 +32,7 @@ def find_or_draft(
 def waits_for(job: AdminJob, group: GroupDescriptor) -> bool:
     """Return whether an admin job, such as adding a node, still waits for a group's replica moves.
 
-    That can be so even if a later job has taken those moves over.
+    A job may still wait for them after a later job has changed the group's planned nodes.
     """
     if not group.goal and not group.move:
         return False

@@ -185,9 +185,9 @@ class AdminEnvelope(Struct, frozen=True):
     Attributes:
         request: the change to make, or None to ask for the cluster's status.
         dry_run: whether to compute the plan without changing anything.
-        rotations: the number of rotations that led to the admin key which the operator has proved.
-            The node that receives the message sets it. So the coordinator can recognize a former
-            key, even if that node's map is out of date.
+        rotations: the version of the admin key with which the operator authenticated, counted in
+            rotations of the key. The node that the operator called sets it. So the coordinator can
+            recognize a former key, even if that node's cluster map is out of date.
     """
 
     request: AdminRequest | None = field(name="wish", default=None)

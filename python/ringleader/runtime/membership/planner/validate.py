@@ -156,8 +156,9 @@ def check_address_is_correctable(
 ) -> None:
     """Refuse to change a node's address unless the cluster map has a majority without that node.
 
-    Only the node's restart shows whether the new address works, and correcting a wrong one needs
-    that majority. A node that is down, or has not restarted since an earlier change, always passes.
+    Only the node's restart shows whether the new address works, and correcting a wrong address
+    needs that majority. The change is always allowed for a node that is down, or that has not
+    restarted since an earlier change of its address.
     """
     if node.name in observed.down or node.name in observed.misplaced:
         return

@@ -18,8 +18,8 @@ from ringleader.services.locks.throttler import RequestThrottler
 class CellMachine(CellStateMachine, ReplicaMachine):
     """The lock service's state machine, adapted to a `Replica`.
 
-    The replica only carries its writes. The server reads the machine directly, and nothing in it
-    expires without a command.
+    Only writes go through the `Replica`. The ZooKeeper server reads the state machine directly, and
+    nothing in that machine expires without a command.
     """
 
     @property
@@ -50,7 +50,7 @@ class CellGroup:
     Args:
         replica: the consensus replica, whose machine is a `CellMachine`.
         send: sends bytes to another node, which passes them to `receive`.
-        wake: schedules a turn.
+        wake: makes the node soon process queued requests, and send queued messages.
     """
 
     resolve = staticmethod(ignore)

@@ -29,7 +29,8 @@ class LockMembership:
     """One node's durable record of the lock service's nodes, and of whether it is bootstrapped.
 
     Args:
-        replicas: the nodes by the cluster file; empty without a `[locks]` table.
+        replicas: the lock service's nodes according to the cluster file; empty without a `[locks]`
+            table.
 
     Attributes:
         id: a digest of `replicas` as given, which the node shows in its HELLO.

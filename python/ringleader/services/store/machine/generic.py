@@ -39,7 +39,10 @@ def type_(store: Keys, args: list[bytes]) -> Reply:
 
 
 def _expire(store: Keys, args: list[bytes], absolute: bool, unit_ms: int) -> Reply:
-    """Run `EXPIRE key time [NX | XX] [GT | LT]`, or one of its variants."""
+    """Run `EXPIRE key time [NX | XX] [GT | LT]`, or PEXPIRE, EXPIREAT or PEXPIREAT.
+
+    `time` counts units of `unit_ms`: since 1970 if `absolute` is set, and otherwise from now.
+    """
     options = set()
     for text in args[3:]:
         option = text.upper()
@@ -98,7 +101,10 @@ def persist(store: Keys, args: list[bytes]) -> Reply:
 
 
 def pexpiretime(store: Keys, args: list[bytes]) -> Reply:
-    """Run PEXPIRETIME: return when a key expires in ms; -1 if never, and -2 if it is missing."""
+    """Run PEXPIRETIME: return the Unix time, in milliseconds, at which a key expires.
+
+    The reply is -1 if the key has no expiry, and -2 if the key does not exist.
+    """
     moment = store.data.expiry(args[1])
     if moment is not None:
         return moment
@@ -106,19 +112,28 @@ def pexpiretime(store: Keys, args: list[bytes]) -> Reply:
 
 
 def expiretime(store: Keys, args: list[bytes]) -> Reply:
-    """Run EXPIRETIME: return when a key expires in seconds; -1 if never, -2 if it is missing."""
+    """Run EXPIRETIME: return the Unix time, in seconds, at which a key expires.
+
+    The reply is -1 if the key has no expiry, and -2 if the key does not exist.
+    """
     moment: int = pexpiretime(store, args)
     return (moment + 500) // 1000 if moment >= 0 else moment
 
 
 def pttl(store: Keys, args: list[bytes]) -> Reply:
-    """Run PTTL: return the ms until a key expires; -1 if it never does, and -2 if it is missing."""
+    """Run PTTL: return the milliseconds that are left until a key expires.
+
+    The reply is -1 if the key has no expiry, and -2 if the key does not exist.
+    """
     moment: int = pexpiretime(store, args)
     return max(moment - store.clock, 0) if moment >= 0 else moment
 
 
 def ttl(store: Keys, args: list[bytes]) -> Reply:
-    """Run TTL: return the seconds until a key expires; -1 if it never does, -2 if it is missing."""
+    """Run TTL: return the seconds that are left until a key expires.
+
+    The reply is -1 if the key has no expiry, and -2 if the key does not exist.
+    """
     left: int = pttl(store, args)
     return (left + 500) // 1000 if left >= 0 else left
 
@@ -132,7 +147,10 @@ def dbsize(store: Keys, args: list[bytes]) -> Reply:
 
 
 def flushdb(store: Keys, args: list[bytes]) -> Reply:
-    """Run FLUSHDB: remove all keys, and end all watches. `sweeping` frees the memory later."""
+    """Run FLUSHDB: remove all of this shard's keys, and make transactions that WATCH any fail.
+
+    The keys' memory is freed later, in the background.
+    """
     store.data.clear()
     store.drop_watches(len(store.watched))
     return OK
@@ -177,8 +195,8 @@ def scan(store: Keys, args: list[bytes]) -> Reply:
 def scan_options(args: list[bytes], own: bytes) -> tuple[int, bytes, bytes | None]:
     """Parse the options of SCAN or HSCAN, and return COUNT, MATCH and the value of `own`.
 
-    `own` is the option that only this command has: TYPE, or NOVALUES, whose value is empty. If that
-    option is not given, its value is None.
+    `own` names the command's one further option: TYPE for SCAN, or NOVALUES for HSCAN. Its value is
+    None if the option is not given. NOVALUES takes no argument, so its value is b"" if it is given.
     """
     count, pattern, given = SCAN_COUNT, b"*", None
     rest = iter(args)

@@ -34,7 +34,7 @@ PACKED_EXPIRY_BYTES: Final = 11
 def sweeping() -> Iterator[None]:
     """Free, in short steps, the memory of keys that this process's stores have dropped.
 
-    Writes free some of it too.
+    Each write to a store also frees a little of that memory.
     """
     while keyspace.sweep(STORE_STEP_ITEMS) or keyspace.trim(STORE_STEP_PAGES):
         yield
@@ -43,7 +43,8 @@ def sweeping() -> Iterator[None]:
 def count_in_slot(data: keyspace.Keyspace, slot: int, hide_ms: int = HIDE_NONE) -> int:
     """Return the number of keys in a hash slot, without those that expire by `hide_ms`.
 
-    At most `SLOT_DUE_KEYS_MAX` of the shard's expired keys are left out.
+    Only the first `SLOT_DUE_KEYS_MAX` of the shard's expired keys are examined. If it has more, the
+    result may include expired keys.
     """
     if not 0 <= slot < SLOTS:
         return 0
@@ -78,8 +79,9 @@ class Keys(ABC):
     """The keys of one shard, with their expiries and watches. Commands operate on this class.
 
     Attributes:
-        now: the latest time of any entry, in ms since 1970. Invariant: it never goes back.
-        clock: the current reader's time, for TTL: `now`, or its own clock if that is ahead.
+        now: the latest timestamp of any applied log entry, in ms since 1970. Invariant: it never
+            goes back.
+        clock: the time from which TTL counts: `now`, or the reading node's clock if that is ahead.
         data: the keys with their values. Invariant: no hash is empty.
         expires: the expiries in `data`.
         watch_version: grows when a watched key is modified, and when new keys are watched.
@@ -113,7 +115,7 @@ class Keys(ABC):
 
     @abstractmethod
     def run_all(self, commands: list[list[bytes]]) -> list[Reply]:
-        """Run the commands of a transaction. Only `Store` knows the table of commands."""
+        """Run the commands of a transaction. The subclass `Store` implements this."""
 
     @abstractmethod
     def internal_error(self, error: Exception) -> Reply:

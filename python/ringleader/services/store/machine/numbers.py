@@ -132,7 +132,11 @@ def parse_long_double(text: bytes) -> LongDouble:
 
 
 def _whole(digits: bytes, base: int) -> int:
-    """Parse hexadecimal (base 2) or decimal digits. int() refuses over 4300 decimal ones."""
+    """Parse digits as an integer: hexadecimal ones if `base` is 2, and otherwise decimal ones.
+
+    `base` is that of the float's exponent. Long decimal numbers are parsed in two halves, because
+    int() refuses more than 4300 digits.
+    """
     if base == 2:
         return int(digits, 16)
     if len(digits) <= 4000:

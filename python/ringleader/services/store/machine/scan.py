@@ -30,8 +30,9 @@ def step(
 ) -> tuple[int, list[bytes]]:
     """Visit up to `count` keys from a cursor on, and return the next cursor and the matching keys.
 
-    The next cursor is 0 at the end. Keys of one `CURSOR_GRAIN` are visited together, even beyond
-    `count`, because no cursor can separate them.
+    The next cursor is 0 at the end. A cursor is a position among the keys' hashes, and is a
+    multiple of `CURSOR_GRAIN`. So keys between two neighbouring cursors are visited together, even
+    beyond `count`.
     """
     count = min(count, SCAN_COUNT_MAX)
     end, found = table.walk(table.position_of(cursor), count, step_bytes(pattern), hide_ms)

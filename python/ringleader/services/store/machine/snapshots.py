@@ -91,7 +91,7 @@ class StoreCut:
         it need not be the store's thread.
 
         Raises:
-            ValueError: the cut is closed.
+            ValueError: `close` has been called.
         """
         pieces = self._pieces
         if pieces is None:
@@ -163,9 +163,9 @@ def _trailer(checksum: int) -> bytes:
 class LayeredSnapshot:
     """Writes the first snapshot of a new shard in layers, while its keys still change.
 
-    A layer has the keys that changed since the layer before. So the last one, for which clients
-    wait, is small. The caller must read each layer to its end. `sizes` has the bytes of each layer
-    so far.
+    A layer has the keys that changed since the layer before. So the last layer is small, which
+    matters because clients wait while it is written. The caller must read each layer to its end.
+    `sizes` has the bytes of each layer so far.
     """
 
     def __init__(self) -> None:
@@ -178,7 +178,8 @@ class LayeredSnapshot:
     ) -> Generator[None, None, StoreCut]:
         """Compute the changes to `data` since the last layer in short steps, and return them.
 
-        If the `state` of these keys is given, the result also ends the snapshot.
+        `state` is the rest of the new shard's state. If it is given, this layer is the last, and
+        the result includes the end of the snapshot.
         """
         old, new = self._written, data.copy()
         self._written = new
@@ -277,8 +278,8 @@ class _Reader:
     ) -> Generator[None, None, int]:
         """Read a map in steps, and return its length.
 
-        The C function `many` loads many pairs at a time. Where it loads none, `one` gets the key
-        and reads the value.
+        The C function `many` loads many key-value pairs at a time. If it cannot load the next pair,
+        `one` is called with that pair's key, and reads the value.
         """
         count = left = self.number(_MAP)
         while left:
@@ -292,7 +293,9 @@ class _Reader:
 
 
 def reading(source: SnapshotSource, state: StoreState) -> Iterator[None]:
-    """Load a snapshot into an empty state, in short steps. The state is valid only after the last.
+    """Load a snapshot into an empty state, in short steps.
+
+    The state is valid only after the last step.
 
     Raises:
         FormatError: the snapshot is invalid or damaged.

@@ -46,7 +46,8 @@ def generation_of(entry: bytes) -> int:
 def split_entry(store: Keys, generation: int, lower: range, upper: range) -> bytes:
     """Encode the log entry that splits a store into two ranges of hash slots.
 
-    A replica applies only long entries in short steps, so the entry for a large store is padded.
+    A replica applies a short log entry at once, and only a long one in steps. So the entry for a
+    large store is padded, to keep the split from blocking the event loop.
     """
     entry = head(SPLIT, generation) + _SLOTS.pack(lower.start, upper.start, upper.stop)
     is_large = store.size > STORE_STEP_BYTES or len(store.watched) > STORE_STEP_ITEMS

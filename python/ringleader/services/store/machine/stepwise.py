@@ -82,7 +82,8 @@ class EntryRunner:
     """Runs the commands of one log entry, and yields whenever a step has done enough work.
 
     Args:
-        direct: the commands that need none of the store's checks.
+        direct: the short commands whose functions can be called directly, by name and number of
+            arguments.
         has_time: tells whether the current turn of the event loop may run another command.
         reply_bytes_max: the limit of a transaction's reply; 0: there is none.
     """

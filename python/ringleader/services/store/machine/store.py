@@ -81,15 +81,17 @@ class Store(Keys, ReplicaMachine):
         applied: the index of the last entry applied.
         answering: True if `apply` returns replies. Otherwise it skips reads.
         faults: the number of invalid entries, and of commands that hit a bug.
-        level: returns the active feature level, which decides the version of snapshots.
+        level: returns the active feature level, which decides the format version of snapshots.
         reply_bytes_max: if it is not 0, long reads return a `ReplyStream`, and larger replies
             become errors.
         has_time: returns whether `applying` may run another command in this step.
         generation: the number of splits that led to this store.
-        child_state: the upper half of the last split, until a log entry releases it.
-        prepared_split: the halves for a coming split, or None. They save time, and change no
-            result.
-        slots: the slots of its keys. It is empty in generation 0, which does not know them.
+        child_state: the state of the shard that was last split off this one. It is kept until a log
+            entry releases it.
+        prepared_split: the keys, divided in advance for a coming split, or None. This saves time,
+            and changes no result.
+        slots: the range of hash slots that the shard owns. It is empty until the first split,
+            because only a split tells the store its slots.
         released: the index of the last entry applied here that released a `child_state`.
         on_split: is called when a split entry has made a `child_state`.
         saved_as: a snapshot of exactly this state, which the next `restoring` need not read.
@@ -142,7 +144,8 @@ class Store(Keys, ReplicaMachine):
 
         Returns:
             For each entry, the replies to its commands. None stands in their place if `answering`
-            is False, or if the entry is no batch of the store's generation (rule S6).
+            is False, if the entry holds no commands, or if it was encoded before the shard's last
+                split (rule S6).
         """
         return [self._apply_entry(index, payload) for index, payload in entries]
 
@@ -368,7 +371,7 @@ class Store(Keys, ReplicaMachine):
     def internal_error(self, error: Exception) -> ReplyError:
         """Count a command that hit a bug, and return its error reply.
 
-        Raising would stop every replica at this entry.
+        Raising an exception would stop every replica at this log entry.
         """
         self.faults += 1
         return ReplyError(f"ERR internal error: {type(error).__name__}")

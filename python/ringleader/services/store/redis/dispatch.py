@@ -54,7 +54,8 @@ class FanOut(NamedTuple):
 
         Args:
             known: a shard that has answered already, and its reply.
-            old_count: the number of shards when they were chosen, if that was in an earlier turn.
+            old_count: how many shards the cluster had when `shards` was chosen, if that was in an
+                earlier iteration of the event loop. A shard may have been split since.
         """
         gather = Gather(waiter, len(self.shards), self.merge)
         for at, number in enumerate(self.shards):
@@ -83,7 +84,8 @@ class LocalCommand(Generic[S]):
         command: the data command that does its work on one shard, or None.
         translate: turns the arguments and the feature level into a data command with its
             arguments; or None.
-        plan: tells a transaction what `run` would ask of the shards; or None.
+        plan: returns the requests that `run` would send to the shards, so that a transaction can
+            send them itself; or None.
     """
 
     __slots__ = (

@@ -48,11 +48,12 @@ class LimitedServer(Protocol):
 class ClientMemoryLimiter:
     """Bounds the memory that a server holds for all its clients.
 
-    *Working* bytes are freed when commands are answered. So above the limit, clients that hold
-    more than their share are paused. *Waiting* bytes depend on the client: incomplete commands and
-    transactions, and unread replies. If these then exceed half of the limit, the clients with the
-    most are closed, as with Redis's maxmemory-clients. CLIENT NO-EVICT ON puts a client last. The
-    commands of a closed client count for `command_timeout_s`.
+    *Working* bytes belong to commands in flight, and are freed when those are answered. So above
+    the limit, clients that hold more than their share are paused. *Waiting* bytes are freed only if
+    the client acts: they hold incomplete commands and transactions, and unread replies. If the
+    limit is exceeded and waiting bytes take more than half of it, the clients with the most are
+    closed, as with Redis's maxmemory-clients. A client that has sent CLIENT NO-EVICT ON is closed
+    last. The commands in flight of a closed client still count as memory for `command_timeout_s`.
     """
 
     def __init__(self, server: LimitedServer, limit_bytes: int, command_timeout_s: float) -> None:

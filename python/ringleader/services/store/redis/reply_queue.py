@@ -33,7 +33,8 @@ class ReplyQueue(ClientState, ABC):
 
     Attributes:
         wake: is called with the session when deferred replies are ready, once until `drain`.
-        is_awake: True if `wake` has been called, or need not be.
+        is_awake: True if a reply that becomes ready need not call `wake`, as when it has been
+            called already.
         blocked_output: True while the socket's write buffer is full.
         long_reply_bytes: the memory of the long reply that is partly sent.
     """

@@ -58,7 +58,8 @@ class ServerState(Generic[S]):
         unanswered_max: commands in flight on one connection.
         output_bytes_max: size of one reply.
         idle_s_max: a connection that sends nothing for this long is closed; 0: never.
-        turn: shares the event loop's time; by default there is no limit.
+        turn: limits the time that clients get in each iteration of the event loop; by default there
+            is no limit.
         warn: writes a line to the log.
         clock_s: seconds since 1970.
 
@@ -66,7 +67,8 @@ class ServerState(Generic[S]):
         sessions: the open connections, by id.
         unauthenticated: the sessions that have not authenticated; oldest first.
         held_bytes: memory held for all clients, as of the last check.
-        second_port: the port that lists no keys (`commands.cluster`), or 0.
+        second_port: the port for Redis Cluster clients, on which KEYS and SCAN return no keys
+            (`commands.cluster`), or 0.
     """
 
     def __init__(

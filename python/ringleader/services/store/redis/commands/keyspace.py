@@ -32,9 +32,9 @@ from ringleader.services.store.redis.session import RedisSession
 def _long(
     session: RedisSession, command: DataCommand, args: list[bytes], waiter: ReplyWaiter
 ) -> Job:
-    """Run a command with many keys in steps, and answer its waiter.
+    """Run a command with many keys in short steps, and pass its reply to `waiter`.
 
-    It goes on if the client leaves.
+    The command runs to its end even if the client disconnects.
     """
     stats = session.state.stats
     began_s = stats.clock_s()
@@ -84,8 +84,8 @@ def _in_waves(
     """Send the parts of a multi-key command to their shards, a few at a time, and return their
     replies.
 
-    Nothing more is sent after an error. A part is atomic, so it is applied without a pause, and
-    parts that are sent together would also be applied in one iteration of the event loop.
+    Nothing more is sent after an error. Each part is atomic, so it is applied without a pause. If
+    all were sent together, they would be applied in one iteration of the event loop, and block it.
     """
     replies: list[Reply] = []
     wave: list[DeferredReply] = []
