@@ -1,4 +1,8 @@
-"""Watches a running node for its operator. It polls, so that commands pay nothing for it."""
+"""Logs a running node's leader changes, replica faults, and shortages of memory and disk space.
+
+It also provides those facts for the node's status, and refuses writes while disks are full. It
+polls, so that it adds no work to clients' commands.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +61,7 @@ class NodeObserver:
         self._snapshots: dict[int, int] = {}
 
     def use(self, config: ClusterConfig) -> None:
-        """Take the groups to watch, those with a replica here, from a newer cluster map."""
+        """Update the list of this node's consensus groups after the cluster map has changed."""
         self._shards = config.layout.of(self.peers.name)
         self._leaders.use(config.groups_of(self.peers.name))
 

@@ -1,4 +1,5 @@
-"""Run the same steps in processes with different hash seeds, and compare what they return.
+"""Run the same calls of a state machine in processes with different hash seeds, and compare the
+results. Each such call is a `Step`.
 
 Python gives each process its own hash seed (`PYTHONHASHSEED`). It decides `hash()` of a string, and
 so the order of a set of strings. All simulated nodes share one process, so the simulator alone
@@ -74,8 +75,8 @@ class HashSeedComparison:
 
 
 def compare(steps: Steps, hash_seeds: Sequence[int]) -> HashSeedComparison:
-    """Run the steps in a new process for each of two or more hash seeds, and return the first
-    difference between their values."""
+    """Run the same calls of a state machine in a new process for each of two or more values of
+    `PYTHONHASHSEED`, and return the first difference between their results."""
     if _INSIDE in os.environ:
         return HashSeedComparison(unchecked="this process is itself a replay")
     first, *others = hash_seeds
@@ -178,7 +179,8 @@ def _main(name: str) -> None:
 
 
 def _run(steps: Iterable[Step]) -> Iterator[tuple[Step, object]]:
-    """Run the steps, and yield each with its value, up to the first one that raises."""
+    """Make the calls of a state machine in order, and yield each with its result. Stop after the
+    first one that raises an exception."""
     for step in steps:
         try:
             value = step.call()
@@ -189,8 +191,12 @@ def _run(steps: Iterable[Step]) -> Iterator[tuple[Step, object]]:
 
 
 def _record(steps: Iterable[Step]) -> tuple[list[object], str]:
-    """Run the steps, and return a copy of each value, because later steps may change it. Also
-    return why some values cannot be compared, or ""."""
+    """Make the calls of a state machine, and record their results for other processes to compare.
+
+    Returns:
+        A copy of each result, because later calls may change the original. Also a sentence on why
+        some results could not be recorded faithfully, or "" if all could.
+    """
     names: list[str] = []
     values: list[object] = []
     raised = ""
@@ -225,7 +231,8 @@ def _are_equal(one: object, other: object) -> bool:
 
 
 def _first_difference(steps: Iterable[Step], values: list[object]) -> dict[str, Any]:
-    """Run the steps, and describe the first whose value differs from `values`, or return {}."""
+    """Make the calls of a state machine, and describe the first whose result differs from the one
+    that another process has recorded in `values`. Return {} if none differs."""
     for (step, value), recorded in zip(_run(steps), values, strict=False):
         if recorded is not _Incomparable and recorded != value:
             first, other = _excerpts(repr(recorded), repr(value))

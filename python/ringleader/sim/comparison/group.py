@@ -1,6 +1,7 @@
 """Runs a consensus group on the simulator's clock, network and disks, and counts its messages.
 
-Unlike `ringleader.sim.cluster`, it draws no settings, checks no invariants and restarts no nodes.
+`ringleader compare consensus` uses it to compare Raft with the variants of Paxos. Unlike
+`ringleader.sim.cluster`, it draws no settings, checks no invariants and restarts no nodes.
 Runs differ only by their seed.
 """
 
@@ -94,7 +95,8 @@ class _Transport:
 
 
 class Node:
-    """One node of a measured group, with its core, driver and disk. It never restarts."""
+    """One simulated member of a consensus group whose messages and latencies are measured, in order
+    to compare algorithms. It runs the real algorithm on a simulated disk, and never restarts."""
 
     __slots__ = ("core", "dc", "disk", "driver", "group", "id", "ticker", "up")
 

@@ -1,16 +1,19 @@
 """Sends -MOVED, by which Redis Cluster clients learn that a shard has gone to another node.
 
-Any node answers for any key, so without -MOVED they would never use a new node. The setting `moved`
-says who is redirected:
+Any node answers for any key, so without -MOVED those clients would never use a new node. A node has
+a main Redis port, and optionally a second one (`second_port`) that only Redis Cluster clients use.
+The setting `moved` says which connections are redirected:
 
     auto     connections to the second port, for `MOVED_SECONDS` after a shard got another preferred
-             leader, while that one leads
+             leader, and only while that node leads the shard
     always   all connections, for each shard that another node leads
     never    nobody
 
 As in Redis, all commands with a key of that shard are redirected, not only the first: the later
-ones of a pipeline would overtake it. READONLY reads are not. A client stays on its kind of port,
-so that it gains no second address that lists keys (`commands.cluster`).
+ones of a pipeline would overtake it. READONLY reads are not redirected.
+
+A client on a second port is sent to the other node's second port, if it has one. Every main port
+lists all keys of the cluster, so a client that scanned two main ports would see each key twice.
 """
 
 from __future__ import annotations
@@ -29,7 +32,8 @@ class PortRedirects:
     """Decides which commands on one of the node's ports are answered with -MOVED.
 
     Attributes:
-        shards: the redirected shards, each with the node that must lead it; "" is any other node.
+        shards: the numbers of the redirected shards. Each maps to the node that must be its leader
+            for the redirect to apply, or to "" if any other node may be.
         addresses: the addresses of the other nodes, by name.
     """
 
