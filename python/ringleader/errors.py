@@ -308,6 +308,10 @@ class LeadershipLost(RingleaderError, RuntimeError):
     """A command of a leader task was not applied, because a newer leader task has begun."""
 
 
+class HandleError(RingleaderError, AttributeError):
+    """A handle was asked for something other than a command or a query, such as a field."""
+
+
 class SnapshotRefused(RingleaderError, ValueError):
     """A state machine cannot save its present state. Its replica keeps the log and goes on."""
 

@@ -647,6 +647,37 @@ AVAILABILITY_BITS_MAX: Final = 2**16
 #: Placements that one comparison evaluates.
 PLACEMENTS_COMPARED_MAX: Final = 20_000
 
+# --- calls of replicated objects, and their hosting ---------------------------------------------
+
+#: A call waits this long for a majority, unless its handle has another timeout.
+OBJECT_CALL_TIMEOUT_S: Final = 10.0
+#: A longer timeout is cut to this, which is about three years.
+OBJECT_TIMEOUT_S_MAX: Final = 1e8
+#: A caller gives up this long after its timeout, if the member's thread hangs.
+OBJECT_CALL_GRACE_S: Final = 0.5
+#: The pending calls of one event loop. Further tasks wait in line.
+OBJECT_PENDING_CALLS_MAX: Final = 4096
+#: After a member's start, calls without a timeout wait this long for its first majority.
+OBJECT_START_WAIT_S: Final = 600.0
+#: That wait is logged once it has lasted this long, and then once a period.
+OBJECT_WAITING_QUIET_S: Final = 2.0
+OBJECT_WAITING_LOG_PERIOD_S: Final = 30.0
+#: A member has this long for its first calls, and for its last ones when it stops.
+OBJECT_FIRST_CALLS_S: Final = 0.5
+#: At the end of its `with` block, a member waits at most this long for the first calls of peers.
+OBJECT_LINGER_S_MAX: Final = 5.0
+#: Members repeat the information about themselves, and a checksum without a verdict, this often.
+OBJECT_INFO_PERIOD_S: Final = 1.0
+OBJECT_REPORT_PERIOD_S: Final = 0.5
+#: One such message.
+OBJECT_MESSAGE_BYTES_MAX: Final = 4096
+#: A command that has run for this long is reported as hanging.
+OBJECT_HANG_S: Final = 5.0
+#: A leader's task that has raised starts again after this pause.
+OBJECT_TASK_RESTART_S: Final = 1.0
+#: Each step of `upgrade` and `accept` waits this long for a shard.
+OBJECT_OPERATION_TIMEOUT_S: Final = 60.0
+
 # --- members inside a program -------------------------------------------------------------------
 
 #: The default election timeout of a member, which shares the GIL with its application.

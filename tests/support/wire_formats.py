@@ -28,6 +28,7 @@ from ringleader.runtime.peers import admin, codec
 from ringleader.services.locks import commands as cell_commands
 from ringleader.services.locks import machine as cell_machine
 from ringleader.services.locks import tree as cell_tree
+from ringleader.services.objects.hosting import messages as object_messages
 
 VECTORS = Path(__file__).parents[1] / "vectors" / "wire.json"
 
@@ -51,6 +52,7 @@ MSGPACK: dict[str, Any] = {
     "peer challenge": codec.Challenge,
     "peer request": codec.PeerRequest,
     "peer response": codec.PeerResponse,
+    "object member message": object_messages.Message,
     "lock command": cell_commands.Command,
     "lock message": cell_commands.Message,
     "lock session": cell_machine.CellSession,

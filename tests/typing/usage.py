@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from random import Random
 from typing import Any, assert_type
 
@@ -44,6 +45,7 @@ from ringleader.placement import (
     load_ring,
     moved,
 )
+from ringleader.replicated import AsyncLead, Lead, Member, command, query, replicate
 from ringleader.sim.user import Findings, simulate
 from ringleader.storage.memory import MemoryStorage
 
@@ -242,6 +244,59 @@ async def with_asyncio(hosts: str) -> None:
         assert_type(await (await cell.cache("/a"))["/b"], bytes)
     async for term in aio.Election(hosts, "/a"):
         assert_type(await term.release(), bool)
+
+
+@dataclass
+class Tally:
+    total: int = 0
+
+    @command
+    def add(self, number: int) -> int:
+        self.total += number
+        return self.total
+
+    @query
+    def value(self) -> int:
+        return self.total
+
+
+def replicated(members: dict[str, str], secret: str) -> None:
+    """Never run: it needs other members."""
+
+    def task(lead: Lead[Tally]) -> None:
+        assert_type(lead.get().add(lead.generation), int)
+        lead.lost.wait()
+
+    with replicate(Tally, me="a", members=members, directory="data", secret=secret) as member:
+        assert_type(member, Member[Tally])
+        tally = member.get()
+        assert_type(tally.add(5), int)
+        assert_type(tally.value(), int)
+        assert_type(tally.value.local(), int)
+        assert_type(next(tally.value.watch()), int)
+        member.while_leader(task)
+        assert_type(member.wait(), bool)
+        tally.add("5")  # type: ignore[arg-type]
+        tally.add()  # type: ignore[call-arg]
+        tally.add.local(5)  # type: ignore[attr-defined]
+        tally.subtract(5)  # type: ignore[attr-defined]
+        member.get(5)  # type: ignore[arg-type]
+        member.remove(5)  # type: ignore[arg-type]
+
+
+async def replicated_with_asyncio() -> None:
+    """Never run: it serves until it is stopped."""
+
+    async def task(lead: AsyncLead[Tally]) -> None:
+        await lead.lost.wait()
+
+    async with replicate(Tally) as member:
+        assert_type(await member.get("name", timeout=1).add.aio(number=5), int)
+        async for value in member.get().value.watch():
+            assert_type(value, int)
+        member.while_leader(task)
+        assert_type(await member.wait.aio(timeout=1), bool)
+        await member.get().add.aio("5")  # type: ignore[arg-type]
 
 
 def refused() -> None:

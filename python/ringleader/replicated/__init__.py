@@ -1,5 +1,62 @@
-"""Replicates a Python class over several machines."""
+"""Replicates a Python class over several machines, so that its objects survive their failures.
 
+    @dataclass
+    class Counter:
+        total: int = 0
+
+        @command
+        def add(self, number: int) -> int:
+            self.total += number
+            return self.total
+
+    with replicate(Counter, me="a", members=MEMBERS, directory="data", secret=SECRET) as member:
+        print(member.get().add(5))
+        member.wait()
+
+A command returns once a majority has it on disk, and applies exactly once. A query is linearizable.
+This needs `pip install 'ringleader[replicated]'`.
+"""
+
+# ruff: noqa: E402
 from ringleader._extras import require
 
 require("replicated", "ringleader.replicated")
+
+from ringleader.errors import (
+    ArgumentError,
+    HandleError,
+    LeadershipLost,
+    OutcomeUnknown,
+    RemoteError,
+    SchemaError,
+    Unavailable,
+    VersionError,
+)
+from ringleader.replicated.leading import AsyncLead, Lead
+from ringleader.replicated.member import Member, replicate
+from ringleader.replicated.secret import new_secret
+from ringleader.replicated.settings import TlsFiles
+from ringleader.services.objects.context import now, random
+from ringleader.services.objects.decorators import Watch, command, query
+
+__all__ = [
+    "ArgumentError",
+    "AsyncLead",
+    "HandleError",
+    "Lead",
+    "LeadershipLost",
+    "Member",
+    "OutcomeUnknown",
+    "RemoteError",
+    "SchemaError",
+    "TlsFiles",
+    "Unavailable",
+    "VersionError",
+    "Watch",
+    "command",
+    "new_secret",
+    "now",
+    "query",
+    "random",
+    "replicate",
+]

@@ -263,6 +263,9 @@ class Admission:
             self._registry.router.error_suffix = ""
             self._peers.announce()
         is_certain = self.disks.state == disks.LOST or time.time() > self.started_s + QUIET_WAIT_S
+        if self.disks.state == disks.NEW and self.config.service:
+            # The first member of a new cluster is expected to be alone, and its service says so.
+            is_certain &= any(map(self._peers.connected, self._peers.names))
         if self.disks.state in (disks.NEW, disks.LOST) and is_certain:
             self.log_once("this node votes in no shard", self.name, str(self.waiting))
             self._registry.router.error_suffix = (

@@ -97,6 +97,10 @@ class ServiceContext(Protocol):
     ready: bool
     failed: str | None
 
+    @property
+    def waiting(self) -> str | None:
+        """The reason why this node does not vote in all its groups, with the remedy, or None."""
+
     def wake(self) -> None:
         """Have the event loop soon propose the queued commands and send the queued messages."""
 

@@ -217,6 +217,22 @@ class GroupMember:
         """Save a snapshot of the state machine, so that the log before it can be deleted."""
         self.driver.take_snapshot()
 
+    def compact_through(self, index: int) -> bool:
+        """Work towards a snapshot that replaces the log up to an applied entry, as soon as can be.
+
+        Call this periodically until it returns True. From then on, a follower that lacks that entry
+        is sent the snapshot.
+        """
+        driver, core = self.driver, self.core
+        if core.log.base >= index:
+            return True
+        if core.last_applied > self.snapshot_index:
+            driver.keep_entries = max(0, min(driver.keep_entries, core.last_applied - index))
+            self.take_snapshot()
+        elif self.leads and core.last_applied == self.last_index:
+            self.propose_expiry(lambda outcome: None)  # a second snapshot needs a newer entry
+        return False
+
     # --- time ----------------------------------------------------------------------------------
 
     def time_ms(self) -> int:

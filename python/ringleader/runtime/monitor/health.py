@@ -87,6 +87,55 @@ class LocksStatus(TypedDict, total=False):
     refused: dict[str, int]
 
 
+class MethodStatus(TypedDict):
+    """How often a node's replicas have run one method, how often it raised, and its total time."""
+
+    calls: int
+    errors: int
+    seconds: float
+
+
+class ObjectShardStatus(TypedDict):
+    """The status of this node's replica of one shard of replicated objects.
+
+    Attributes:
+        id: the shard's number.
+        version: the name of the active class, or None before the first log entry.
+        objects, sessions: the numbers of objects in memory, and of client sessions.
+        checkpoint: the log index of the newest checkpoint, or None.
+        diverged: the checkpoint since which this replica differs from the majority, or None.
+        disputed: the checkpoint at which no checksum had a majority, or None.
+    """
+
+    id: int
+    version: str | None
+    objects: int
+    sessions: int
+    checkpoint: int | None
+    diverged: int | None
+    disputed: int | None
+
+
+class ObjectsStatus(TypedDict):
+    """The status of the replicated objects on this node.
+
+    Attributes:
+        newest: the name of the class that the member was started with.
+        needs_old_classes: whether any member may still need an earlier version of that class.
+        pending: the calls of this process that have no outcome yet.
+        retries: the requests of this process that had to be repeated.
+        methods: the counters of each command and query, by name.
+        shards: the shards of which the node has a replica.
+    """
+
+    newest: str
+    needs_old_classes: bool
+    pending: int
+    retries: int
+    methods: dict[str, MethodStatus]
+    shards: list[ObjectShardStatus]
+
+
 class LocalNodeStatus(TypedDict, total=False):
     """The status that one node reports about itself at /status. Counters begin at 0 when the node
     starts, and never decrease.
@@ -114,6 +163,8 @@ class LocalNodeStatus(TypedDict, total=False):
         consensus: "raft" or "paxos".
         shards: the shards of which it has a replica.
         locks: its replica of the lock service, or None.
+        objects: its replicated objects, if it hosts any.
+        service_problems, service_warnings: as in `state.NodeState`.
         peers: by name: "connected", "rtt_ms" (or None), and counters such as "messages_dropped",
             "connects", "failures", "bytes_in", "bytes_out".
         clients: "connected", "held_bytes", and counters: "accepted", "commands", and "refused" by
@@ -158,6 +209,9 @@ class LocalNodeStatus(TypedDict, total=False):
     consensus: str
     shards: list[ShardStatus]
     locks: LocksStatus | None
+    objects: ObjectsStatus
+    service_problems: list[str]
+    service_warnings: list[str]
     peers: dict[str, dict[str, Any]]
     clients: dict[str, Any]
     wal: dict[str, Any]
@@ -192,6 +246,8 @@ def node_state(status: LocalNodeStatus) -> NodeState:
         certificate_left_s=status.get("certificate_left_s"),
         timing_warning=status.get("timing_warning") or "",
         replicas=_replica_states(status),
+        service_problems=status.get("service_problems", []),
+        service_warnings=status.get("service_warnings", []),
     )
 
 

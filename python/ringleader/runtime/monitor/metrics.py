@@ -150,6 +150,7 @@ class _Collector:
         yield from self._commands(status)
         yield from self._shards(status)
         yield from self._locks(status)
+        yield from self._objects(status)
         yield from self._peers(status)
         yield from self._clients(status)
         yield from self._wal(status)
@@ -325,6 +326,39 @@ class _Collector:
             for reason, count in sorted(locks.get(key, {}).items()):
                 family.add_metric([reason], count)
             yield family
+
+    def _objects(self, status: LocalNodeStatus) -> Iterator[Metric]:
+        """Yield the metrics of replicated objects by method and by shard, if this node has any."""
+        if (objects := status.get("objects")) is None:
+            return
+        methods: dict[str, Any] = objects["methods"]
+        for key, words in (
+            ("calls", "Commands and queries that this node's replicas have run."),
+            ("errors", "Commands and queries that raised on this node's replicas."),
+            ("seconds", "Total duration of the commands and queries on this node's replicas."),
+        ):
+            by_method = CounterMetricFamily(f"ringleader_object_{key}", words, labels=["method"])
+            for name, counters in sorted(methods.items()):
+                by_method.add_metric([name], counters[key])
+            yield by_method
+        yield _gauge("object_pending_calls", "This process's open calls.", objects["pending"])
+        yield CounterMetricFamily(
+            "ringleader_object_retries", "Requests that were repeated.", objects["retries"]
+        )
+        shards: list[Any] = objects["shards"]
+        for key, words in (
+            ("sessions", "Client sessions of the shard."),
+            ("diverged", "The log index since which this replica differs from the others, or 0."),
+            ("disputed", "The log index at which no checksum had a majority, or 0."),
+        ):
+            by_shard = GaugeMetricFamily(f"ringleader_object_{key}", words, labels=["shard"])
+            for shard in shards:
+                by_shard.add_metric([str(shard["id"])], shard[key] or 0)
+            yield by_shard
+        versions = InfoMetricFamily("ringleader_object_version", "The active class of the shard.")
+        for shard in shards:
+            versions.add_metric([], {"shard": str(shard["id"]), "version": shard["version"] or ""})
+        yield versions
 
     def _peers(self, status: LocalNodeStatus) -> Iterator[Metric]:
         """Yield the state and the counters of the connection to each other node."""

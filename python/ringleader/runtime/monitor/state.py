@@ -86,6 +86,8 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
         memory_full: the limit is reached, so the shards that it leads refuse more data.
         certificate_left_s: seconds until its certificate or authority expires; None without TLS.
         timing_warning: a warning of a wrong clock, or of too short an election timeout.
+        service_problems: sentences of a service that fail the health check, but not readiness.
+        service_warnings: sentences of a service that fail no check.
     """
 
     ready: bool = True
@@ -105,6 +107,8 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
     certificate_left_s: float | None = None
     timing_warning: str = ""
     replicas: ReplicaStates = ReplicaStates()
+    service_problems: list[str] = []
+    service_warnings: list[str] = []
 
 
 def describe_error(error: BaseException) -> str:

@@ -161,6 +161,8 @@ def node_problems(state: NodeState, faults: Mapping[int, Fault]) -> list[Problem
         severity, words = _FAULTS.get(fault.kind, (Severity.UNHEALTHY, "{groups} is {kind}"))
         text = words.format(groups=describe_groups(numbers), kind=fault.kind)
         found.append(Problem(severity, f"{text}: {fault.why}" if fault.why else text))
+    found += [Problem(Severity.UNHEALTHY, text) for text in state.service_problems]
+    found += [Problem(Severity.WARNING, text) for text in state.service_warnings]
     return sorted([*found, *_shortages(state)], key=lambda problem: -problem.severity)
 
 

@@ -1,0 +1,186 @@
+"""Makes one call of a replicated object and waits for it, in a thread or in an asyncio task."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+from asyncio import _get_running_loop
+from collections.abc import Callable
+from dataclasses import dataclass
+from threading import Lock
+from time import monotonic
+from typing import Any
+
+from ringleader.errors import LeadershipLost, MisuseError, OutcomeUnknown, Unavailable
+from ringleader.limits import OBJECT_CALL_GRACE_S, OBJECT_CALL_TIMEOUT_S, OBJECT_PENDING_CALLS_MAX
+from ringleader.replicated.channel import Channel
+from ringleader.replicated.loop_calls import loop_calls
+from ringleader.services.objects.caller import Call
+from ringleader.services.objects.context import in_command
+from ringleader.services.objects.schema import Method
+
+
+@dataclass(frozen=True, slots=True)
+class Claim:
+    """The generation under which a handle's commands apply, and a test of whether it has ended."""
+
+    generation: int
+    is_lost: Callable[[], bool]
+
+
+def _release(call: Call) -> None:
+    call.waiter.release()
+
+
+class BoundMethod:
+    """A command or query of one replicated object. Calling it blocks, and `aio` is awaited.
+
+    Args:
+        timeout_s: how long a call waits. With None it waits `OBJECT_CALL_TIMEOUT_S`, and before
+            that for the channel to open.
+    """
+
+    __slots__ = ("_claim", "_has_timeout", "_timeout_s", "channel", "method", "name")
+
+    def __init__(
+        self,
+        channel: Channel,
+        method: Method,
+        name: str,
+        timeout_s: float | None,
+        claim: Claim | None,
+    ) -> None:
+        self.channel = channel
+        self.method = method
+        self.name = name
+        self._has_timeout = timeout_s is not None
+        self._timeout_s = OBJECT_CALL_TIMEOUT_S if timeout_s is None else timeout_s
+        self._claim = claim if method.is_command else None
+
+    def __repr__(self) -> str:
+        kind = "command" if self.method.is_command else "query"
+        return f"<{kind} {self.method.name} of the replicated object {self.name!r}>"
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        """Call the method on the replicated object, and return its result or raise its error."""
+        if _get_running_loop() in self.channel.loops:
+            self.refuse_blocking(f"`await handle.{self.method.name}.aio(...)`")
+        return self.method.unpack(self.reply(self.method.pack(args, kwargs)))
+
+    async def aio(self, /, *args: Any, **kwargs: Any) -> Any:
+        """Call the method from asyncio. A command whose task is cancelled applies at most once."""
+        return self.method.unpack(await self.reply_aio(self.method.pack(args, kwargs)))
+
+    def refuse_blocking(self, remedy: str) -> None:
+        """Raise the MisuseError for a blocking call on an event loop that must not block."""
+        self.refuse_in_command()
+        raise MisuseError(
+            f"{self.method.name}() would block the event loop on which the member runs or was "
+            f"entered: use {remedy} there, and no handle inside a query"
+        )
+
+    def refuse_in_command(self) -> None:
+        """Raise MisuseError if the calling thread is applying a command."""
+        if in_command():
+            raise MisuseError(
+                f"a command called {self.method.name}() on a handle, which each replica would "
+                "repeat: call methods on `self`, and other objects from the caller"
+            )
+
+    def reply(self, arguments: bytes) -> bytes:
+        """Send packed arguments, block until the call has an outcome, and return its raw result."""
+        channel, timeout_s = self.channel, self._timeout_s
+        if not channel.is_open:
+            opened, wait_s, begun_s = self._opening()
+            concurrent.futures.wait([opened], wait_s)
+            timeout_s = self._timeout_once_open(begun_s)
+        claim = 0 if self._claim is None else self._generation(self._claim)
+        call = Call(self.method, self.name, arguments, monotonic() + timeout_s, _release, claim)
+        finished = call.waiter = Lock()
+        finished.acquire()
+        is_finished = False
+        channel.submit(call)
+        try:
+            is_finished = finished.acquire(True, timeout_s + OBJECT_CALL_GRACE_S)
+        finally:
+            if not is_finished:
+                channel.cancel(call)
+        if is_finished and call.error is None and call.reply is not None:
+            return call.reply
+        raise self._error(call, is_finished)
+
+    async def reply_aio(self, arguments: bytes) -> bytes:
+        """Send packed arguments, await the call's outcome, and return its raw result."""
+        channel, timeout_s = self.channel, self._timeout_s
+        if not channel.is_open:
+            opened, wait_s, begun_s = self._opening()
+            waiter = asyncio.wrap_future(opened)
+            try:
+                await asyncio.wait([waiter], timeout=wait_s)
+            finally:
+                waiter.cancel()
+            timeout_s = self._timeout_once_open(begun_s)
+        calls = loop_calls()
+        claim = 0 if self._claim is None else self._generation(self._claim)
+        call = Call(self.method, self.name, arguments, monotonic() + timeout_s, calls.done, claim)
+        if calls.free <= 0 and not await calls.wait_for_room(timeout_s):
+            raise self._not_sent(
+                f"it waited {timeout_s:g} s behind {OBJECT_PENDING_CALLS_MAX} pending calls"
+            )
+        finished, is_finished = calls.begin(call), False
+        try:
+            channel.submit(call)
+            is_finished = await finished
+        finally:
+            calls.end(call)
+            if not is_finished:
+                channel.cancel(call)
+        if is_finished and call.error is None and call.reply is not None:
+            return call.reply
+        raise self._error(call, is_finished)
+
+    def _opening(self) -> tuple[concurrent.futures.Future[None], float, float]:
+        """Return the future of the channel's opening, how long to wait for it, and the time."""
+        opened, open_by_s = self.channel.opening()
+        now_s = monotonic()
+        wait_s = self._timeout_s if self._has_timeout else max(self._timeout_s, open_by_s - now_s)
+        return opened, wait_s, now_s
+
+    def _timeout_once_open(self, begun_s: float) -> float:
+        """Return the seconds that a call has left after its wait, or raise if it cannot be sent."""
+        waited_s = monotonic() - begun_s
+        if not self.channel.is_open:
+            self.channel.opening()
+            raise self._not_sent(f"no majority of the members was found in {waited_s:.3g} s")
+        return max(0.0, self._timeout_s - waited_s) if self._has_timeout else self._timeout_s
+
+    def _generation(self, claim: Claim) -> int:
+        if claim.is_lost():
+            raise LeadershipLost(
+                f"{self.method.name}() was not sent, because the leadership of generation "
+                f"{claim.generation} has ended: return from the task"
+            )
+        return claim.generation
+
+    def _not_sent(self, why: str) -> Unavailable:
+        return Unavailable(self._with_cause(f"{self.method.name}() was not executed: {why}"))
+
+    def _with_cause(self, text: str) -> str:
+        cause = self.channel.trouble()
+        return f"{text.removesuffix('.')}. Cause: {cause}" if cause else text
+
+    def _error(self, call: Call, is_finished: bool) -> Exception:
+        """Return the error of a call without a result, with the cause that the channel knows."""
+        error = call.error
+        if not is_finished or error is None:
+            text = f"{self.method.name}() got no answer in {self._timeout_s:g} s"
+            if self.method.is_command:
+                error = OutcomeUnknown(f"{text}: it may have applied or may yet, at most once")
+            else:
+                error = Unavailable(text)
+        elif self.channel.is_closed and isinstance(error, Unavailable):
+            try:
+                self.channel.opening()
+            except Exception as reason:  # such as the VersionError that has stopped the member
+                return reason
+        return type(error)(self._with_cause(str(error)))

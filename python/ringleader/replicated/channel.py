@@ -1,0 +1,62 @@
+"""The interface through which handles reach replicated objects, wherever those run."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Set
+from concurrent.futures import Future
+from typing import Protocol
+
+from ringleader.services.objects.caller import Call
+
+
+class Channel(Protocol):
+    """Carries the calls of handles to the shards. Every method may be called from any thread.
+
+    `services.objects.hosting.dispatcher.Dispatcher` implements it.
+
+    Attributes:
+        is_open: whether calls may be submitted. While it is False, callers use `opening`.
+        is_closed: whether it has ended for good.
+    """
+
+    is_open: bool
+    is_closed: bool
+
+    @property
+    def loops(self) -> Set[asyncio.AbstractEventLoop]:
+        """The event loops that a call must not block."""
+        ...
+
+    def opening(self) -> tuple[Future[None], float]:
+        """Return a future that is done once the channel is open or closed, and a deadline.
+
+        Calls without a timeout of their own wait for the future until that `time.monotonic()`.
+
+        Raises:
+            RingleaderError: the channel is closed, or cannot be used in this process.
+        """
+        ...
+
+    def submit(self, call: Call) -> None:
+        """Send a call to its shard. `call.done(call)` follows once, unless it is cancelled."""
+        ...
+
+    def cancel(self, call: Call) -> None:
+        """Stop retrying a call whose caller no longer waits."""
+        ...
+
+    def read_local(self, fingerprint: int, name: str, arguments: bytes, timeout_s: float) -> bytes:
+        """Return the result of a query on a local replica, or b"" if the leader must be asked."""
+        ...
+
+    def subscribe(self, name: str, notify: Callable[[], None]) -> Callable[[], None]:
+        """Call `notify` whenever an object may have changed, and return what ends that.
+
+        `notify` is also called when the subscription begins, and when the channel closes.
+        """
+        ...
+
+    def trouble(self) -> str:
+        """Return a sentence on why calls fail at the moment, or "" if no cause is known."""
+        ...

@@ -1,0 +1,476 @@
+"""`replicate` and the member that it returns, which runs a node in a thread of this process."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import copy
+import inspect
+import logging
+import os
+import threading
+import time
+import weakref
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from concurrent.futures import Future
+from time import monotonic
+from typing import Any, Generic, Self, TypeVar, cast, overload
+
+import msgspec
+
+from ringleader.errors import MisuseError, SettingTypeError, Unavailable
+from ringleader.limits import (
+    OBJECT_FIRST_CALLS_S,
+    OBJECT_LINGER_S_MAX,
+    OBJECT_START_WAIT_S,
+    POLL_PERIOD_S,
+)
+from ringleader.replicated import operations
+from ringleader.replicated.blocking import in_thread, with_aio
+from ringleader.replicated.embedded import EmbeddedNode
+from ringleader.replicated.handles import Handle, checked_timeout
+from ringleader.replicated.leading import AsyncLead, Lead, LoopTask, ThreadTask
+from ringleader.replicated.settings import Settings, TlsFiles, resolve, stored_identity
+from ringleader.runtime.monitor import verdict
+from ringleader.runtime.monitor.health import node_state
+from ringleader.runtime.service import Service
+from ringleader.services.objects.hosting.service import ObjectService
+from ringleader.services.objects.schema import Schema
+
+T = TypeVar("T")
+
+_log = logging.getLogger("ringleader.replicated")
+#: The members that were started in this process or in its parent.
+_STARTED: weakref.WeakSet[Member[Any]] = weakref.WeakSet()
+
+
+def replicate(
+    cls: type[T],
+    *,
+    me: str | None = None,
+    members: Mapping[str, str] | None = None,
+    directory: str | os.PathLike[str] | None = None,
+    secret: str | Sequence[str] | None = None,
+    tls: TlsFiles | None = None,
+    config: str | os.PathLike[str] | None = None,
+    shards: int | None = None,
+    replicas: int | None = None,
+    consensus: str | None = None,
+    bind: str | None = None,
+    port: int | None = None,
+    http_port: int | None = None,
+    join: bool = False,
+    replaces: str | None = None,
+    refetch: str | None = None,
+) -> Member[T]:
+    """Return a member of a cluster that replicates the objects of a class. `with` starts it.
+
+    With the class alone, the member is a temporary cluster of one.
+
+    Args:
+        cls: a dataclass whose methods are marked with `command` and `query`.
+        me: this member's name in `members`.
+        members: the "host:port" of each member, by name. It is the same on all first members.
+        directory: where this member keeps its log and snapshots.
+        secret: the output of `ringleader secret`, from which the members derive mutual TLS. Of two
+            secrets, the first signs and both are trusted. Without `secret` or `tls`, a member
+            listens only on loopback.
+        tls: the files of your own certificate authority, in place of `secret`.
+        config: a cluster file, in place of `members`, for datacenters, timing and limits.
+        shards: the number of consensus groups over which the objects are spread by name.
+        replicas: the number of members that hold each shard.
+        consensus: "raft" or "paxos".
+        bind: the address to listen on, if others reach this member at another one.
+        port: the port for clients that are not members. By default there is none.
+        http_port: the port for /status, /health, /ready and /metrics. By default there is none.
+        join: join a running cluster. `members` then names this member and an existing one.
+        replaces: the member whose replicas this one takes over when it joins.
+        refetch: discard this member's data and fetch it from the others, once for each label.
+
+    Raises:
+        SchemaError: the class cannot be replicated safely. The message names the field.
+        SettingError: the other arguments are invalid, or do not fit together.
+    """
+    schema = Schema(cls)
+    settings = resolve(
+        me=me,
+        members=members,
+        directory=directory,
+        secret=secret,
+        tls=tls,
+        config=config,
+        shards=shards,
+        replicas=replicas,
+        consensus=consensus,
+        bind=bind,
+        port=port,
+        http_port=http_port,
+        join=join,
+        replaces=replaces,
+        refetch=refetch,
+    )
+    return Member(schema, settings)
+
+
+class Member(Generic[T]):
+    """One member of a cluster of replicated objects, which runs in a thread of this process.
+
+    `replicate` creates it, and `with` or `async with` starts and stops it. Any thread may use it.
+    Each method that blocks has an asyncio form, as in `await member.wait.aio()`.
+
+    A `with` block that ends without an exception first lets members that are starting make their
+    first calls. In a new cluster it waits up to ten minutes for those that have never started, and
+    says so. `stop` waits for nobody.
+
+    Attributes:
+        name: this member's name in the cluster.
+    """
+
+    def __init__(self, schema: Schema, settings: Settings) -> None:
+        self.name = settings.name
+        self._service = ObjectService(schema, self._on_fatal)
+        self._calls = self._service.calls
+        self._node = EmbeddedNode(settings, self._make_services)
+        self._was_started = False
+        self._is_serving = False
+        self._is_forked = False
+        #: Whether this is the first start of one of the cluster's initial members.
+        self._is_founder = False
+        self._fatal: Exception | None = None
+        self._loop_tasks: list[LoopTask] = []
+
+    def __repr__(self) -> str:
+        return f"<member {self.name!r} that replicates {self._service.schema.newest.name}>"
+
+    def _make_services(self) -> Sequence[Service]:
+        return [self._service]
+
+    # --- start and stop -------------------------------------------------------------------------
+
+    def start(self) -> Self:
+        """Load this member's data, open its ports, and return it. `with` calls this.
+
+        It does not wait for the other members. The first calls do, and so does `wait_ready`.
+
+        Raises:
+            MisuseError: the member was started before.
+            IdentityError, StorageError: the directory is another member's, in use, or damaged.
+            VersionError: the directory holds objects of a class that this member lacks.
+            OSError: a port is not available.
+        """
+        if self._was_started:
+            raise MisuseError("a member starts only once: call replicate() again for a new one")
+        self._was_started = True
+        settings = self._node.settings
+        if settings.directory is not None and not (settings.join or settings.refetch):
+            self._is_founder = stored_identity(settings, settings.directory) is None
+        _STARTED.add(self)
+        self._node.ended.add_done_callback(self._on_ended)
+        try:
+            self._node.start()
+        except BaseException:
+            self.stop()
+            raise
+        self._calls.open_by_s = monotonic() + OBJECT_START_WAIT_S
+        self._is_serving = True
+        return self
+
+    def stop(self) -> None:
+        """Hand over leadership and stop this member, which stays in the cluster. `with` calls this.
+
+        Calls that are still pending after a moment fail, and watches end. A second call, or one in
+        a forked child, does nothing.
+        """
+        if self._is_forked or not self._was_started:
+            return
+        self._service.is_done = self._service.is_leaving = True
+        stopper = threading.Thread(target=self._node.stop, name="ringleader stop", daemon=True)
+        stopper.start()
+        while stopper.is_alive():
+            if hang := self._hang():
+                _log.error("the member %s cannot stop until its process ends: %s", self.name, hang)
+                return
+            stopper.join(POLL_PERIOD_S)
+
+    def __enter__(self) -> Self:
+        return self.start()
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        try:
+            if kind is None:
+                self._linger()
+        finally:
+            self.stop()
+
+    async def __aenter__(self) -> Self:
+        self._calls.loops.add(asyncio.get_running_loop())
+        try:
+            return await in_thread(self.start)
+        except asyncio.CancelledError:
+            await in_thread(self.stop)
+            raise
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        loop = asyncio.get_running_loop()
+        try:
+            if kind is None:
+                await in_thread(self._linger)
+        finally:
+            tasks = [it for each in self._loop_tasks if each.loop is loop for it in each.running]
+            for task in tasks:
+                task.cancel()
+            await in_thread(self.stop)
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    def _linger(self) -> None:
+        """Keep serving until the members that are starting have made their first calls.
+
+        Otherwise a short program that runs on three machines would end on two of them, and leave
+        the third without a majority. In a new cluster, that includes members that are yet to start.
+        """
+        self._service.is_done = True
+        members, calls = self._service.members, self._calls
+        begun_s = since_s = monotonic()
+        is_logged = False
+        with contextlib.suppress(KeyboardInterrupt, MisuseError, TimeoutError):
+            while calls.is_open and not calls.trouble() and not self._hang():
+                now_s = monotonic()
+                absent = members.never_heard() if self._is_founder else []
+                if absent and now_s < calls.open_by_s:
+                    since_s = now_s
+                    if not is_logged and now_s >= begun_s + OBJECT_FIRST_CALLS_S:
+                        is_logged = True
+                        _log.warning(
+                            "%s: this program is done, but it stays until all members of the new "
+                            "cluster have started, because they need a majority. Start %s, or "
+                            "press Ctrl-C to stop now",
+                            self.name,
+                            " and ".join(absent),
+                        )
+                elif now_s > since_s + OBJECT_LINGER_S_MAX or not self._node.call(
+                    members.is_any_starting, OBJECT_LINGER_S_MAX
+                ):
+                    return
+                time.sleep(POLL_PERIOD_S)
+
+    def _hang(self) -> str | None:
+        watchdog = self._service.watchdog
+        return None if watchdog is None else watchdog.hang
+
+    def _on_fatal(self, error: Exception) -> None:
+        """Stop the member from its own event loop, and keep the error for `wait`."""
+        if self._fatal is None:
+            self._fatal = error
+            _log.error("the member %s stops: %s", self.name, error)
+            threading.Thread(target=self.stop, name="ringleader stop", daemon=True).start()
+
+    def _on_ended(self, ended: Future[None]) -> None:
+        """Fail all calls once the node's thread has ended, for whatever reason."""
+        why = "has stopped" if self._service.is_leaving else "was removed from the cluster"
+        if (error := ended.exception()) is not None:
+            why = f"has failed: {error}"
+        self._calls.close(Unavailable(f"the member {self.name} {why}"))
+        if self._service.watchdog is not None:
+            self._service.watchdog.stop()
+
+    def _on_fork(self) -> None:
+        """Refuse every use in a forked child, which has no copy of the member's thread."""
+        calls, self._is_forked = self._calls, True
+        calls.is_open, calls.is_closed, calls.loops = False, True, set()
+        calls.error = MisuseError(
+            f"the member {self.name} runs in the parent of this forked process: use `connect` in "
+            "worker processes, or start the member after the fork"
+        )
+
+    def _check_started(self) -> None:
+        """Raise MisuseError unless the member was started, and in this process."""
+        if self._is_forked:
+            self._calls.opening()
+        if not self._is_serving:
+            raise MisuseError(
+                "the member is not started: write `with replicate(...) as member:`, or call start()"
+            )
+
+    def _check_running(self) -> None:
+        """Raise unless the member runs in this process, and its event loop does not hang."""
+        self._check_started()
+        self._calls.opening()
+        if hang := self._hang():
+            raise Unavailable(hang)
+
+    def _check_may_block(self, method: str) -> None:
+        """Raise MisuseError if this thread runs an event loop that must not block."""
+        self._check_started()
+        if asyncio._get_running_loop() in self._calls.loops:
+            raise MisuseError(
+                f"{method}() would block the event loop on which the member runs or was entered: "
+                f"use `await member.{method}.aio(...)` there"
+            )
+
+    # --- objects --------------------------------------------------------------------------------
+
+    def get(self, name: str = "", *, timeout: float | None = None) -> T:
+        """Return a handle of the object with this name, which has its commands and queries.
+
+        Every name is an independent instance, which begins with the defaults of the class.
+
+        Args:
+            timeout: the seconds that each call waits for a majority. The default is 10 s. But until
+                a member has first found a majority, calls without a timeout wait for up to ten
+                minutes after its start, so that the members can be started by hand.
+        """
+        self._check_started()
+        return cast(T, Handle(self._calls, self._service.schema, name, timeout))
+
+    @overload
+    def while_leader(self, task: Callable[[AsyncLead[T]], Awaitable[object]]) -> None: ...
+    @overload
+    def while_leader(self, task: Callable[[Lead[T]], object]) -> None: ...
+    def while_leader(self, task: Callable[[Any], Any]) -> None:
+        """Run `task(lead)` each time that this member becomes the leader, and return at once.
+
+        A function runs in a new thread, and an `async def` function as a task of the calling event
+        loop. It should return when `lead.lost` is set. The task of an earlier leader may still be
+        running, so use `lead.get()` for commands, and `lead.generation` as a fencing token. A task
+        that raises is logged, and starts again after a second.
+
+        Raises:
+            MisuseError: `task` is an `async def` function, but no event loop runs in this thread.
+        """
+        self._check_running()
+        if not callable(task):
+            raise SettingTypeError(f"while_leader() takes a function of `lead`, not {task!r}")
+        runner: LoopTask | ThreadTask
+        if not inspect.iscoroutinefunction(task):
+            runner = ThreadTask(self._service, task)
+        elif asyncio._get_running_loop() is None:
+            raise MisuseError(
+                "an `async def` task needs an event loop: pass it inside `async with`"
+            )
+        else:
+            runner = LoopTask(self._service, task)
+            self._loop_tasks.append(runner)
+        self._node.loop.call_soon_threadsafe(self._service.claim.listen, runner.on_generation)
+
+    # --- waiting --------------------------------------------------------------------------------
+
+    @property
+    def ready(self) -> bool:
+        """Whether this member has caught up, reaches the leaders, and has no diverged replica."""
+        return self._calls.is_open and self._service.ready.is_set() and not self._hang()
+
+    @with_aio
+    def wait_ready(self, timeout: float | None = None) -> None:
+        """Block until `ready` is true.
+
+        Raises:
+            Unavailable: it was not within `timeout` seconds, or the member has stopped.
+        """
+        self._check_may_block("wait_ready")
+        timeout_s, begun_s = checked_timeout(timeout), monotonic()
+        while not self.ready:
+            self._check_running()
+            if timeout_s is not None and monotonic() >= begun_s + timeout_s:
+                cause = self._calls.trouble() or "status() shows what it lacks"
+                raise Unavailable(f"{self.name} was not ready within {timeout_s:g} s: {cause}")
+            self._service.ready.wait(POLL_PERIOD_S)
+
+    @with_aio
+    def wait(self, timeout: float | None = None) -> bool:
+        """Serve until the member is stopped or removed, and return whether it was, in time.
+
+        Without a timeout, Ctrl-C stops the member, and this method returns.
+
+        Raises:
+            RingleaderError: the member has failed, for example because it has the wrong class.
+        """
+        self._check_may_block("wait")
+        try:
+            has_ended = self._node.wait(timeout)
+        except KeyboardInterrupt:
+            if timeout is not None:
+                raise
+            self.stop()
+            return True
+        finally:
+            if self._fatal is not None:
+                raise copy.copy(self._fatal) from None
+        return has_ended
+
+    # --- operations -----------------------------------------------------------------------------
+
+    @with_aio
+    def upgrade(self) -> None:
+        """Convert all objects to the class that this member was started with.
+
+        Call it on one member, after all were restarted with the new class. Calls go on meanwhile,
+        and repeating it changes nothing. The old class can be deleted once
+        `status()["objects"]["needs_old_classes"]` is false.
+
+        Raises:
+            RefusedError: a member is down, or lacks the class. Nothing was changed.
+            RemoteError: a conversion raised. Its shard is unchanged, and the others are upgraded.
+            OutcomeUnknown: a shard did not answer. Call this method again.
+        """
+        self._check_may_block("upgrade")
+        self._check_running()
+        operations.upgrade(self._node, self._service)
+
+    @with_aio
+    def accept(self) -> list[int]:
+        """Declare this member's state the valid one wherever it differs, and return those shards.
+
+        This is the remedy when no replica has the agreed checksum, or no checksum has a majority.
+        Members with another state then count as diverged, and must be refetched.
+
+        Raises:
+            OutcomeUnknown: a shard did not answer. Call this method again.
+        """
+        self._check_may_block("accept")
+        self._check_running()
+        return operations.accept(self._node, self._service)
+
+    @with_aio
+    def remove(self, name: str) -> None:
+        """Move a member's replicas to the others, and return once it has left the cluster.
+
+        Its `wait()` then returns. It can pose as any member until the secret is rotated.
+
+        Raises:
+            RefusedError: there is no such member, or the cluster cannot do without it.
+        """
+        self._check_may_block("remove")
+        self._check_running()
+        self._node.remove(name)
+
+    # --- monitoring -----------------------------------------------------------------------------
+
+    def status(self) -> dict[str, Any]:
+        """Return this member's status as JSON values, as `/status` serves it, with its problems.
+
+        "objects" has the calls, errors and time of each method, and the version, sessions and
+        divergence of each shard. "problems" and "warnings" are lists of sentences.
+        """
+        self._check_running()
+        status = self._node.call(lambda: self._node.runtime.status())
+        state = node_state(status)
+        found = verdict.node_problems(state, verdict.own_faults(state, status.get("lagging", [])))
+        return {
+            **msgspec.to_builtins(status, str_keys=True),
+            "ready": self.ready,
+            "problems": [it.text for it in found if it.severity > verdict.Severity.WARNING],
+            "warnings": [it.text for it in found if it.severity == verdict.Severity.WARNING],
+        }
+
+    def metrics(self) -> str:
+        """Return this member's metrics in the text format of Prometheus, as `/metrics` does."""
+        self._check_running()
+        return self._node.call(lambda: self._node.runtime.metrics.page()).decode()
+
+
+def _after_fork() -> None:
+    for member in _STARTED:
+        member._on_fork()
+
+
+os.register_at_fork(after_in_child=_after_fork)

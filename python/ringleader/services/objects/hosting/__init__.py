@@ -1,0 +1,1 @@
+"""Runs replicated objects on the runtime: the service, the way of a call, and monitoring."""

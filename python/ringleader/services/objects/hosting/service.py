@@ -1,0 +1,275 @@
+"""The service that replicates the objects of a Python class on the runtime's shards."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import platform
+import sys
+import threading
+import time
+from collections.abc import Callable
+from functools import partial
+from time import monotonic
+
+from ringleader.errors import Unavailable, VersionError
+from ringleader.limits import (
+    OBJECT_FIRST_CALLS_S,
+    OBJECT_LINGER_S_MAX,
+    OBJECT_WAITING_LOG_PERIOD_S,
+    OBJECT_WAITING_QUIET_S,
+)
+from ringleader.runtime.groups.replica import Replica
+from ringleader.runtime.monitor.health import LocalNodeStatus, MethodStatus, ObjectsStatus
+from ringleader.runtime.service import Service, ServiceContext, is_shard
+from ringleader.services.objects import entries
+from ringleader.services.objects.hosting import messages, status
+from ringleader.services.objects.hosting.checkpoints import Checkpoints
+from ringleader.services.objects.hosting.claims import LeaderClaim
+from ringleader.services.objects.hosting.local import LocalDispatcher
+from ringleader.services.objects.hosting.members import MemberTable
+from ringleader.services.objects.hosting.messages import MemberInfo
+from ringleader.services.objects.hosting.watchdog import Watchdog
+from ringleader.services.objects.machine import ObjectMachine
+from ringleader.services.objects.schema import Schema
+
+PYTHON = f"{platform.python_implementation()} {sys.version_info[0]}.{sys.version_info[1]}"
+PROCESSOR = platform.machine()
+
+
+class ObjectService(Service):
+    """Hosts the objects of one class in all shards, and carries the calls of its own process.
+
+    The handles of the process refer to `calls`, so the same service object is attached again if
+    the node restarts at a new address.
+
+    Args:
+        on_fatal: is called on the loop with an error that must stop the member.
+
+    Attributes:
+        ready: is set while the member has caught up, reaches all leaders and has not diverged.
+        is_done: the owner sets this once its program makes no more calls.
+        is_leaving: the owner sets this before it stops the node for good.
+    """
+
+    name = "objects"
+    commands = entries
+    eager_commit = True  # local queries and watches on followers must not wait for a heartbeat
+    prefix = messages.PREFIX
+    members: MemberTable
+
+    def __init__(
+        self, schema: Schema, on_fatal: Callable[[Exception], None] = lambda error: None
+    ) -> None:
+        self.schema = schema
+        self.calls = LocalDispatcher()
+        self.checkpoints = Checkpoints(self.calls)
+        self.claim = LeaderClaim(self.calls)
+        self.watchdog: Watchdog | None = None
+        self.ready = threading.Event()
+        self.is_done = self.is_leaving = False
+        self._on_fatal = on_fatal
+        #: The shards whose local replica has been as current as its leader since it started.
+        self._caught_up: set[int] = set()
+        #: For each shard, the log index of `accept`, while earlier entries are still in the log.
+        self._accepted: dict[int, int] = {}
+        #: The counters of replicas that are gone, so that the totals never fall.
+        self._dropped: dict[str, MethodStatus] = {}
+        self._needs_old_classes = len(schema.versions) > 1
+        self._started_s = self._opened_s = math.inf
+        #: When the wait for other members was last logged, and with which cause.
+        self._logged_wait = (-math.inf, "")
+        self._platform_warning: str | None = None
+
+    # --- replicas -------------------------------------------------------------------------------
+
+    def owns(self, group: int) -> bool:
+        """Return whether the group is a shard, because all shards hold objects."""
+        return is_shard(group)
+
+    def machine(self, group: int) -> ObjectMachine:
+        """Return an empty machine for the objects of one shard."""
+        return ObjectMachine(self.schema, timer=time.perf_counter)
+
+    def replica_started(self, replica: Replica) -> None:
+        """Offer a new replica to local queries and watches."""
+        machine = replica.machine
+        assert isinstance(machine, ObjectMachine)
+        machine.on_applied = self.calls.notify
+        self.calls.machines[replica.number] = machine
+
+    def replica_dropped(self, group: int) -> None:
+        """Forget a replica that has moved to another member, or has failed."""
+        if (machine := self.calls.machines.pop(group, None)) is not None:
+            status.add_counters(self._dropped, machine)
+        self._caught_up.discard(group)
+        self._accepted.pop(group, None)
+        self.checkpoints.forget(group)
+
+    def drop_log_through(self, shard: int, index: int) -> bool:
+        """Have a snapshot replace a shard's log up to an index, and return whether it has.
+
+        A member that is refetched then gets this replica's state, and does not compute its own.
+        """
+        self._accepted[shard] = index
+        replica = self.runtime.router.local_replicas[shard]
+        return replica is None or replica.compact_through(index)
+
+    # --- start and stop -------------------------------------------------------------------------
+
+    def attach(self, runtime: ServiceContext) -> None:
+        """Bind the service to its runtime, and start the watchdog before any command is applied."""
+        super().attach(runtime)
+        self.calls.attach(runtime)
+        self.members = MemberTable(runtime)
+        if self.watchdog is not None:
+            self.watchdog.stop()
+        self.watchdog = Watchdog(self.calls.machines, runtime.logger)
+
+    async def start(self) -> None:
+        """Begin the wait for the other members."""
+        self._started_s = monotonic()
+
+    async def drain(self) -> None:
+        """End the leader's tasks, and give the pending calls a moment to finish."""
+        self.ready.clear()
+        self.claim.release()
+        deadline_s = monotonic() + OBJECT_FIRST_CALLS_S
+        while self.calls.pending and not self.calls.cause and monotonic() < deadline_s:
+            await asyncio.sleep(self.runtime.config.tick_ms / 1000)
+        if self.is_leaving:
+            self.calls.close(Unavailable(f"the member {self.runtime.name} has stopped"))
+
+    def close(self) -> None:
+        """Fail the calls that are left, and let go of the replicas."""
+        self.ready.clear()
+        self.claim.release()
+        for shard in list(self.calls.machines):
+            self.replica_dropped(shard)
+        self.calls.detach()
+        if self.watchdog is not None:
+            self.watchdog.stop()
+
+    # --- work -----------------------------------------------------------------------------------
+
+    def before_turn(self) -> None:
+        """Send the calls that wait for a leader or a retry, and follow changes of leadership."""
+        if self.calls.due:
+            self.calls.flush()
+        if self.claim.listeners:
+            self.claim.step()
+
+    def poll(self) -> None:
+        """Time out calls, compare replicas, and update what the member knows of its readiness."""
+        calls = self.calls
+        calls.expire()
+        calls.poll_watches()
+        needs_old_classes = False
+        for replica in self.runtime.shards.copy():
+            machine = calls.machines.get(replica.number)
+            if machine is not None and replica.failed is not None:
+                self._on_failure(replica.number, replica.failed)
+            elif machine is not None:
+                needs_old_classes |= self._poll_replica(replica, machine)
+        self._needs_old_classes = needs_old_classes and len(self.schema.versions) > 1
+        calls.cause = status.cause_of_failures(calls)
+        if not calls.is_open and not calls.is_closed:
+            self._open_or_report()
+        self._update_ready()
+        self.members.announce(self._own_info())
+        warning = self.members.platform_warning()
+        if warning is not None and warning != self._platform_warning:
+            self.runtime.logger.warning(warning)
+        self._platform_warning = warning
+
+    def _poll_replica(self, replica: Replica, machine: ObjectMachine) -> bool:
+        """Do a replica's periodic work, and return whether it depends on an older class."""
+        shard = replica.number
+        if replica.restoring:
+            return True
+        if shard not in self._caught_up and replica.leader is not None:
+            replica.when_current(partial(self._on_caught_up, shard))
+        self.checkpoints.poll(replica, machine)
+        # A new replica must never be sent entries whose class may be gone, or that were overruled.
+        index = max(machine.upgraded_index, self._accepted.get(shard, 0))
+        return not replica.compact_through(index) or machine.version is not self.schema.newest
+
+    def _on_failure(self, shard: int, error: BaseException) -> None:
+        """Stop reading a replica that has failed, and stop the member if it has the wrong class."""
+        self.replica_dropped(shard)
+        if isinstance(error, VersionError):
+            self.calls.close(error)
+            self._on_fatal(error)
+
+    def _on_caught_up(self, shard: int) -> None:
+        if shard in self.calls.machines:
+            self._caught_up.add(shard)
+        if len(self._caught_up) >= len(self.runtime.shards):
+            self._update_ready()
+
+    def _update_ready(self) -> None:
+        runtime, calls = self.runtime, self.calls
+        serves = runtime.ready and calls.is_open and not (calls.cause or runtime.waiting)
+        if serves and all(
+            replica.number in self._caught_up and calls.machines[replica.number].diverged is None
+            for replica in runtime.shards
+        ):
+            self.ready.set()
+        else:
+            self.ready.clear()
+
+    def _open_or_report(self) -> None:
+        """Accept calls once any shard has a leader. Until then, log what the member waits for."""
+        calls, logger, now_s = self.calls, self.runtime.logger, monotonic()
+        logged_s, logged_cause = self._logged_wait
+        if any(map(calls.can_send, range(self.runtime.router.shard_count))):
+            self._opened_s = now_s
+            calls.open()
+            if logged_cause:  # at the level of the message that it ends
+                logger.warning("the wait is over: a majority of the members is running")
+            return
+        period_s = OBJECT_WAITING_LOG_PERIOD_S
+        if calls.cause != logged_cause:
+            period_s = OBJECT_WAITING_QUIET_S
+        if now_s >= max(self._started_s + OBJECT_WAITING_QUIET_S, logged_s + period_s):
+            self._logged_wait = now_s, calls.cause
+            logger.warning(f"waiting for a majority of the members: {calls.cause}")
+
+    # --- peers and status -----------------------------------------------------------------------
+
+    def _own_info(self) -> MemberInfo:
+        limit_s = OBJECT_LINGER_S_MAX if self.calls.pending else OBJECT_FIRST_CALLS_S
+        is_starting = not self.is_done and monotonic() < self._opened_s + limit_s
+        fingerprint = self.schema.newest.fingerprint
+        return MemberInfo(PYTHON, PROCESSOR, fingerprint, self._needs_old_classes, is_starting)
+
+    def peer_connected(self) -> None:
+        """Tell a peer that has just connected about this member."""
+        self.members.announce(self._own_info(), at_once=True)
+
+    def receive(self, peer: str, data: bytes) -> None:
+        """Handle a peer's information or checksum, and drop anything else."""
+        message = messages.decode(data)
+        if isinstance(message, MemberInfo):
+            self.members.receive(peer, message)
+        elif message is not None:
+            self.checkpoints.receive(peer, message)
+
+    def status(self) -> LocalNodeStatus:
+        """Return the objects' part of the node's status, with their problems and warnings."""
+        calls, methods = self.calls, dict(self._dropped)
+        for machine in calls.machines.values():
+            status.add_counters(methods, machine)
+        objects = ObjectsStatus(
+            newest=self.schema.newest.name,
+            needs_old_classes=len(self.schema.versions) > 1 and self.members.needs_old_classes(),
+            pending=calls.pending,
+            retries=sum(session.retries for session in calls.sessions.values()),
+            methods=methods,
+            shards=[status.shard_status(*each) for each in sorted(calls.machines.items())],
+        )
+        return LocalNodeStatus(
+            objects=objects,
+            service_problems=status.problems(calls.machines),
+            service_warnings=[self._platform_warning] if self._platform_warning else [],
+        )

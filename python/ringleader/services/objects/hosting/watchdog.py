@@ -1,0 +1,55 @@
+"""A thread that reports a command that never returns, which the blocked event loop cannot do."""
+
+from __future__ import annotations
+
+import sys
+import threading
+import traceback
+from collections.abc import Mapping
+from time import monotonic
+
+from ringleader.limits import OBJECT_HANG_S
+from ringleader.runtime.monitor.logs import Logger
+from ringleader.services.objects.machine import ObjectMachine
+
+
+class Watchdog:
+    """Logs the method, the log index and the stack of a command that has run for `OBJECT_HANG_S`.
+
+    Build it on the thread that applies the commands.
+
+    Attributes:
+        hang: a sentence about the command that hangs now, or None.
+    """
+
+    def __init__(self, machines: Mapping[int, ObjectMachine], logger: Logger) -> None:
+        self.hang: str | None = None
+        self._machines = machines
+        self._logger = logger
+        self._applier = threading.get_ident()
+        self._stopped = threading.Event()
+        threading.Thread(target=self._watch, name="ringleader watchdog", daemon=True).start()
+
+    def stop(self) -> None:
+        """End the thread."""
+        self._stopped.set()
+
+    def _watch(self) -> None:
+        seen, since_s = None, 0.0
+        while not self._stopped.wait(OBJECT_HANG_S / 5):
+            found = ((shard, each.running) for shard, each in list(self._machines.items()))
+            shard, running = next((each for each in found if each[1] is not None), (0, None))
+            if running is None or running is not seen:
+                seen, since_s, self.hang = running, monotonic(), None
+            elif self.hang is None and monotonic() - since_s >= OBJECT_HANG_S:
+                self._report(shard, *running)
+
+    def _report(self, shard: int, method: str, index: int) -> None:
+        hang = (
+            f"the command {method}() at log index {index} of shard {shard} has not returned for "
+            f"{OBJECT_HANG_S:g} s, and blocks every replica that applies it: correct the method, "
+            "and restart all members"
+        )
+        frame = sys._current_frames().get(self._applier)
+        self._logger.error(hang, where="".join(traceback.format_stack(frame, limit=4)))
+        self.hang = hang
