@@ -276,8 +276,12 @@ class LossFaults:
 
 @dataclass(frozen=True)
 class Pieces:
-    """The setting that makes drivers split long work, such as saving a snapshot, into steps
-    (`sim.paced`). It has no effect in a `RaftGroups`, and is not a part of the fault set `all`."""
+    """The simulator setting that makes each node do long work, such as saving a snapshot, in small
+    steps, so that messages and crashes can come between them (`sim.paced`).
+
+    The fault set `all` does not include it. Runs that host their nodes in `RaftGroups`, the class
+    that batches many Raft groups, ignore it.
+    """
 
     paced: bool = False
 
@@ -285,7 +289,10 @@ class Pieces:
 @dataclass(frozen=True)
 class RollbackFaults:
     """The settings for reverting a follower's disk to an image of age `age_us` (`sim.rollback`).
-    They have no effect in a `RaftGroups`, and are not a part of the fault set `all`."""
+
+    The fault set `all` does not include them. Runs that host their nodes in `RaftGroups`, the class
+    that batches many Raft groups, ignore them.
+    """
 
     every_us: int = 0
     age_us: tuple[int, int] = (0, 0)

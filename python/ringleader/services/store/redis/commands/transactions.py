@@ -5,8 +5,9 @@ machine. Nothing runs between them, and after a crash all or none have taken eff
 goes through the log, and returns a version. EXEC carries that version, and does nothing if a
 watched key was modified since. So both survive leader changes.
 
-KEYS, FLUSHDB and the like have their place in that step for the transaction's shard. Other shards
-execute them after it, and so do commands that touch no data, like CLIENT.
+Two kinds of queued commands are not wholly atomic. A command that visits every shard, such as KEYS
+or FLUSHDB, is atomic only on the transaction's own shard, and runs on the other shards afterwards.
+A command that touches no data, such as CLIENT, runs on this node after the shard has answered.
 """
 
 from __future__ import annotations
