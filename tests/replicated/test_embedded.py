@@ -177,7 +177,9 @@ def test_one_member_grows_to_three_replicas(tmp_path: Path) -> None:
         a = cluster.start("a")
         assert add(a, 1) == 5
         assert asyncio.run(fetch("127.0.0.1", http_port, "/live"))[0] == 200
-        cluster.start("c", "ca", join=True)
+        c = cluster.start("c", "ca", join=True, refetch="a label")
+        wait_for(lambda: not c.runtime.waiting and local_total(c) == 5, "the refetch")
+        wait_for(lambda: c.runtime.config.node("b").http_port == http_port, "the port in the map")
         assert cluster.start("b", "ba", join=True).runtime.own.http_port == 0
 
 

@@ -43,6 +43,8 @@ MSGPACK: dict[str, Any] = {
     "map exchange": admin_server._MapExchange,
     "join request": joining.JoinApplication,
     "join reply": joining.JoinTerms | joining.JoinAccepted | joining.JoinDenied,
+    "invitation request": joining.InvitationRequest,
+    "invitation reply": joining.Invited | joining.JoinDenied,
     "join settings": standalone._Settings,
     "peer hello": codec.Hello,
     "peer ping": codec.Ping,

@@ -14,6 +14,7 @@
     ringleader cluster add|remove|set|status|...    grow, shrink and change a running cluster
     ringleader bench --at HOST:PORT                 measure a cluster, or any Redis server
     ringleader wal dump|verify DIR                  show or check a node's log
+    ringleader secret                               print a secret for replicated objects
     ringleader lock PATH -- COMMAND                 run a command while holding a lock
     ringleader cell ls|get|set|holders|...          show or change the lock service's tree
     ringleader demo                                 place keys, kill a datacenter, lose no write
@@ -39,6 +40,11 @@ __all__ = ["main"]
 
 def main() -> NoReturn:
     """Run the command line on `sys.argv` and exit."""
+    if sys.argv[1:] == ["secret"]:  # this works with the extra `replicated`, which has no click
+        from ringleader.runtime.peers.cluster_secret import new_secret
+
+        print(new_secret())
+        sys.exit(0)
     try:
         with needed_by(sys.argv[1:]):
             from ringleader.cli.app import app

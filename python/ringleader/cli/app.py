@@ -50,6 +50,7 @@ MODULES = {
     "readdress": "cluster.readdress",
     "restore": "cluster.backup",
     "ring": "rings.ring",
+    "secret": "cluster.secret",
     "serve": "cluster.serve",
     "simulate": "simulate",
     "status": "cluster.status",

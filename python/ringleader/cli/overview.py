@@ -20,6 +20,7 @@ GROUPS: Final = {
         "fork",
         "readdress",
         "wal",
+        "secret",
     ),
     "Test and compare algorithms": ("simulate", "compare"),
     "Set up your shell": ("completion",),

@@ -350,7 +350,9 @@ def _override_ports(settings: Settings, current: ClusterConfig, directory: Path)
     if keys and (map := stored_map(directory)) is not None:
         overrides = addresses.read(directory).overrides
         changes = {key: (getattr(map.nodes[name], key), getattr(own, key)) for key in keys}
-        addresses.update(directory, overrides=overrides | {name: overrides.get(name, {}) | changes})
+        pairs = overrides.get(name, {}) | changes
+        differing = {key: (old, new) for key, (old, new) in pairs.items() if old != new}
+        addresses.update(directory, overrides=overrides | {name: differing})
 
 
 def _reword(error: BaseException) -> None:

@@ -35,6 +35,8 @@ def join(settings: Settings, directory: Path, tls: Tls, stop: threading.Event) -
     own = settings.own
     ports = {kind: getattr(own, kind) for kind in ("port", "peer_port", "http_port")}
     _check_ports(own, ports)
+    token_file = directory / joining.FILE_NAME
+    may_have_joined = token_file.exists()
     key = hashlib.sha256(joining.INVITE_KEY + joining.stored_token(directory)).digest()
     service, place = settings.config.service, (own.dc or None, own.zone, own.weight)
     request = joining.InvitationRequest(service, own.name, key, settings.replaces, *place)
@@ -46,6 +48,7 @@ def join(settings: Settings, directory: Path, tls: Tls, stop: threading.Event) -
             client = joining.JoinClient((node.host, node.peer_port), key, tls)
             try:
                 client.request_invitation(request)
+                may_have_joined = True
                 accepted = client.apply(directory, own.host, ports)
             except (RefusedError, UnreachableError) as error:
                 failures.append(error)
@@ -57,6 +60,8 @@ def join(settings: Settings, directory: Path, tls: Tls, stop: threading.Event) -
             return
         for failure in failures:
             if isinstance(failure, RefusedError):
+                if not may_have_joined:
+                    token_file.unlink()  # the directory counts as empty again
                 raise RefusedError(f"{own.name} cannot join: {failure}{_hint(failure)}")
         if time.monotonic() > end_s or stop.wait(_AGAIN_S):
             raise UnreachableError(

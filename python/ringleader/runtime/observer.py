@@ -33,6 +33,7 @@ _EVENTS = {
     state.FAILED: "replica failed",
     state.DAMAGED: "snapshot damaged",
     state.LAGGING: "replica lags",
+    state.DIVERGED: "replica diverged",
 }
 
 
@@ -45,7 +46,7 @@ class NodeObserver:
         self.peers = peers
         #: The time at which the certificate in use or its authority expires, in s since 1970.
         self.certificate_end_s: float | None = None
-        self.turns = SlowTurns(logger, config.tick_ms / 1000)
+        self.turns = SlowTurns(logger, config.tick_ms / 1000, is_shared=config.is_embedded)
         self.space = DiskMonitor(logger)
         self._shards = config.layout.of(peers.name)
         warn_after_s = ELECTIONS_QUIET * config.election_ms / 1000

@@ -79,8 +79,10 @@ def _await_key(directory: Path) -> None:
     until = time.monotonic() + COORDINATOR_S
     while not (directory / admin.FILE_NAME).exists() and (directory / identity.FILE_NAME).exists():
         if identity.level(directory).active < level.MAPPED:
+            admin.check_reachable(directory)
             return
         if time.monotonic() > until:
+            admin.check_reachable(directory)
             raise NotDoneError(f"{directory} has no {admin.FILE_NAME} yet: see `ringleader status`")
         time.sleep(POLL_S)
 

@@ -22,6 +22,7 @@ from ringleader.cli.cluster.admin_client import POLL_S, AdminClient, NotDoneErro
 from ringleader.cli.cluster.finding import key_directory
 from ringleader.cli.cluster.options import cluster_directory, refusals
 from ringleader.cli.cluster.screens import counted, duration
+from ringleader.runtime.datadir.identity import service_of
 from ringleader.runtime.membership.planner import admin_key, requests
 from ringleader.runtime.membership.planner.decide import INVITATION_MS
 from ringleader.runtime.membership.report import ClusterStatus
@@ -100,6 +101,11 @@ def _invitation(client: AdminClient, name: str, join_secret: str, leaving: str =
     status = client.status()
     node = min(status.nodes, key=lambda n: (n.state == "down", n.state != "up", n.name == leaving))
     address = f"{f'[{node.host}]' if ':' in node.host else node.host}:{node.peer_port}"
+    if service_of(status.name):  # the new member's certificate takes the place of the secret
+        client.result |= {"address": address}
+        client.print_line(f"start the new member within {duration(INVITATION_MS / 1000)}, with:")
+        members = f'{{"{name}": "HOST:PORT", "{node.name}": "{address}"}}'
+        return f'replicate(..., me="{name}", members={members}, join=True)'
     client.result |= {"address": address, "secret": join_secret}
     where, options = "on the new machine", ["--dir", name]
     if config := local_cluster(client.directory):  # there, the next `up` finds the node

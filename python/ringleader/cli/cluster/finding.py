@@ -4,19 +4,25 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ringleader.errors import RefusedError
+from ringleader.errors import RefusedError, UnreachableError
 from ringleader.node import local
-from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.parse import load_config
 from ringleader.runtime.datadir import addresses, identity
 from ringleader.runtime.membership import standalone
 from ringleader.runtime.membership.map import relocation
 from ringleader.runtime.membership.map.effective import effective, stored_map
+from ringleader.runtime.monitor.collect import FetchPage, fetch_page
 from ringleader.runtime.peers import admin
 
 
 def cluster_of(
-    directory: str | None, file: str | None, *, secrets: bool = False, read_only: bool = False
+    directory: str | None,
+    file: str | None,
+    *,
+    secrets: bool = False,
+    read_only: bool = False,
+    any_service: bool = False,
 ) -> ClusterConfig:
     """Load a cluster's configuration from a cluster file, a node's directory, or
     that of `ringleader up`.
@@ -27,6 +33,7 @@ def cluster_of(
         secrets: whether to read the passwords too.
         read_only: whether the command changes nothing. Otherwise a directory that may be a copy is
             refused, because its addresses could lead to the original cluster.
+        any_service: whether the command also works with another service than the store.
     """
     if directory is None:
         return load_config(file or "", secrets=secrets)
@@ -38,6 +45,9 @@ def cluster_of(
                 "commands of `ringleader cluster` that change a cluster: give --config, or a "
                 "node's --dir"
             )
+        if not any_service:
+            check_store(folder)
+        admin.check_reachable(folder)
         if not read_only:
             addresses.check_in_place(folder)
         config, name = standalone.load(folder, secrets=secrets)
@@ -48,6 +58,39 @@ def cluster_of(
     files = () if read_only else Path(config.data_dir).glob(f"*/{addresses.FILE_NAME}")
     addresses.check_in_place(*sorted(file.parent for file in files))
     return current_config(load_config(config.path) if secrets else config)
+
+
+def check_store(directory: Path) -> None:
+    """Refuse the data directory of another service than the store."""
+    if (directory / identity.FILE_NAME).exists() and (
+        service := identity.stored_service(directory)
+    ):
+        raise RefusedError(
+            f"{directory} has the data of {identity.describe_service(service)}, and this command "
+            "works only with the store: use the program that made it, `ringleader status` or "
+            "`ringleader cluster`"
+        )
+
+
+def page_fetcher(config: ClusterConfig, directory: str | None) -> FetchPage:
+    """Return the function with which to fetch a node's status.
+
+    Another service than the store may have no HTTP ports. Its nodes are asked on their peer ports,
+    with the admin key in `directory`.
+    """
+    if directory is None or not config.service:
+        return fetch_page
+
+    async def ask(node: NodeConfig, path: str, seconds: float) -> bytes | str:
+        address = node.host, node.peer_port
+        try:
+            return await admin.ask_node(
+                Path(directory), address, admin.PAGE, path.encode(), seconds
+            )
+        except (RefusedError, UnreachableError) as error:
+            return str(error)
+
+    return ask
 
 
 def _check_map_has_followed(config: ClusterConfig, name: str, directory: Path) -> None:

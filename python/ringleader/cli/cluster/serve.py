@@ -154,6 +154,7 @@ def _node(
     """Return the cluster's configuration, the node's name and its data directory,
     given the flags.
     """
+    from ringleader.cli.cluster.finding import check_store
     from ringleader.node import local
     from ringleader.runtime.config.parse import load_config
     from ringleader.runtime.datadir import identity
@@ -177,6 +178,7 @@ def _node(
         ):
             config.node(name)
             return config, name, folder
+    check_store(folder)
     config, own = standalone.load(folder)
     if name not in (None, own):
         raise click.UsageError(f"{folder} is the directory of {own}, not of {name}.")

@@ -65,17 +65,18 @@ def status(
     """
     import asyncio
 
-    from ringleader.cli.cluster.finding import cluster_of
+    from ringleader.cli.cluster.finding import cluster_of, page_fetcher
     from ringleader.node import local
     from ringleader.runtime.monitor.collect import collect_status, is_serving, problems
 
     directory = cluster_directory(directory, file)
-    config = cluster_of(directory, file, read_only=True)
+    config = cluster_of(directory, file, read_only=True, any_service=True)
+    get = page_fetcher(config, directory)
     pids = {} if directory is None else local.running_pids(Path(directory))
     end_s = time.monotonic() + (wait_s or 0)
     with working("waiting for the cluster", seconds=wait_s or seconds, at_most=True):
         while True:
-            seen = asyncio.run(collect_status(config, pids=pids, seconds=seconds))
+            seen = asyncio.run(collect_status(config, pids=pids, seconds=seconds, get=get))
             is_well = not problems(seen) if check else is_serving(seen)
             if is_well or time.monotonic() >= end_s:
                 break
@@ -180,7 +181,7 @@ def nodes_table(seen: dict[str, Any]) -> RenderableType:
             node["name"],
             node["dc"],
             state_of(node),
-            f"{node['host']}:{node['port']}",
+            f"{node['host']}:{node['port']}" if node["port"] else "",
             node["version"] or "",
             str(node["pid"] or ""),
             str(node["shards"]),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -51,18 +52,20 @@ def upgrade(
     standard error.
     """
     finish = finish and not dry_run
-    from ringleader.cli.cluster.finding import cluster_of
+    from ringleader.cli.cluster.finding import cluster_of, page_fetcher
     from ringleader.cli.tables import console
     from ringleader.runtime.monitor.collect import collect_status
 
     with refusals(as_json=as_json), working("asking the nodes"):
-        config = cluster_of(cluster_directory(directory, file), file, secrets=finish)
-        seen = asyncio.run(collect_status(config))
+        directory = cluster_directory(directory, file)
+        config = cluster_of(directory, file, secrets=finish, any_service=True)
+        get = page_fetcher(config, directory)
+        seen = asyncio.run(collect_status(config, get=get))
         newest = max((node["knows"] or 0 for node in seen["nodes"]), default=0)
         reasons = missing(seen, newest)
         if not reasons and not is_active(seen, newest) and finish:
-            reasons = asyncio.run(_finish(config, newest))
-            seen = asyncio.run(collect_status(config))
+            reasons = asyncio.run(_finish(config, newest, directory))
+            seen = asyncio.run(collect_status(config, get=get))
     is_done = not reasons and is_active(seen, newest)
     if is_done:
         message = f"Level {newest} is active on all nodes."
@@ -132,7 +135,7 @@ def nodes_table(seen: dict[str, Any]) -> Any:
     return table
 
 
-async def _finish(config: ClusterConfig, level: int) -> list[str]:
+async def _finish(config: ClusterConfig, level: int, directory: str | None = None) -> list[str]:
     """Ask a node to activate a feature level, and wait until all nodes report it.
 
     Returns the reasons why that has not happened yet, or [] when the level is active on all nodes.
@@ -141,12 +144,18 @@ async def _finish(config: ClusterConfig, level: int) -> list[str]:
         RingleaderError: the node refused.
         OSError: no node can be reached.
     """
+    from ringleader.cli.cluster.finding import page_fetcher
     from ringleader.runtime.monitor.collect import collect_status
 
+    get = page_fetcher(config, directory)
     error: OSError = OSError("the cluster has no nodes")
     for node in config.nodes:
         try:
-            if reasons := await _ask(config, node, level):
+            if config.service and directory is not None:
+                reasons = await _ask_with_key(Path(directory), node, level)
+            else:
+                reasons = await _ask(config, node, level)
+            if reasons:
                 return reasons
             break
         except OSError as caught:
@@ -154,7 +163,7 @@ async def _finish(config: ClusterConfig, level: int) -> list[str]:
     else:
         raise error
     until = time.monotonic() + SPREAD_SECONDS
-    while not is_active(seen := await collect_status(config), level):
+    while not is_active(seen := await collect_status(config, get=get), level):
         if time.monotonic() > until:
             return [
                 f"{each['name']} has not reported the new level yet"
@@ -163,6 +172,18 @@ async def _finish(config: ClusterConfig, level: int) -> list[str]:
             ]
         await asyncio.sleep(0.1)
     return []
+
+
+async def _ask_with_key(directory: Path, node: NodeConfig, level: int) -> list[str]:
+    """Ask one node on its peer port to activate a feature level, and return the obstacles."""
+    import msgspec
+
+    from ringleader.runtime.membership.joining import decoded
+    from ringleader.runtime.peers import admin
+
+    address, request = (node.host, node.peer_port), msgspec.msgpack.encode(level)
+    reply = await admin.ask_node(directory, address, admin.RAISE_LEVEL, request, SPREAD_SECONDS)
+    return decoded(reply, list[str])
 
 
 async def _ask(config: ClusterConfig, node: NodeConfig, level: int) -> list[str]:

@@ -67,6 +67,7 @@ class _Survivor:
                 f"{identity.FILE_NAME}"
             )
         self.fields = fields = identity.read(directory)
+        identity.check_service(directory, fields, "")
         self.name: str = fields["node"]
         sets = tuple(map(tuple, fields["sets"]))
         self.cluster = identity.Identity(fields["cluster"], fields["consensus"], len(sets), sets)

@@ -176,6 +176,11 @@ class Identity:
         return LogIdentity(self.cluster, node, incarnation=incarnation, layout=words)
 
 
+def stored_service(directory: Path) -> str:
+    """Return the service whose data a directory has, or "" for the store. Raises as `read`."""
+    return service_of(read(directory)["cluster"])
+
+
 def check_service(directory: Path, fields: dict[str, Any], service: str) -> None:
     """Raise IdentityError if a directory with these identity fields has another service's data."""
     if (found := service_of(str(fields.get("cluster", "")))) != service:

@@ -23,6 +23,7 @@ from msgspec.msgpack import encode
 from msgspec.structs import replace
 
 from ringleader.errors import FormatError, RefusedError, UnreachableError
+from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir.identity import describe_service
 from ringleader.runtime.membership import joining
@@ -140,7 +141,7 @@ class AdminServer:
             }
         if self._peers.name in map.nodes and config.service:
             self._peers.rpc_handlers |= {
-                admin.NODE_STATUS: RpcHandler(current, self._serve_status, _WRONG_KEY),
+                admin.PAGE: RpcHandler(current, self._serve_page, _WRONG_KEY),
                 admin.RAISE_LEVEL: RpcHandler(current, self._serve_level, _WRONG_KEY),
                 joining.INVITE: RpcHandler(
                     [joining.INVITE_KEY], self._serve_invite, _WRONG_SECRET, is_for_peers=True
@@ -183,9 +184,14 @@ class AdminServer:
         self._enter()
         self._agent.admin(encode(AdminEnvelope()), call.reply)
 
-    def _serve_status(self, call: RpcCall, request: bytes) -> None:
-        """Answer with this node's own status, which needs no coordinator."""
-        call.reply(json.encode(self._status()))
+    def _serve_page(self, call: RpcCall, request: bytes) -> None:
+        """Answer with what the HTTP port serves at /status or /layout. No coordinator is needed."""
+        if request == b"/status":
+            call.reply(json.encode(self._status()))
+        elif request == b"/layout":
+            call.reply(outline.encode(self._config))
+        else:
+            raise FormatError("it asks for an unknown page")
 
     def _serve_level(self, call: RpcCall, request: bytes) -> None:
         """Raise the cluster's feature level, and answer with the obstacles."""

@@ -28,8 +28,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import Generator, Mapping
-from typing import Any
+from collections.abc import Awaitable, Callable, Generator, Mapping
+from typing import Any, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -46,6 +46,9 @@ from ringleader.runtime.monitor.verdict import ClusterHealth, describe_groups
 
 #: Seconds to wait for a node's answer.
 ANSWER_SECONDS = 2.0
+
+#: A function like `fetch_page`.
+FetchPage: TypeAlias = Callable[[NodeConfig, str, float], Awaitable[bytes | str]]
 
 
 async def fetch(
@@ -93,22 +96,27 @@ async def fetch_page(node: NodeConfig, path: str, seconds: float = ANSWER_SECOND
 
 
 async def fetch_status(
-    node: NodeConfig, *, seconds: float = ANSWER_SECONDS
+    node: NodeConfig, *, seconds: float = ANSWER_SECONDS, get: FetchPage = fetch_page
 ) -> LocalNodeStatus | str:
     """Fetch a node's /status. Return it decoded, or the reason for a failure as a string."""
-    if isinstance(body := await fetch_page(node, "/status", seconds), str):
+    if isinstance(body := await get(node, "/status", seconds), str):
         return body
     try:
         status = msgspec.json.decode(body, type=dict[str, Any])
     except msgspec.DecodeError:
         return "its answer is damaged"
     if status.get("name") != node.name:
-        return f"{node.host}:{node.http_port} is another node, {status.get('name')!r}"
+        port = node.http_port or node.peer_port
+        return f"{node.host}:{port} is another node, {status.get('name')!r}"
     return status  # type: ignore[return-value]
 
 
 async def collect_status(
-    config: ClusterConfig, *, pids: Mapping[str, int] | None = None, seconds: float = ANSWER_SECONDS
+    config: ClusterConfig,
+    *,
+    pids: Mapping[str, int] | None = None,
+    seconds: float = ANSWER_SECONDS,
+    get: FetchPage = fetch_page,
 ) -> dict[str, Any]:
     """Ask all nodes for their status, and return the merged status of the cluster. If the cluster
     has a newer map, `config` only says which nodes to ask first.
@@ -116,22 +124,24 @@ async def collect_status(
     Args:
         pids: process ids of local nodes, shown for nodes that do not answer.
         seconds: time to wait for the answers. All nodes are asked at once.
+        get: fetches a page from a node. By default it uses the node's HTTP port.
     """
     answers: dict[str, LocalNodeStatus | str] = {}
-    asked: set[tuple[str, str, int]] = set()
+    asked: set[tuple[str, str, int, int]] = set()
 
     async def ask_once(node: NodeConfig) -> None:
-        place = node.name, node.host, node.http_port
+        place = node.name, node.host, node.http_port, node.peer_port
         if place not in asked and isinstance(answers.get(node.name, ""), str):
             asked.add(place)
-            answers[node.name] = await fetch_status(node, seconds=seconds)
+            answers[node.name] = await fetch_status(node, seconds=seconds, get=get)
 
     await asyncio.gather(*map(ask_once, config.nodes))
     epochs = {name: it.get("epoch", 0) for name, it in answers.items() if not isinstance(it, str)}
     newest = max(config.nodes, key=lambda node: epochs.get(node.name, 0))
     if epochs.get(newest.name, 0) > config.epoch:
         try:
-            _, page = await fetch(newest.host, newest.http_port, "/layout", seconds=seconds)
+            if isinstance(page := await get(newest, "/layout", seconds), str):
+                raise OSError(page)
             if (found := outline.decode(page)).is_newer(config):
                 config = found.apply_to(config)
         except (OSError, ValueError) as error:

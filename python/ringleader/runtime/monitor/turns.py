@@ -28,12 +28,16 @@ FRAMES_MAX = 8
 
 class SlowTurns:
     """Detects iterations of the event loop that take longer than `SLOW_S`, and logs the functions
-    that ran in them. `count` and `seconds` are the totals of all such turns."""
+    that ran in them. `count` and `seconds` are the totals of all such turns.
 
-    def __init__(self, logger: Logger, tick_s: float) -> None:
+    With `is_shared`, an application competes for the GIL, so a slow turn is logged as no warning.
+    """
+
+    def __init__(self, logger: Logger, tick_s: float, *, is_shared: bool = False) -> None:
         self.count = 0
         self.seconds = 0.0
         self._logger = logger
+        self._is_shared = is_shared
         self._idle_s = max(0.0, tick_s - IDLE_S)
         self._has_alarm = False
         self._begin()
@@ -77,9 +81,8 @@ class SlowTurns:
             doing = max(samples, key=samples.__getitem__, default="unknown")
             if cpu_s < took_s / 2:
                 doing = f"mostly waiting, for a CPU or the system, in: {doing}"
-            self._logger.warning(
-                "slow turn", ms=round(took_s * 1000), cpu_ms=round(cpu_s * 1000), doing=doing
-            )
+            log = self._logger.info if self._is_shared else self._logger.warning
+            log("slow turn", ms=round(took_s * 1000), cpu_ms=round(cpu_s * 1000), doing=doing)
         self._begin()
 
     def _begin(self) -> None:

@@ -30,8 +30,8 @@ PURPOSE: Final = "admin"
 #: The purpose of an RPC that only reads the status. A key that was just replaced is valid for it.
 WATCH: Final = "watch"
 #: Requests that the called node answers itself, for clusters that need no HTTP or client port. The
-#: first gets the JSON of /status. The second raises the feature level, and gets the obstacles.
-NODE_STATUS: Final = "status"
+#: first gets /status or /layout. The second raises the feature level, and gets the obstacles.
+PAGE: Final = "page"
 RAISE_LEVEL: Final = "level"
 #: A node refuses a former key a moment before it has written the new one.
 _REWRITE_S: Final = 2.0
@@ -73,6 +73,21 @@ def _read(path: Path) -> _File:
         ) from None
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise RefusedError(f"{path}: damaged ({error}): copy it from another node") from None
+
+
+def check_reachable(directory: Path) -> None:
+    """Refuse the directory of a member of another service than the store, if it has no key file.
+
+    Commands reach such a cluster only with that file.
+    """
+    if is_copy(directory) or (directory / FILE_NAME).exists():
+        return
+    if identity.stored_service(directory):
+        raise RefusedError(
+            f"{directory} has no {FILE_NAME}, so no command can reach its cluster. A member writes "
+            "that file once all initial members have met, and never if it has no address: see the "
+            "member's log, or give it me= and members="
+        )
 
 
 def is_copy(directory: Path) -> bool:
