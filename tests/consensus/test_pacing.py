@@ -16,6 +16,7 @@ from ringleader import limits
 from ringleader.consensus import paxos, raft
 from ringleader.consensus.driver import Driver
 from ringleader.consensus.log import ENTRY_BYTES, Log
+from ringleader.errors import SnapshotRefused
 from ringleader.runtime.base.pacer import LoopPacer
 from ringleader.runtime.monitor.metrics import resident_bytes
 from ringleader.sim.clock import Clock
@@ -219,6 +220,24 @@ def test_a_cut_that_fails_leaves_nothing_behind(group: Group) -> None:
     assert isinstance(third.driver.failed, MemoryError)
     assert (third.disk.names(), third.cuts[0].closed) == (names, 1)
     assert (third.storage.failed, third.storage.wal._saving) == (None, 0)
+
+
+def test_a_machine_that_declines_snapshots_keeps_its_log_and_goes_on(group: Group) -> None:
+    leader = group.leader
+    group.write(5)
+    leader.takes_snapshots = False
+    leader.driver.take_snapshot()
+    assert not leader.cuts
+    leader.takes_snapshots = True
+    leader.driver.take_snapshot()
+    group.clock.run(group.clock.now_us + 10**7)
+    leader.calls.clear()
+    leader.reading(SnapshotRefused("a field cannot be saved"))
+    group.write(1)
+    assert (leader.driver.failed, leader.core.snapshot, leader.cuts[0].closed) == (None, None, 1)
+    leader.driver.take_snapshot()
+    group.settle()
+    assert leader.core.snapshot.source.read(0, 99).count(b",") == 6
 
 
 def test_a_full_disk_closes_the_cut_after_its_read(group: Group) -> None:

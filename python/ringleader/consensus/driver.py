@@ -32,7 +32,7 @@ from ringleader.consensus.ready import (
     Snapshot,
     SnapshotSource,
 )
-from ringleader.errors import MisuseError, NotLeader, ProposalRefused
+from ringleader.errors import MisuseError, NotLeader, ProposalRefused, SnapshotRefused
 from ringleader.kernels import hashing
 from ringleader.limits import (
     APPLY_BACKLOG_BYTES_MAX,
@@ -739,6 +739,7 @@ class Driver:
         """Save a snapshot of the state machine, then compact the log.
 
         Does nothing while a snapshot is being saved, or the storage is busy with other groups'.
+        A machine can decline; see `consensus.pacing`.
         """
         core = self.core
         index = core.last_applied
@@ -750,13 +751,17 @@ class Driver:
         if not membership.voters:
             return  # a joining node has no configuration to record yet
         machine: Any = self.machine
+        if not getattr(machine, "takes_snapshots", True):
+            return
         save_pieces: Any = getattr(self.storage, "save_pieces", None)
         data = b""
         try:
             if self._pacer is not None and save_pieces is not None and hasattr(machine, "cut"):
-                self._feed = CutFeed(machine.cut(), self._pacer, self._fail)
+                self._feed = CutFeed(machine.cut(), self._pacer, self._on_cut_error)
             elif machine is not None:
                 data = machine.snapshot()
+        except SnapshotRefused:
+            return
         except BaseException as error:
             self._fail(error)
             raise
@@ -782,6 +787,13 @@ class Driver:
         except BaseException as error:
             self._fail(error)
             raise
+
+    def _on_cut_error(self, error: Exception) -> None:
+        if isinstance(error, SnapshotRefused):
+            self._saving = False
+            self._feed = None
+        else:
+            self._fail(error)
 
     def _snapshot_index(self) -> int:
         snapshot: Snapshot | None = getattr(self.core, "snapshot", None)

@@ -13,12 +13,18 @@ backlog in slices, and uses these methods where they exist:
     storage.save_pieces(snapshot, pull, keep_from, done)
                                     `save_snapshot()` for bytes that come from a `Pull`. It sets
                                     `snapshot.checksum`. A cut is used only if this exists.
+
+With or without a pacer, a machine can decline snapshots, and the driver then keeps the log and goes
+on. No snapshot is begun while `machine.takes_snapshots` is false. One that has begun is abandoned
+if `snapshot()` or a cut's `read()` raises `SnapshotRefused`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Protocol
+
+from ringleader.errors import SnapshotRefused
 
 #: Takes the next pieces of a snapshot: an empty list at the end, None if it is abandoned.
 Take = Callable[[list[bytes] | None], None]
@@ -90,7 +96,8 @@ class CutFeed:
             self.end()
             self._on_error(pieces)
             take(None)
-            raise pieces
+            if not isinstance(pieces, SnapshotRefused):
+                raise pieces
         else:
             if not pieces:
                 self.end()
