@@ -28,6 +28,7 @@ from ringleader.runtime.peers import admin, codec
 from ringleader.services.locks import commands as cell_commands
 from ringleader.services.locks import machine as cell_machine
 from ringleader.services.locks import tree as cell_tree
+from ringleader.services.objects import snapshots as object_snapshots
 from ringleader.services.objects.hosting import messages as object_messages
 
 VECTORS = Path(__file__).parents[1] / "vectors" / "wire.json"
@@ -59,6 +60,7 @@ MSGPACK: dict[str, Any] = {
     "lock message": cell_commands.Message,
     "lock session": cell_machine.CellSession,
     "lock znode": cell_tree.Znode,
+    "object snapshot header": object_snapshots.Header,
     "lock listing": console_locks.LockListRequest | console_locks.LockListReply,
 }
 #: The outermost types that are encoded as JSON.

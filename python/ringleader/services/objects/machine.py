@@ -32,7 +32,7 @@ from ringleader.services.objects import entries, results, snapshots
 from ringleader.services.objects.context import CommandContext, current
 from ringleader.services.objects.entries import AGAIN, OMITTED, Args, Checkpoint, RunCall
 from ringleader.services.objects.schema import Method, Schema, Version, fingerprint_of
-from ringleader.services.objects.values import DECODE_ERRORS, encode
+from ringleader.services.objects.values import encode
 
 if TYPE_CHECKING:
     from ringleader.consensus.log import Entries
@@ -226,7 +226,9 @@ class ObjectMachine(ReplicaMachine):
         """Run a method. Return its result, and the name of its exception's type or else ""."""
         try:
             args = method.arguments(arguments)
-        except DECODE_ERRORS:
+        except MemoryError:
+            raise
+        except Exception:  # decoding may run the user's code, such as a default factory
             return _INVALID_ARGUMENTS, "ArgumentError"
         try:
             instance = self.objects.get(name)

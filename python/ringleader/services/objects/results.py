@@ -51,8 +51,7 @@ def exceptions_of(cls: type) -> Exceptions:
         kind.__name__: kind
         for space in spaces
         for kind in list(space.values())
-        if type(kind) is not type(list[int])
-        and isinstance(kind, type)
+        if isinstance(kind, type)
         and issubclass(kind, Exception)
         and not issubclass(kind, _NOT_KEPT)
         # A method's `Unavailable` must not pass for the statement that it never ran.

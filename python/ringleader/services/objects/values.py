@@ -153,6 +153,12 @@ def _describe_record(info: Any, where: str, is_replicated: bool, outer: tuple[ty
         text = f"{field.encode_name}: {_describe(field.type, path, is_replicated, (*outer, cls))}"
         if is_replicated and field.default is not msgspec.NODEFAULT:
             text += f" = {describe_value(field.default, path)}"
+            annotated = _SCALARS.get(type(field.type), "None")
+            if annotated not in ("None", type(field.default).__name__):
+                raise SchemaError(
+                    f"{path} has the default {field.default!r}, which is not of its type "
+                    f"{annotated}: use a default of exactly that type, such as 0.0 for a float"
+                )
         fields.append(text)
     if isinstance(info, types.TypedDictType):
         fields.sort()
