@@ -21,6 +21,7 @@ from ringleader.consensus.repair import (
     RepairRequest,
 )
 from ringleader.errors import ProposalRefused
+from ringleader.limits import INDEX_MAX
 from ringleader.storage.memory import MemoryDisk
 from ringleader.storage.record import LogIdentity
 from ringleader.storage.wal import GroupStorage
@@ -48,20 +49,26 @@ class Group:
     """Nodes with real logs on disks in memory. "a" leads, and has committed `b"old"`."""
 
     def __init__(
-        self, family: Any, names: str = "abc", announces: bool = True, **settings: Any
+        self,
+        family: Any,
+        names: str = "abc",
+        announces: bool = True,
+        joining: str = "",
+        **settings: Any,
     ) -> None:
-        self.family, self.names, self.announces = family, names, announces
+        self.family, self.names, self.announces = family, names + joining, announces
+        self.founders = names
         self.config = family.Config(election_ticks=ELECTION, heartbeat_ticks=1, **settings)
         if family is paxos:
             self.config = replace(self.config, window=16)
-        self.disks = {name: MemoryDisk() for name in names}
+        self.disks = {name: MemoryDisk() for name in self.names}
         self.drivers: dict[str, Any] = {}
         self.wire: deque[Any] = deque()
         self.sent: list[Any] = []
         self.cuts: set[str] = set()
         self.drops: Callable[[Any], bool] = lambda message: False
         self.starts = 0
-        for name in names:
+        for name in self.names:
             self.start(name)
         self.elect("a")
         self.write("a", b"old")
@@ -77,7 +84,8 @@ class Group:
         if self.family is paxos:
             state["aside"] = found.aside
         make = raft.Raft if self.family is raft else paxos.MultiPaxos
-        core = make(name, [*self.names], config=self.config, seed=self.starts, **state)
+        voters = [*self.founders] if name in self.founders else []
+        core = make(name, voters, config=self.config, seed=self.starts, **state)
         if self.announces:
             core.announces_loss = True
         transport: Any = SimpleNamespace(send=self.send)
@@ -282,6 +290,118 @@ def test_a_group_of_two_elects_the_intact_member(family: Any, pre_vote: bool) ->
     assert group.kinds()[Abstention]
     assert group.write("a", b"next") == ["applied"]
     assert group.commands("c") == [b"old", b"new", b"next"]
+
+
+@pytest.mark.parametrize("pre_vote", [False, True])
+def test_a_joining_node_does_not_win_without_the_voters_that_it_does_not_know(
+    pre_vote: bool,
+) -> None:
+    """In Multi-Paxos, "d" knows only the pending membership. "a" and "b" still decide."""
+    group = Group(paxos, joining="d", pre_vote=pre_vote, check_quorum=False)
+    group.drops = lambda message: isinstance(message, RepairReply)
+    group.lose_last_write()
+    group.run(3, only="a")
+    assert group["c"].repairing
+
+    # The change is chosen, but the no-ops that would bring it into force are not.
+    slot = group["a"].change_config(ConfChange(voters=["d"], remove=["a", "b"]))
+    group.drops = lambda message: (
+        isinstance(message, RepairReply)
+        or (message.to == "b" and carries_entries(message) and message.block.last > slot)
+    )
+    group.run(5, only="ad")
+    assert (group["d"].membership.voters, group["d"].pending_membership.voters) == ((), ("c", "d"))
+
+    group.cuts = {"a", "b"}
+    group.run(5 * ELECTION, only="cd")
+    assert any(isinstance(it, Abstention) and it.to == "d" for it in group.sent)
+    assert group.leaders() == []
+
+    group.cuts, group.drops = set(), lambda message: False
+    group.run(20 * ELECTION)
+    (leader,) = group.leaders()
+    assert group.write(leader, b"last") == ["applied"]
+    assert group.commands("c") == group.commands("d") == [b"old", b"new", b"last"]
+
+
+def test_a_leader_that_inherits_a_change_of_members_waits_for_the_new_voter() -> None:
+    """In Multi-Paxos, "b" does not know that "c" was added, and chose `b"new"` with "a"."""
+    group = Group(paxos, "ab", joining="c")
+    image = group.image("a")
+    slot = group["a"].change_config(ConfChange(voters=["c"]))
+    group["a"].propose([b"filler"] * 15)
+    group.drops = lambda message: message.to == "b" and getattr(message, "commit", 0) >= slot
+    group.run(6, only="ac")
+    group.cuts = {"b"}
+    group.drivers["a"].transfer("c")
+    group.run(3, only="ac")
+    assert group.write("c", b"new") == ["applied"]
+    group.put_back("a", image)
+    group.drops = lambda message: isinstance(message, paxos.messages.Fetch)
+    group.run(4, only="c")
+    assert group["a"].repairing
+    assert group["b"].commit < slot
+
+    group.cuts, group.drops = {"c"}, lambda message: False
+    for _ in range(10 * ELECTION):
+        group.run(1, only="ab")
+        assert group["a"].repairing
+        if group.leaders():
+            assert group.write("b", b"other") != ["applied"]
+    assert group["b"].commit >= slot
+
+    group.cuts = set()
+    group.run(10 * ELECTION)
+    assert not group["a"].repairing
+    assert [group.commands(name)[16:] for name in "abc"] == [[b"new"]] * 3
+
+
+def test_a_provisional_repair_ends_under_the_same_leader_though_replies_are_lost() -> None:
+    group = Group(paxos, "ab", joining="c", check_quorum=False)
+    group.cuts, group.drops = {"c"}, lambda message: isinstance(message, RepairReply)
+    group.lose_last_write("b")
+    group.run(3, only="a")
+    slot = group["a"].change_config(ConfChange(voters=["c"]))
+    group.write("a", b"inherited")
+    group.write("a", b"inherited too")
+    group.start("a")
+    group.run(3 * ELECTION, only="ab")
+    assert group.leaders() == ["a"]
+    term = group["a"].term
+
+    # Once the change is chosen, "b" does not count until "c" has answered.
+    group.drops = lambda message: isinstance(message, RepairReply) and message.index < INDEX_MAX
+    group.run(3 * ELECTION, only="ab")
+    assert slot <= group["a"].commit <= slot + 2
+    group.cuts = set()
+    group.run(3 * ELECTION)
+    assert group["a"].membership.voters == ("a", "b", "c")
+    assert group["b"].repairing
+
+    group.drops = lambda message: False
+    group.run(3)
+    assert not group["b"].repairing
+    assert (group.leaders(), group["a"].term) == (["a"], term)
+
+
+def test_a_provisional_repair_ends_when_the_inherited_slots_are_chosen() -> None:
+    """The leader is elected while a change is pending, and inherits its no-ops."""
+    group = Group(paxos, "ab", joining="c", check_quorum=False)
+    image = group.image("b")
+    slot = group["a"].change_config(ConfChange(voters=["c"]))
+    group.drops = lambda message: (
+        isinstance(message, (RepairReply, paxos.messages.Fetch))
+        or (carries_entries(message) and message.block.last > slot)
+    )
+    group.run(2, only="a")
+    group.put_back("b", image)
+    group.run(3, only="a")
+    assert group["b"].repairing
+    group.start("a")
+    group.drops = lambda message: False
+    group.run(5 * ELECTION)
+    assert any(isinstance(it, RepairReply) and it.index == INDEX_MAX for it in group.sent)
+    assert not group["b"].repairing
 
 
 def test_it_refuses_a_candidate_that_lacks_what_it_knows_to_be_committed(family: Any) -> None:

@@ -16,6 +16,10 @@ entries that it acknowledged, and perhaps votes or promises. `RepairingCore` rep
  4. The member votes again once it has committed the index of that reply, durably. Every entry that
     was committed with its help lies at or below that index.
 
+A Multi-Paxos leader that has inherited a change of members does not know all voters until that
+change is chosen. Its reply is then provisional: the index is `INDEX_MAX`, which nobody reaches. The
+member keeps asking, and the leader repeats step 3 with the new voters.
+
 Meanwhile the member answers candidates with an `Abstention`. A candidate also wins if every voter
 has either voted for it or abstained, because then it has all that the intact voters have. Without
 this rule, a group of two could never elect the leader that repairs it.

@@ -26,6 +26,7 @@ from ringleader.consensus.repair import (
     RepairRequest,
 )
 from ringleader.errors import ProposalRefused
+from ringleader.limits import INDEX_MAX
 
 
 class RepairingCore(CoreBase):
@@ -144,6 +145,16 @@ class RepairingCore(CoreBase):
         """Whether `node` votes in any membership that this node knows."""
         return any(membership.is_voter(node) for _, membership in self.memberships)
 
+    def _knows_all_voters(self) -> bool:
+        """Leader: whether it knows every membership under which an entry may have been committed,
+        and has inherited those entries. A Raft leader always does. Until a Multi-Paxos leader does,
+        its repairs are provisional: the member accepts entries, but goes on abstaining."""
+        return True
+
+    def _abstainers(self) -> set[NodeId]:
+        """The voters that abstained in the election of this term."""
+        return {node for node, when in self._abstentions.items() if when == (self.term, False)}
+
     def _all_others_abstain(
         self, voters: Sequence[NodeId], voted: Collection[NodeId], term: int, pre: bool
     ) -> bool:
@@ -207,16 +218,27 @@ class RepairingCore(CoreBase):
         """Begin to send the lost entries to each member for which all voters have answered."""
         self._repairs_peers = False
         for peer in self._peers:
+            if peer.repair_index == INDEX_MAX and not peer.check_round and self._knows_all_voters():
+                self._suspend(peer)  # repeat step 3, now with all voters
             if peer.check_round and self._others_answered(peer):
                 peer.forget(self.commit, self._last)
                 peer.check_round = 0
                 peer.counts_from = self.round + 1
                 peer.repair_index = max(self.commit, self.term_start)
+                if not self._knows_all_voters():
+                    peer.repair_index = INDEX_MAX
                 self._round_wanted = True
                 if peer.nonce:
                     self._grant_repair(peer)
             if peer.repairing:
                 self._repairs_peers = True
+
+    def _repeat_provisional_repairs(self) -> None:
+        """Stop counting each member whose repair is provisional, until the voters of a newly chosen
+        membership have answered too. The member may have forgotten a vote for one of them."""
+        for peer in self._peers:
+            if peer.repair_index == INDEX_MAX:
+                self._suspend(peer)
 
     def _others_answered(self, peer: CoreProgress) -> bool:
         for other in self._peers:
@@ -248,6 +270,10 @@ class RepairingCore(CoreBase):
     def _awaits_repair(self) -> bool:
         """Whether this node must not accept entries: it may have forgotten a later term."""
         return self.repairing and (self._repair is None or self._repair.term != self.term)
+
+    def _is_repair_provisional(self) -> bool:
+        """Whether the leader has yet to name the index at which this node's repair ends."""
+        return self._repair is not None and self._repair.index == INDEX_MAX
 
     def _request_repair(self, round: int) -> None:
         if self.leader is not None:

@@ -634,8 +634,9 @@ class MultiPaxos(RepairingCore):
 
     def _is_unopposed(self) -> bool:
         """Whether every acceptor has promised or abstains. Those that abstain then count as having
-        promised, because the others have reported every value that was chosen."""
-        if not self._abstentions:
+        promised, because the others have reported every value that was chosen. A joining node
+        that does not know the current voters yet cannot tell, because it has not asked them."""
+        if not self._abstentions or not self.membership.voters:
             return False
         acceptors = self._acceptors()
         if self.role_number == PROBING:
@@ -645,6 +646,13 @@ class MultiPaxos(RepairingCore):
             return False
         self.promised_by.update(acceptors)
         return True
+
+    def _knows_all_voters(self) -> bool:
+        if self.commit < self.term_start and (
+            self._last < self.term_start or self._change_pending()
+        ):
+            return False  # an inherited slot may hold a membership that is in force elsewhere
+        return self._can_elect(self.promised_by)
 
     def _follows(self, peer: CoreProgress) -> bool:
         return self.progress[peer.id].held() >= self.commit
@@ -803,6 +811,8 @@ class MultiPaxos(RepairingCore):
         if self.repairing and self._awaits_repair():
             self._request_repair(message.round)
             return
+        if self.repairing and message.round != 0 and self._is_repair_provisional():
+            self._request_repair(message.round)
         first = last = 0
         block = message.block
         if block is not None and self._take(block):  # if aside is full, the leader resends
@@ -1379,6 +1389,10 @@ class MultiPaxos(RepairingCore):
             if payload[:1] == MEMBERSHIP and self.memberships[-1][0] <= index:
                 self._coming = index + self._window
                 self.memberships.append((self._coming, Membership.from_bytes(payload[1:])))
+                if self.role_number == LEADER:
+                    # An abstention stood for a promise only among the voters known until now.
+                    self.promised_by -= self._abstainers()
+                    self._repeat_provisional_repairs()
             index += 1
         self._control_from = index if index <= self._last else NOWHERE
 

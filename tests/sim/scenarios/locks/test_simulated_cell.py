@@ -179,6 +179,12 @@ def test_a_run_in_which_a_promise_waited_for_seconds() -> None:
     sound(Settings(30581, consensus="paxos", faults="all,rollback,pieces"))
 
 
+@pytest.mark.parametrize("seed", [29920, 30327])
+def test_an_abstention_does_not_elect_a_node_that_is_still_joining(seed: int) -> None:
+    """The node did not know the current voters, so it won and could propose nothing."""
+    sound(Settings(seed, consensus="paxos", faults="all,rollback"))
+
+
 def test_a_crash_between_two_slices_does_not_double_the_ticks() -> None:
     """The node then always campaigned first, with a log that could not win."""
     sound(Settings(30479, faults="all,rollback,pieces"))
