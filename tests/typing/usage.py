@@ -128,9 +128,9 @@ assert_type(log.block(1, 3, 2**20), Block)
 assert_type(log.entries(1, 3, 2**20), Entries)
 assert_type(log[1], memoryview)
 assert_type(log.terms, NDArray[np.uint64])
-for index, command in log.entries(1, 3, 2**20):
+for index, payload in log.entries(1, 3, 2**20):
     assert_type(index, int)
-    assert_type(command, bytes)
+    assert_type(payload, bytes)
 
 majority = Majority([1, 2, 3])
 assert_type(majority.committed({1: 5, 2: 4}), int)

@@ -31,6 +31,7 @@ from ringleader.replicated.embedded import EmbeddedNode
 from ringleader.replicated.handles import Handle, checked_timeout
 from ringleader.replicated.leading import AsyncLead, Lead, LoopTask, ThreadTask
 from ringleader.replicated.settings import Settings, TlsFiles, resolve, stored_identity
+from ringleader.runtime.datadir import disks, identity
 from ringleader.runtime.monitor import verdict
 from ringleader.runtime.monitor.health import node_state
 from ringleader.runtime.service import Service
@@ -134,7 +135,7 @@ class Member(Generic[T]):
         self._was_started = False
         self._is_serving = False
         self._is_forked = False
-        #: Whether this is the first start of one of the cluster's initial members.
+        #: Whether this is one of the cluster's initial members, and has never voted.
         self._is_founder = False
         self._fatal: Exception | None = None
         self._loop_tasks: list[LoopTask] = []
@@ -163,7 +164,8 @@ class Member(Generic[T]):
         self._was_started = True
         settings = self._node.settings
         if settings.directory is not None and not (settings.join or settings.refetch):
-            self._is_founder = stored_identity(settings, settings.directory) is None
+            stored = stored_identity(settings, settings.directory)
+            self._is_founder = stored is None or stored.get(identity.STATE) == disks.NEW
         _STARTED.add(self)
         self._node.ended.add_done_callback(self._on_ended)
         try:

@@ -61,6 +61,11 @@ _SUPERSEDED: Final = results.refusal(
     LeadershipLost,
     "a newer leader task has begun, so this command was not applied: end this task",
 )
+_DIVERGENCE: Final = (
+    "its objects differ from those of the majority since the checkpoint at log index {index}: "
+    'correct the code, and start this member with refetch="a new label". If all replicas differ, '
+    "call accept() on the one whose state is right"
+)
 
 
 @dataclass(slots=True)
@@ -465,6 +470,7 @@ class ObjectMachine(ReplicaMachine):
         diverged = None if checksum == own.checksum else self.diverged or index
         self._touches_all |= diverged != self.diverged
         self.diverged = diverged
+        self.divergence = None if diverged is None else _DIVERGENCE.format(index=diverged)
         return True
 
     # --- versions ------------------------------------------------------------------------------
@@ -596,7 +602,7 @@ class ObjectMachine(ReplicaMachine):
             self.checksum = header.checksum
             self.checkpoint = None if header.checkpoint is None else Checkpoint(*header.checkpoint)
             self._is_judged, self.disputed = header.is_judged, header.disputed
-            self.diverged = self.snapshot_problem = self.running = None
+            self.diverged = self.divergence = self.snapshot_problem = self.running = None
             self._awaits_checkpoint = False
             self._size = source.total_bytes
         if self.on_applied is not None:
