@@ -30,7 +30,7 @@ SUITES = (
     *("tables", "placers", "formats"),
     *("churn", "hashing", "curve"),
     *("quorum", "raft", "paxos", "decree", "sim", "wal"),
-    *("cluster", "locks", "wan"),
+    *("cluster", "locks", "objects", "wan"),
 )
 #: The file of each suite, relative to the repository.
 FILES = {

@@ -1,6 +1,7 @@
 """Write the tables of docs/performance.md from raw results.
 
     python -m bench.page [FILE ...]      the files of build/bench/ unless some are named
+    python -m bench.page --only objects  rewrite the section of one suite of services, and no other
 
 Each suite is taken from the newest of the files that has it.  The page shows the cases of `SHOWN`,
 each beside its best peer and its limit; `python -m bench` prints all of them.
@@ -9,6 +10,7 @@ each beside its best peer and its limit; `python -m bench` prints all of them.
 from __future__ import annotations
 
 import argparse
+import re
 import sys
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
@@ -18,10 +20,14 @@ from typing import Any
 
 from bench.support.harness import Case, Contestant, duration, factor
 from bench.support.report import (
+    DEFAULT_PEER,
     ROOT,
+    SERVICES,
+    TUNED_PEER,
     Row,
     best_peer,
     cases,
+    figure,
     load,
     newest_of_each,
     results,
@@ -86,7 +92,7 @@ WAYS = {
 
 #: Suite -> how the titles begin of the cases that the page needs.
 NEEDED = {suite: begins for suites in SHOWN.values() for suite, begins in suites.items()}
-NEEDED |= dict.fromkeys(("curve", "cluster", "locks", "wan"), ("",))
+NEEDED |= dict.fromkeys(("curve", *SERVICES), ("",))
 
 
 def table(head: Row, rows: Iterable[Row]) -> str:
@@ -166,6 +172,38 @@ def times_rows(case: dict[str, Any]) -> list[Row]:
     return [[case["title"], ours[1], "", ", ".join(f"{name} {value}" for name, value in others)]]
 
 
+def objects_row(case: dict[str, Any]) -> Row:
+    """Ours or a floor, PySyncObj at its defaults and tuned, and how the goals were met."""
+    cells = {
+        entry["name"]: f"{figure(median(entry['values']))} {case['unit']}".replace(" /", "/")
+        + (f" ({entry['note']})" if entry["note"] else "")
+        for entry in case["entries"]
+    }
+    goals = "; ".join(
+        f"{each['text']}: {each['measured']}" + (", **missed**" if each["reached"] is False else "")
+        for each in case["verdicts"]
+    )
+    peers = (cells.get(name, "") for name in (DEFAULT_PEER, TUNED_PEER))
+    return [case["title"], next(iter(cells.values())), *peers, goals]
+
+
+def service_section(runs: Sequence[dict[str, Any]], suite: str, names_machine: bool) -> list[str]:
+    """The paragraphs of the section of a suite of services; none if it was not measured."""
+    for run in runs:
+        timed = services(run, "times", suite)
+        if suite == "objects":
+            head = ["work", "ringleader", DEFAULT_PEER, TUNED_PEER, "goal: measured"]
+            rows = [objects_row(case) for case in timed]
+        else:
+            head = ["work", "ringleader", "median wait", "others"]
+            rows = [row for case in services(run, "load", suite) for row in load_rows(case)]
+            rows += [row for case in timed for row in times_rows(case)]
+        if rows:
+            machine = [machine_line(run)] if names_machine else []
+            return [f"## {SERVICES[suite]}", *machine, table(head, rows)]
+    return []
+
+
 def machine_line(run: dict[str, Any]) -> str:
     machine = run["machine"]
     return (
@@ -193,17 +231,8 @@ def as_markdown(runs: Sequence[dict[str, Any]], plot: str | None) -> str:
             parts += [f"## {title}", table(head, rows)]
         if plot and title == "Lookups":
             parts.append(f"![Time for a key against points on the ring, both logarithmic]({plot})")
-    for suite, title in (
-        ("cluster", "Whole clusters"),
-        ("locks", "The lock service"),
-        ("wan", "Datacenters apart"),
-    ):
-        rows = [row for case in services(run, "load", suite) for row in load_rows(case)]
-        rows += [row for case in services(run, "times", suite) for row in times_rows(case)]
-        if rows:
-            own = [one for one in runs if any(it["suite"] == suite for it in one["benchmarks"])]
-            parts += [f"## {title}", *map(machine_line, own if len(runs) > 1 else [])]
-            parts.append(table(["work", "ringleader", "median wait", "others"], rows))
+    for suite in SERVICES:
+        parts += service_section(runs, suite, names_machine=len(runs) > 1)
     return "\n\n".join(parts)
 
 
@@ -254,21 +283,36 @@ def rewrite(page: str, generated: str) -> str:
     return f"{before}{begin}\n\n{generated}\n\n{end}{after}"
 
 
+def with_section(page: str, section: Sequence[str]) -> str:
+    """The generated part of `page`, with one section replaced, or else added at its end."""
+    generated = page.partition(BEGIN)[2].partition(END)[0].strip()
+    sections = {each.partition("\n")[0]: each for each in re.split(r"\n\n(?=## )", generated)}
+    sections[section[0]] = "\n\n".join(section)
+    return "\n\n".join(sections.values())
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m bench.page", description=__doc__)
     parser.add_argument("files", nargs="*", type=Path, help="raw results; all there are by default")
     parser.add_argument("--page", type=Path, default=PAGE)
     parser.add_argument("--plot", type=Path, default=PLOT)
+    parser.add_argument("--only", choices=SERVICES, help="rewrite only this suite's section")
     chosen = parser.parse_args()
     paths = chosen.files or results()
     runs = newest_of_each([load(path) for path in paths])
+    if chosen.only:
+        runs = [run for run in runs if services(run, "", chosen.only)]
+        if not runs:
+            raise SystemExit(f"no file has this suite: run `python -m bench --only {chosen.only}`")
     if chosen.page == PAGE and any(run["small"] for run in runs):
         raise SystemExit("one of the files is of a small run, which measures nothing")
-    drawn = [run for run in runs if draw(run, chosen.plot)]
-    plot = chosen.plot.name if drawn else None
-    chosen.page.write_text(
-        rewrite(chosen.page.read_text("utf-8"), as_markdown(runs, plot)), encoding="utf-8"
-    )
+    page = chosen.page.read_text("utf-8")
+    if chosen.only:
+        generated = with_section(page, service_section(runs, chosen.only, names_machine=True))
+    else:
+        drawn = [run for run in runs if draw(run, chosen.plot)]
+        generated = as_markdown(runs, chosen.plot.name if drawn else None)
+    chosen.page.write_text(rewrite(page, generated), encoding="utf-8")
     print(f"{chosen.page} is now what {', '.join(path.name for path in paths)} say")
     return 0
 

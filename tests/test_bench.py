@@ -7,6 +7,7 @@ import itertools
 import json
 import os
 import platform
+import re
 import shutil
 import subprocess
 import sys
@@ -129,6 +130,20 @@ def test_results_become_a_page(results: Path, tmp_path: Path) -> None:
     assert "## Lookups" in pages[0]
     assert "peak memory" in pages[0]
     assert "plot.svg" in pages[0]
+
+
+def test_one_section_is_rewritten_alone(results: Path, tmp_path: Path) -> None:
+    page = tmp_path / "page.md"
+    written = (ROOT / "docs" / "performance.md").read_text("utf-8")
+    page.write_text(written, encoding="utf-8")
+    done = run_module("bench.page", str(results), "--page", str(page), "--only", "objects")
+    assert done.returncode == 0, done.stderr
+    before, after = (
+        set(re.split(r"\n\n(?=## |<!--)", text)) for text in (written, page.read_text("utf-8"))
+    )
+    (section,) = after - before
+    assert "one caller at the leader" in section
+    assert all(each.startswith("## Replicated objects") for each in before ^ after)
 
 
 def test_a_small_run_is_not_published(results: Path) -> None:

@@ -41,8 +41,11 @@ TITLES = {
 SERVICES = {
     "cluster": "Whole clusters",
     "locks": "The lock service",
+    "objects": "Replicated objects",
     "wan": "Datacenters apart",
 }
+#: The rivals of replicated objects: PySyncObj at its defaults, and with its best settings.
+DEFAULT_PEER, TUNED_PEER = "PySyncObj", "tuned"
 
 
 # --- reading -------------------------------------------------------------------------------------
@@ -104,6 +107,11 @@ Row = Sequence[str]
 
 def reached(verdict: dict[str, Any]) -> str:
     return {True: "yes", False: "**no**", None: "—"}[verdict["reached"]]
+
+
+def figure(value: float) -> str:
+    """Three digits, or all digits of a large number."""
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
 def percent(share: float | None) -> str:
@@ -231,8 +239,8 @@ def times_rows(case: dict[str, Any]) -> list[Row]:
             [
                 case["title"] if number == 0 else "",
                 entry["name"],
-                *(f"{value:.3g} {case['unit']}" for value in (median(values), min(values))),
-                f"{max(values):.3g} {case['unit']}",
+                *(f"{figure(value)} {case['unit']}" for value in (median(values), min(values))),
+                f"{figure(max(values))} {case['unit']}",
                 entry["note"],
             ]
         )

@@ -1,0 +1,166 @@
+"""A replicated counter beside PySyncObj: three processes each, which also make the calls.
+
+In each round, every contestant starts a new group, takes all loads, and has its leader killed. Only
+one group runs at a time, because an idle group with ticks of 1 ms would slow down the others.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict
+from dataclasses import dataclass
+from statistics import median
+from typing import Any
+
+from bench.cluster.loads import Times, TimesResult
+from bench.objects.group import Group, running
+from bench.objects.member import PYSYNCOBJ
+from bench.support.cases import scaled
+from bench.support.harness import Absent, Verdict
+from bench.support.peers import missing
+from bench.support.report import DEFAULT_PEER, TUNED_PEER, figure
+
+OURS, FLOOR = "ringleader", "floor"
+ROUNDS = scaled(3, 1)
+TURN_SECONDS = scaled(1.0, 0.1)
+WARM_UP_SECONDS = scaled(0.2, 0.02)
+#: The leader is killed this long after the calls begin, and they go on for twice as long.
+KILL_SECONDS = 0.25
+TRIES = 3
+
+#: What was measured, by the key of its row and by contestant, with one value for each round.
+Values = dict[str, dict[str, list[float]]]
+
+
+@dataclass(frozen=True)
+class Goal:
+    """A bound for our value: in the row's unit, or as a multiple of the value of `peer`."""
+
+    bound: float
+    peer: str = ""
+
+
+@dataclass(frozen=True)
+class Row:
+    """One measure. In rates more is better, and in all other units less."""
+
+    title: str
+    unit: str
+    goals: tuple[Goal, ...] = ()
+
+    @property
+    def is_rate(self) -> bool:
+        return self.unit == "/s"
+
+
+ROWS = {
+    "serial": Row(
+        "one caller at the leader, median", "ms", (Goal(0.015, DEFAULT_PEER), Goal(1.3, TUNED_PEER))
+    ),
+    "floor": Row("… three processes that only pass a message and sync it", "ms"),
+    "sync": Row("… one write with `fdatasync`", "ms"),
+    "threads": Row("commands from 32 threads", "/s", (Goal(2, TUNED_PEER),)),
+    "pending": Row("commands with 1,000 pending", "/s", (Goal(3, TUNED_PEER),)),
+    "cpu": Row("… CPU time of all members for each", "µs", (Goal(0.35, DEFAULT_PEER),)),
+    "failed": Row("leader killed: failed calls of 16 threads", "calls", (Goal(0),)),
+    "pause": Row("… the longest pause", "s", (Goal(1.5),)),
+    "query": Row("linearizable query at the leader", "µs", (Goal(100),)),
+    "local": Row("local query", "µs", (Goal(5),)),
+}
+
+
+def load(group: Group, method: str, *arguments: float) -> tuple[float, float]:
+    """Run a load at the leader. Return its figure, and the CPU seconds of all for one command."""
+    leader = group.leader()
+    leader.ask("begin")
+    before_s = group.cpu_seconds()
+    value = leader.ask(method, *arguments)
+    used_s = group.cpu_seconds() - before_s
+    counts = group.check(leader)
+    assert leader.library != OURS or not counts["failed"], "calls failed"
+    return value, used_s / counts["answered"]
+
+
+def fail_over(group: Group) -> dict[str, float]:
+    """Kill the leader while the threads of a follower make calls."""
+    leader = group.leader()
+    caller = next(member for member in group.members if member is not leader)
+    caller.ask("begin")
+    caller.send("pause", 16, 3 * KILL_SECONDS)
+    time.sleep(KILL_SECONDS)
+    group.members.remove(leader)
+    leader.kill()
+    pause_s = caller.answer()
+    return {"pause": pause_s, "failed": group.check(caller)["failed"]}
+
+
+def turn(library: str) -> dict[str, float]:
+    """Take all measures of one contestant once, by the keys of `ROWS`."""
+    with running(library) as group:
+        if library == FLOOR:
+            leader = group.leader()
+            both = leader.ask("serial", TURN_SECONDS), leader.ask("sync", TURN_SECONDS / 2)
+            return {"floor": both[0] * 1e3, "sync": both[1] * 1e3}
+        load(group, "serial", WARM_UP_SECONDS)
+        found = {"serial": load(group, "serial", TURN_SECONDS)[0] * 1e3}
+        found["threads"], _ = load(group, "threads", 32, TURN_SECONDS)
+        found["pending"], cpu_s = load(group, "pending", 1000, TURN_SECONDS)
+        found["cpu"] = cpu_s * 1e6
+        if library == OURS:
+            for key in ("query", "local"):
+                found[key] = group.leader().ask("queries", key == "local", TURN_SECONDS / 2) * 1e6
+        return found | fail_over(group)
+
+
+def measure(libraries: list[str]) -> Values:
+    """Give each contestant a turn in each round. A peer's turn that breaks off is taken again."""
+    values: Values = defaultdict(lambda: defaultdict(list))
+    for round_number in range(ROUNDS):
+        for at in range(len(libraries)):
+            library = libraries[(at + round_number) % len(libraries)]
+            for tries_left in reversed(range(TRIES if library in PYSYNCOBJ else 1)):
+                try:
+                    found = turn(library)
+                    break
+                except (RuntimeError, AssertionError):
+                    if not tries_left:
+                        raise
+            for key, value in found.items():
+                values[key][library].append(value)
+    return values
+
+
+def verdict(row: Row, goal: Goal, entries: dict[str, Times]) -> Verdict:
+    """Judge a goal by the median of the ratios within each round, or else by our worst round."""
+    sign, ours = "≥" if row.is_rate else "≤", entries[OURS].values
+    if not goal.peer:
+        text = f"{sign} {goal.bound:g} {row.unit}"
+        return Verdict(text, f"{figure(max(ours))} {row.unit}", max(ours) <= goal.bound)
+    text = f"{sign} {goal.bound:g}x {goal.peer}"
+    if goal.peer not in entries:
+        return Verdict(text, "not measured", None)
+    ratio = median(a / b for a, b in zip(ours, entries[goal.peer].values, strict=True))
+    is_reached = ratio >= goal.bound if row.is_rate else ratio <= goal.bound
+    return Verdict(text, f"{figure(ratio)}x", is_reached)
+
+
+def result(row: Row, values: dict[str, list[float]], absent: list[Absent]) -> TimesResult:
+    """Return a row with its verdicts. Of the tuned settings, it shows the best one for this row."""
+    entries = {
+        name: Times(name, values[name]) for name in (OURS, FLOOR, DEFAULT_PEER) if name in values
+    }
+    if tuned := [name for name in values if name not in entries]:
+        best = (max if row.is_rate else min)(tuned, key=lambda name: median(values[name]))
+        entries[TUNED_PEER] = Times(TUNED_PEER, values[best], best)
+    verdicts = [verdict(row, goal, entries) for goal in row.goals]
+    is_compared = any(goal.peer for goal in row.goals)
+    return TimesResult(row.title, row.unit, [*entries.values()], absent * is_compared, verdicts)
+
+
+def test_counter(benchmark: Any) -> None:
+    reason = missing("pysyncobj")
+    absent = [Absent(DEFAULT_PEER, reason)] if reason else []
+    libraries = [OURS, FLOOR, *(() if reason else PYSYNCOBJ)]
+    values = benchmark.pedantic(measure, (libraries,), rounds=1)
+    for key, row in ROWS.items():
+        benchmark.extra_info[f"times of {key}"] = result(row, values[key], absent).as_json()
