@@ -25,7 +25,7 @@ from statistics import median
 from time import perf_counter
 from typing import Any
 
-from bench.objects.floor import Floor
+from bench.objects.yardstick import Yardstick
 
 #: How long a call waits, in both libraries.
 TIMEOUT_S = 3.0
@@ -255,11 +255,11 @@ def main() -> None:
     name, directory = sys.argv[1], Path(sys.argv[2])
     if name != "floor":  # the three processes import at the same time, and then start in order
         importlib.import_module("pysyncobj" if name in PYSYNCOBJ else "ringleader.replicated")
-    member: Library | Floor
+    member: Library | Yardstick
     if name in PYSYNCOBJ:
         member = PySyncObj(directory, PYSYNCOBJ[name])
     else:
-        member = {"ringleader": Ringleader, "floor": Floor}[name](directory)
+        member = {"ringleader": Ringleader, "floor": Yardstick}[name](directory)
     for line in sys.stdin:
         method, *arguments = json.loads(line)
         print(json.dumps(getattr(member, method)(*arguments)), flush=True)

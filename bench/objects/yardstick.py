@@ -23,7 +23,7 @@ FILE_BLOCKS = 256
 MESSAGE = bytes(range(100))
 
 
-class Floor:
+class Yardstick:
     """One of the three processes. The last one leads."""
 
     def __init__(self, directory: Path) -> None:
