@@ -60,7 +60,7 @@ def test_commands_apply_once_across_leader_changes(tmp_path: Path, consensus: st
                 # The leader applies some commands, but its replies never leave.
                 peers = cluster[leader]._node.runtime.peers
                 peers._flush_responses = lambda peer: None
-                wait_for(lambda: shard(cluster, caller) and cluster[caller]._calls.pending == 4, "")
+                wait_for(lambda: cluster[caller].status()["objects"]["pending"] == 4, "calls")
                 cluster.stop(leader)
             watch.close()
         assert sorted(results) == [*range(1, len(results) + 1)]
@@ -195,7 +195,7 @@ def test_an_upgrade_under_load_fails_no_call(tmp_path: Path, consensus: str) -> 
         cluster["a"].get("odd").note("unconvertible")
         member = cluster.start("a", Counter2)
         with adding(member) as results:
-            with pytest.raises(RefusedError, match="b runs another class.*c runs another"):
+            with pytest.raises(RefusedError, match=r"b runs another class.*c runs another"):
                 member.upgrade()
             cluster.start("b", Counter2).wait_ready(TIMEOUT_S)
             cluster.start("c", Counter2).wait_ready(TIMEOUT_S)

@@ -121,17 +121,14 @@ class ThreadTask:
 
 
 class LoopTask:
-    """Starts a coroutine function as a new asyncio task for each leadership of this member.
-
-    Attributes:
-        running: the asyncio tasks that have not ended.
-    """
+    """Starts a coroutine function as a new asyncio task for each leadership of this member."""
 
     def __init__(
         self, service: ObjectService, task: Callable[[AsyncLead[Any]], Awaitable[object]]
     ) -> None:
         self.loop = asyncio.get_running_loop()
-        self.running: set[asyncio.Task[None]] = set()
+        self._running: set[asyncio.Task[None]] = set()
+        self._is_cancelled = False
         self._service = service
         self._task = task
         self._ended = threading.Event()
@@ -144,14 +141,21 @@ class LoopTask:
         with contextlib.suppress(RuntimeError):  # the application's loop is closed
             self.loop.call_soon_threadsafe(self._switch, generation, self._ended)
 
+    def cancel(self) -> list[asyncio.Task[None]]:
+        """Cancel and return the tasks that still run, and start no more. Call this on `loop`."""
+        self._is_cancelled = True
+        for task in self._running:
+            task.cancel()
+        return [*self._running]
+
     def _switch(self, generation: int, ended: threading.Event) -> None:
         if self._lead is not None:
             self._lead.lost.set()
-        if generation and not ended.is_set():
+        if generation and not ended.is_set() and not self._is_cancelled:
             self._lead = AsyncLead(self._service, generation, ended)
             task = self.loop.create_task(self._run(self._lead, ended))
-            self.running.add(task)
-            task.add_done_callback(self.running.discard)
+            self._running.add(task)
+            task.add_done_callback(self._running.discard)
 
     async def _run(self, lead: AsyncLead[Any], ended: threading.Event) -> None:
         while not ended.is_set():

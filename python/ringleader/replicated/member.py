@@ -218,9 +218,7 @@ class Member(Generic[T]):
             if kind is None:
                 await in_thread(self._linger)
         finally:
-            tasks = [it for each in self._loop_tasks if each.loop is loop for it in each.running]
-            for task in tasks:
-                task.cancel()
+            tasks = [it for each in self._loop_tasks if each.loop is loop for it in each.cancel()]
             await in_thread(self.stop)
         await asyncio.gather(*tasks, return_exceptions=True)
 
