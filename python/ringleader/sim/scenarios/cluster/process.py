@@ -31,10 +31,10 @@ from ringleader.services.store.machine.store import Store
 from ringleader.services.store.split_log import SplitLog, skip_lease_wait
 from ringleader.services.store.splitter import StoreSplitter
 from ringleader.sim.paced import SimPacer
+from ringleader.sim.processes import EPOCH_MS
 from ringleader.sim.scenarios.cluster.checker import ClusterChecker
 from ringleader.sim.scenarios.cluster.computer import TICK_US, Computer
 from ringleader.sim.scenarios.cluster.wire import Frame, Wire
-from ringleader.sim.scenarios.store.replica import EPOCH_MS
 from ringleader.storage.record import LogIdentity
 from ringleader.storage.wal import Wal
 

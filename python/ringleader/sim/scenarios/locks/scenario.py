@@ -27,6 +27,7 @@ from ringleader.limits import CELL_CONTAINER_MS, CELL_STALL_S
 from ringleader.locks.jute import Reader
 from ringleader.services.locks import commands as c
 from ringleader.sim.linearizability import Operation, check
+from ringleader.sim.processes import NodeTime
 from ringleader.sim.scenarios.locks.clients import KEYS, ModelClient, ProtectedService
 from ringleader.sim.scenarios.locks.library import LibraryClient
 from ringleader.sim.scenarios.locks.mirror import ZnodeModel
@@ -34,7 +35,6 @@ from ringleader.sim.scenarios.locks.oracle import RULES, CellOracle
 from ringleader.sim.scenarios.locks.replica import CellReplica, CheckedCellMachine
 from ringleader.sim.scenarios.locks.session import ClientWorld
 from ringleader.sim.scenarios.locks.wire import ModelRequest
-from ringleader.sim.scenarios.store.replica import NodeTime
 from ringleader.sim.workload import Undecided, Workload
 from ringleader.sim.world import SimNode, World
 

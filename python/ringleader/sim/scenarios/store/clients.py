@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
@@ -13,7 +13,7 @@ from ringleader.services.store.machine.commands import find
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.sim.clock import PPM
 from ringleader.sim.linearizability import Operation
-from ringleader.sim.profiles import ClockFaults
+from ringleader.sim.processes import ProcessWorkload
 from ringleader.sim.scenarios.store.model import FIRST, LAST, Position, plain
 from ringleader.sim.scenarios.store.replica import (
     DONE,
@@ -21,24 +21,13 @@ from ringleader.sim.scenarios.store.replica import (
     WAITING,
     CheckedReplica,
     CommandRecord,
-    NodeTime,
     StoreOracle,
 )
-from ringleader.sim.workload import Client, Workload
+from ringleader.sim.workload import Client
 
 if TYPE_CHECKING:
     from ringleader.consensus.membership import NodeId
     from ringleader.sim.world import SimNode, World
-
-#: The mean time between jumps of any wall clock, and the largest usual jump.
-JUMP_EVERY_US: Final = 1_000_000
-JUMP_MS: Final = 5_000
-#: Some jumps are longer than a WATCH lasts.
-FAR_JUMP_MS: Final = 70_000
-FAR_JUMP_RATE: Final = 0.08
-
-#: The mean time between two pauses of a process.
-STOP_EVERY_US: Final = 2_000_000
 
 BURST_MAX: Final = 60
 COMMANDS_MAX: Final = 6
@@ -299,19 +288,7 @@ class _Nobody:
 _NOBODY: Any = _Nobody()
 
 
-class PausedNode:
-    """A paused node, with the calls and messages that wait for it."""
-
-    __slots__ = ("boot", "calls", "messages", "node")
-
-    def __init__(self, node: SimNode) -> None:
-        self.node = node
-        self.boot = node.boot
-        self.calls: list[Callable[[Any], object]] = []
-        self.messages: list[Any] = []
-
-
-class ShardWorkload(Workload):
+class ShardWorkload(ProcessWorkload):
     """Runs the store's simulated clients, injects clock jumps and pauses, and checks replies."""
 
     #: The same setting as in a real node's drivers.
@@ -328,8 +305,6 @@ class ShardWorkload(Workload):
         timeout_us: int,
     ) -> None:
         self.random = Random(f"{seed}:shards")
-        self.times: dict[NodeId, NodeTime] = {}
-        self.stopped: dict[NodeId, PausedNode] = {}
         self.oracle = StoreOracle(cluster)
         self.records: list[CommandRecord] = []
         self.batch_count = 0
@@ -345,28 +320,13 @@ class ShardWorkload(Workload):
         )
         self.names = [b"k%d" % number for number in range(keys)] + [b"n"]
         cluster.clock.after(self.period_us, self._poll_nodes)
-        if cluster.faults.clock != ClockFaults():
-            at_us = 0
-            while (at_us := at_us + self.random.randrange(2 * JUMP_EVERY_US)) < cluster.until_us:
-                cluster.clock.after(at_us, self._jump)
-        if cluster.faults.clock.late_rate:
-            at_us = 0
-            while (at_us := at_us + self.random.randrange(2 * STOP_EVERY_US)) < cluster.until_us:
-                cluster.clock.after(at_us, self._stop)
+        self.schedule_faults()
 
     def client(self, number: int, seed: int) -> Client:
         """Create the simulated client with this number."""
         return ShardClient(self, number, seed)
 
     # --- nodes ---------------------------------------------------------------------------------
-
-    def time(self, node: SimNode) -> NodeTime:
-        """Return a node's clocks, which outlive its restarts."""
-        time = self.times.get(node.id)
-        if time is None:
-            random = Random(f"{self.cluster.seed}:wall:{node.id}")
-            time = self.times[node.id] = NodeTime(node, random)
-        return time
 
     def replica(self, node: SimNode) -> CheckedReplica:
         """Return the replica of a node that is up, and create it on first use."""
@@ -382,56 +342,6 @@ class ShardWorkload(Workload):
             if node.up:
                 self.do(node, self.replica(node).poll_and_check)
         self.cluster.clock.after(self.period_us, self._poll_nodes)
-
-    def _jump(self, _: None) -> None:
-        """Move a random node's wall clock forwards or backwards."""
-        random = self.random
-        nodes = list(self.cluster.nodes.values())
-        node = nodes[random.randrange(len(nodes))]
-        most = FAR_JUMP_MS if random.random() < FAR_JUMP_RATE else JUMP_MS
-        by_ms = random.randint(-most, most)
-        self.time(node).offset_ms += by_ms
-        self.cluster.note("wall clock", node.id, f"jumps by {by_ms} ms")
-        self.cluster.checker.coverage["jumps of wall clocks"] += 1
-
-    def do(self, node: SimNode, call: Callable[[Any], object]) -> None:
-        """Run a client's call on a node. If the node is paused, queue the call."""
-        stop = self.stopped.get(node.id)
-        if stop is not None and stop.boot == node.boot:
-            stop.calls.append(call)
-        else:
-            node.run(call, None)
-
-    def _stop(self, _: None) -> None:
-        """Pause a process, usually the leader, while its clocks keep running."""
-        random = self.random
-        nodes = [node for node in self.cluster.nodes.values() if node.up]
-        node = self.cluster.leader() if random.random() < 0.7 else None
-        if node is None and nodes:
-            node = nodes[random.randrange(len(nodes))]
-        if node is None or node.id in self.stopped or node.ticker is None:
-            return
-        lasts_us = random.randrange(1, 4 * self.cluster.election_us)
-        stop = self.stopped[node.id] = PausedNode(node)
-        node.ticker.late_us = lasts_us
-        self.cluster.network.attach(node.id, stop.messages.append)
-        self.cluster.checker.coverage["processes stopped"] += 1
-        self.cluster.note("stops", node.id, f"for {lasts_us / 1e6:.6f} s")
-        self.cluster.clock.after(lasts_us, self._resume, stop)
-
-    def _resume(self, stop: PausedNode) -> None:
-        """Resume a paused process, which handles clients first, then peers, then its timer."""
-        node = stop.node
-        del self.stopped[node.id]
-        if not node.up or node.boot != stop.boot:
-            return
-        self.cluster.note("goes on", node.id, "")
-        self.cluster.network.attach(node.id, node.receive)
-        for call in stop.calls:
-            node.run(call, None)
-        for message in stop.messages:
-            if node.up and node.boot == stop.boot:
-                node.receive(message)
 
     def burst(self, node: SimNode, random: Random) -> None:
         """Queue many SET commands at once on a node's replica."""

@@ -15,6 +15,7 @@ from ringleader.runtime.groups.replica import Replica
 from ringleader.services.store.machine.commands import find
 from ringleader.services.store.machine.store import Store, decode_batch
 from ringleader.sim.commands import USER_COMMAND
+from ringleader.sim.processes import NodeTime
 from ringleader.sim.scenarios.store.model import ModelState, Position, StoreModel
 
 if TYPE_CHECKING:
@@ -22,8 +23,6 @@ if TYPE_CHECKING:
     from ringleader.consensus.membership import NodeId
     from ringleader.sim.world import SimNode, World
 
-#: The start time of the wall clocks, in ms since 1970.
-EPOCH_MS: Final = 1_750_000_000_000
 #: How much time may pass while a batch is made.
 BATCH_TIME_LAG_MS_MAX: Final = 100
 #: The header before a store's snapshot: the index, the chain, and the bytes of padding.
@@ -334,43 +333,6 @@ class ShardMachine:
         self.store.restore(BytesSource(whole[_SNAPSHOT.size + 8 + padding_bytes :]))
         workload: Any = self.cluster.workload
         workload.oracle.compare(self.node, self.store, self.batch)
-
-
-class NodeTime:
-    """The monotonic clock and the wall clock of a simulated node, as its replica reads them.
-
-    The monotonic clock drifts and jumps ahead. The wall clock is off by `offset_ms`, which jumps
-    both ways. Two readings in a row sometimes differ, as on a real clock.
-    """
-
-    __slots__ = ("node", "offset_ms", "random")
-
-    def __init__(self, node: SimNode, random: Random) -> None:
-        self.node = node
-        self.random = random
-        self.offset_ms = random.randint(-3000, 3000)
-
-    def now_s(self) -> float:
-        """Return the node's monotonic time, in seconds."""
-        return self.node.clock.now_us / 1e6
-
-    def wall_ms(self) -> int:
-        """Read the node's wall clock in ms, and sometimes advance it a little first."""
-        if self.random.random() < 0.04:
-            self.offset_ms += self.random.choice((1, 1, 20))
-        return self.last_wall_ms
-
-    @property
-    def last_wall_ms(self) -> int:
-        """Return the node's wall clock in ms, without advancing it."""
-        return EPOCH_MS + self.node.clock.now_us // 1000 + self.offset_ms
-
-    def catch_up(self) -> float:
-        """Deliver the node's overdue ticks to its driver, and return the monotonic time."""
-        ticker = self.node.ticker
-        if ticker is not None and self.node.up:
-            ticker.catch_up()
-        return self.now_s()
 
 
 class CheckedDriver:
