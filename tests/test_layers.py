@@ -39,7 +39,7 @@ UNDER_RUNTIME = {
 ALL_RUNTIME = {*UNDER_RUNTIME, *RUNTIME, "runtime"}
 STORE = {"services.store", "services.store.machine", "services.store.redis"}
 LOCKS = {"services.locks", "services.locks.hosting"}
-SCENARIOS = {"sim.scenarios.store", "sim.scenarios.locks", "sim.scenarios.cluster"}
+SCENARIOS = {f"sim.scenarios.{name}" for name in ("store", "locks", "objects", "cluster")}
 
 #: For each layer, the layers that it may import besides itself, `errors` and `limits`. A module
 #: belongs to the layer with the longest name that it begins with.
@@ -73,9 +73,12 @@ MAY_IMPORT: dict[str, set[str]] = {
     "node": ALL_RUNTIME | STORE | LOCKS,
     "services.objects.hosting": {*ALL_RUNTIME, "services.objects"},
     "replicated": {"_extras", "services.objects", "services.objects.hosting", *ALL_RUNTIME},
+    "replicated.testing": {"replicated", "services.objects", "sim.scenarios.objects"},
+    "replicated.fixtures": {"replicated", "replicated.testing"},
     "sim": {"kernels", "hashing", "consensus", "storage"},
     "sim.scenarios.store": {"sim", *ALL_RUNTIME, *STORE},
     "sim.scenarios.locks": {"sim", "sim.scenarios.store", "locks", *ALL_RUNTIME, *LOCKS},
+    "sim.scenarios.objects": {"sim", "consensus", "runtime.groups", "services.objects"},
     "sim.scenarios.cluster": {"sim", "sim.scenarios.store", *ALL_RUNTIME, *STORE},
     "availability": {"placement"},
     "_engines": {"containers", "placement"},
@@ -109,6 +112,7 @@ OUTSIDE: dict[str, set[str]] = {
     "node.serve": {"uvloop"},
     "replicated": {"msgspec"},
     "replicated.embedded": {"msgspec", "uvloop"},
+    "replicated.fixtures": {"pytest"},
     "cli.files": {"numpy", "pyarrow", "openpyxl"},
     "cli.cluster": {"numpy", "click", "rich", "matplotlib", "msgspec", "hiredis", "uvloop"},
     "cli": {"numpy", "click", "rich", "pyarrow", "matplotlib", "hiredis", "uvloop"},

@@ -258,6 +258,14 @@ class IdentityError(RingleaderError, RuntimeError):
     """A data directory belongs to another node or cluster, or has another number of shards."""
 
 
+class CheckFailed(RingleaderError, AssertionError):
+    """`replicated.testing.check` found that a class is not safe to replicate."""
+
+
+class CheckWarning(RingleaderError, UserWarning):
+    """`replicated.testing.check` found something suspicious, or had to leave a check out."""
+
+
 class InvariantViolation(RingleaderError, AssertionError):
     """The simulator found a broken invariant.
 

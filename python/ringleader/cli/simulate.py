@@ -98,11 +98,11 @@ class _Numbers(click.ParamType[tuple[int, ...]]):
 )
 @click.option(
     "--machine",
-    type=click.Choice(("map", "store", "cell", "cluster")),
+    type=click.Choice(("map", "store", "cell", "objects", "cluster")),
     default="map",
     show_default=True,
-    help="What is replicated: a small map, a node's store, the lock service's cell, or a whole "
-    "cluster that grows, shrinks and splits.",
+    help="What is replicated: a small map, a node's store, the lock service's cell, Python "
+    "objects with their sessions, or a whole cluster that grows, shrinks and splits.",
 )
 @click.option(
     "--seeds",
@@ -286,6 +286,10 @@ def _scenario(machine: str) -> Subject | None:
         from ringleader.sim.scenarios.locks.scenario import CellScenario
 
         return CellScenario()
+    if machine == "objects":
+        from ringleader.sim.scenarios.objects.scenario import ObjectScenario
+
+        return ObjectScenario()
     if machine == "cluster":
         from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 

@@ -2,6 +2,7 @@
 
     clock, network, disk    virtual time, links, disks, and their faults
     profiles                named latencies and sets of faults
+    processes               wall clocks that jump, and processes that pause
     world                   the nodes, and the state that faults and clients act on
     wrappers, paced         a node's storage, transport and machine, with checks and crashes
     family                  the parts that differ between Raft and Multi-Paxos

@@ -46,6 +46,16 @@ disagree. It may use the clock, random numbers, a file, the process id, or id() 
 object. To fix it, let the client put such values into the command."""
 
 
+class Advice(NamedTuple):
+    """The remedies for a difference that the hash seed causes, and for one with another cause."""
+
+    hash_seed: str
+    process: str
+
+
+_ADVICE = Advice(_HASH_ADVICE, _PROCESS_ADVICE)
+
+
 class Step(NamedTuple):
     """A call that must return the same value in every process. `what` names that value in a
     message, and `seed` is the simulator seed that the call belongs to."""
@@ -74,7 +84,9 @@ class HashSeedComparison:
     unchecked: str = ""
 
 
-def compare(steps: Steps, hash_seeds: Sequence[int]) -> HashSeedComparison:
+def compare(
+    steps: Steps, hash_seeds: Sequence[int], advice: Advice = _ADVICE
+) -> HashSeedComparison:
     """Run the same calls of a state machine in a new process for each of two or more values of
     `PYTHONHASHSEED`, and return the first difference between their results."""
     if _INSIDE in os.environ:
@@ -87,14 +99,14 @@ def compare(steps: Steps, hash_seeds: Sequence[int]) -> HashSeedComparison:
             unchecked = _run_in_process(folder, first).get("unchecked", "")
             for other in others:
                 if found := _run_in_process(folder, other):
-                    return _explain(found, first, other, again=_run_in_process(folder, first))
+                    return _explain(found, first, other, _run_in_process(folder, first), advice)
     except (pickle.PicklingError, OSError) as error:
         return HashSeedComparison(unchecked=str(error))
     return HashSeedComparison(unchecked=unchecked)
 
 
 def _explain(
-    found: dict[str, Any], first: int, other: int, again: dict[str, Any]
+    found: dict[str, Any], first: int, other: int, again: dict[str, Any], advice: Advice
 ) -> HashSeedComparison:
     """Describe the difference `found` between two hash seeds, with advice.
 
@@ -107,7 +119,7 @@ def _explain(
         f"two processes disagree on {found['what']}:",
         f"  with PYTHONHASHSEED={first}: {found['first']}",
         f"  with PYTHONHASHSEED={other}: {found['other']}",
-        _PROCESS_ADVICE if again else _HASH_ADVICE,
+        advice.process if again else advice.hash_seed,
     ]
     return HashSeedComparison("\n".join(lines), found["seed"])
 
@@ -235,12 +247,12 @@ def _first_difference(steps: Iterable[Step], values: list[object]) -> dict[str, 
     that another process has recorded in `values`. Return {} if none differs."""
     for (step, value), recorded in zip(_run(steps), values, strict=False):
         if recorded is not _Incomparable and recorded != value:
-            first, other = _excerpts(repr(recorded), repr(value))
+            first, other = excerpts(repr(recorded), repr(value))
             return {"seed": step.seed, "what": step.what, "first": first, "other": other}
     return {}
 
 
-def _excerpts(*texts: str) -> list[str]:
+def excerpts(*texts: str) -> list[str]:
     """Return the part of each text in which the texts begin to differ."""
     same = len(os.path.commonprefix(texts))  # noqa: RUF071 - these are no paths
     start = 0 if same < SHOWN_CHARS * 3 // 4 else same - SHOWN_CHARS // 2

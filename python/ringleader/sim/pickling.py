@@ -7,9 +7,11 @@ cloudpickle sends the code itself. It is optional: the extra `sim` installs it.
 
 from __future__ import annotations
 
+import dataclasses
 import gc
 import io
 import pickle
+import pkgutil
 import sys
 import traceback
 from types import FunctionType, ModuleType
@@ -37,6 +39,8 @@ def dumps(value: object) -> bytes:
 
     class Pickler(base):  # type: ignore[misc]
         def reducer_override(self, it: Any) -> Any:
+            if it is dataclasses.MISSING:  # the fields of a dataclass are compared with it by `is`
+                return pkgutil.resolve_name, ("dataclasses:MISSING",)
             if isinstance(it, type | FunctionType):
                 name = it.__module__
                 is_importable = name not in running and _can_be_found(name)

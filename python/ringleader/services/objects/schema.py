@@ -346,7 +346,7 @@ class Version:
         """Describe the state of a new instance, which must always be the same and restorable."""
         try:
             first, second = self.new(), self.new()
-            states = self._state(first), self._state(second)
+            states = self.state(first), self.state(second)
         except Exception as error:
             raise SchemaError(
                 f"{self.name}() fails ({error}), but every object begins that way: give each "
@@ -375,7 +375,8 @@ class Version:
         """Return a new instance with its defaults."""
         return self.cls()
 
-    def _state(self, instance: Any) -> list[Any]:
+    def state(self, instance: Any) -> list[Any]:
+        """Return the parts of an instance's state, in the order of `fields`."""
         if self._is_custom:
             return [instance.snapshot()]
         return [getattr(instance, name) for name in self.fields]
@@ -389,7 +390,7 @@ class Version:
         state: list[Any] = []
         at = WHOLE
         try:
-            state = self._state(instance)
+            state = self.state(instance)
             large = {}
             for number, kind in self._divisible.items():
                 if isinstance(state[number], kind) and len(state[number]) > OBJECT_PIECE_ITEMS:

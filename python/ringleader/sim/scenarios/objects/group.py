@@ -1,0 +1,326 @@
+"""The real object machine and replica on each simulated node, and the callers' links to them."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Sequence
+from functools import partial
+from random import Random
+from typing import Any, Final
+
+from ringleader.consensus.driver import Driver, Outcome
+from ringleader.consensus.log import Entries
+from ringleader.consensus.membership import NodeId
+from ringleader.consensus.ready import BytesSource, SnapshotSource
+from ringleader.limits import SHARD_GATHER_S
+from ringleader.runtime.groups.replica import BUSY, Replica
+from ringleader.runtime.groups.routing import PENDING
+from ringleader.services.objects import entries as verbs
+from ringleader.services.objects.caller import Call, ClientSession, Request
+from ringleader.services.objects.machine import ObjectMachine
+from ringleader.sim.commands import USER_COMMAND
+from ringleader.sim.processes import ProcessWorkload
+from ringleader.sim.scenarios.objects.replay import apply_entry
+from ringleader.sim.world import SimNode, World
+
+#: The header before a machine's snapshot: the index, the chain, the last batch, and the padding.
+_SNAPSHOT: Final = struct.Struct("<QIQI")
+#: While the network has faults, these shares of the requests meet a broken connection, are held
+#: up for several election timeouts, or lose their reply.
+BROKEN_RATE: Final = 0.04
+HELD_RATE: Final = 0.02
+UNANSWERED_RATE: Final = 0.02
+
+#: The outcomes of an attempt.
+ANSWERED, REFUSED, LOST = "answered", "refused", "lost"
+
+
+class Attempt:
+    """One request on its way to a replica, which executes it at most once.
+
+    `report` is called at most once, with the outcome and the reply.
+    """
+
+    __slots__ = ("args", "is_reported", "report", "workload")
+
+    def __init__(
+        self,
+        workload: ObjectWorkload,
+        args: list[bytes],
+        report: Callable[[str, bytes], None],
+    ) -> None:
+        self.workload = workload
+        self.args = args
+        self.report = report
+        self.is_reported = False
+
+    def resolve(self, reply: Any) -> None:
+        """Send the replica's reply back to the caller. A full queue counts as a refusal."""
+        if reply is BUSY:
+            self.end(REFUSED)
+        else:
+            self.end(ANSWERED, reply)
+
+    def end(self, outcome: str, reply: bytes = b"") -> None:
+        """Send the outcome back to the caller, unless one was sent before."""
+        workload = self.workload
+        if not self.is_reported and not workload.draws_fault(UNANSWERED_RATE):
+            workload.cluster.clock.after(workload.delay_us(), lambda _: self.report(outcome, reply))
+        self.is_reported = True
+
+
+class NodeMachine:
+    """Holds one node's `ObjectMachine`, and gives it the committed batches one by one.
+
+    A subclass adds its checks in `apply_batch` and `check_restored`.
+
+    Attributes:
+        batch: the index of the last batch that the machine has applied, or has from a snapshot.
+    """
+
+    def __init__(self, cluster: World, node: NodeId, machine: ObjectMachine) -> None:
+        self.cluster = cluster
+        self.node = node
+        self.machine = machine
+        self.index = self.chain = self.batch = 0
+        self.replica: NodeReplica | None = None
+
+    def run_all(self, entries: Entries, items: Sequence[tuple[int, bytes]]) -> Sequence[Any]:
+        """Apply committed batches without the names that `_NamingDriver` gave them."""
+        size = USER_COMMAND.size
+        results = []
+        for index, command in items:
+            results.append(self.apply_batch(index, command[size:]))
+            self.batch = index
+        return results
+
+    def apply_batch(self, index: int, payload: bytes) -> Any:
+        """Apply one log entry, and return the replies to its requests."""
+        return apply_entry(self.machine, index, payload)
+
+    def check_restored(self) -> None:
+        """Check the machine after it has loaded a snapshot."""
+
+    def state(self) -> object:
+        """Return the machine's checksum. A subclass compares the rest after every entry."""
+        return self.machine.checksum
+
+    def snapshot(self) -> bytes:
+        """Return the machine's snapshot, behind the simulator's own header and padding."""
+        padding_bytes = self.cluster.padding_bytes
+        head = _SNAPSHOT.pack(self.index, self.chain, self.batch, padding_bytes)
+        return head + bytes(padding_bytes) + self.machine.snapshot()
+
+    def restore(self, source: SnapshotSource) -> None:
+        """Load a snapshot that `snapshot` made."""
+        whole = source.read(0, source.total_bytes)
+        self.index, self.chain, self.batch, padding_bytes = _SNAPSHOT.unpack_from(whole)
+        self.machine.restore(BytesSource(whole[_SNAPSHOT.size + padding_bytes :]))
+        self.check_restored()
+
+
+class _NamingDriver:
+    """Wraps a node's driver, and puts a unique name before each batch that is proposed."""
+
+    def __init__(self, workload: ObjectWorkload, node: SimNode) -> None:
+        self._workload = workload
+        self._number = node.number
+        self._inner: Driver = node.driver
+        self._inner.forward = False  # as in a real node
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._inner, name)
+
+    def propose(self, commands: Sequence[bytes], done: Callable[[Outcome], None]) -> None:
+        """Propose a batch under a new name, by which the checker sees if it is committed twice."""
+        self._workload.batch_count += 1
+        name = USER_COMMAND.pack(0, self._number, self._workload.batch_count)
+        self._inner.propose([name + commands[0]], done)
+
+
+class NodeReplica(Replica):
+    """The real `Replica` of one simulated process, which reports outcomes to its `Attempt`s."""
+
+    def __init__(self, workload: ObjectWorkload, node: SimNode, machine: ObjectMachine) -> None:
+        self.workload = workload
+        self.node = node
+        self.objects = machine
+        self.boot = node.boot
+        self.is_flush_due = False
+        driver: Any = _NamingDriver(workload, node)
+        super().__init__(
+            0,
+            driver,
+            machine,
+            workload.time(node),
+            on_dirty=lambda _: self._flush_after(workload.random.randrange(300)),
+            on_refused=lambda _, __, attempts, *___: _end_all(attempts, REFUSED),
+            on_unknown=lambda _, __, attempts: _end_all(attempts, LOST),
+        )
+
+    def on_fault(self, waiter: Any, error: Exception) -> None:
+        """Raise the error of a waiter, so that the run fails. A real replica only logs it."""
+        raise error
+
+    def execute(self, attempt: Attempt, _: None) -> None:
+        """Queue a write or run a query, as the router does."""
+        verb = verbs.find(attempt.args[0])
+        assert verb is not None
+        if not self.leads:
+            attempt.end(REFUSED)
+        elif verb.is_write:
+            if not self.enqueue(attempt.args, attempt):
+                attempt.end(REFUSED)
+        elif (reply := self.read(verb, attempt.args, attempt)) is not PENDING:
+            attempt.resolve(reply)
+
+    def do_periodic_work(self, _: None) -> None:
+        """Propose the first entry if it is due, and end the requests that waited too long."""
+        self.poll()
+        self.time_out_commands(5 * self.workload.cluster.election_us / 1e6)
+
+    def _flush_after(self, delay_us: int) -> None:
+        if not self.is_flush_due:
+            self.is_flush_due = True
+            self.workload.cluster.clock.after(delay_us, self._turn)
+
+    def _turn(self, _: None) -> None:
+        self.is_flush_due = False
+        if self.node.up and self.node.boot == self.boot:
+            self.workload.do(self.node, self._flush)
+
+    def _flush(self, _: None) -> None:
+        if self.flush():
+            self._flush_after(round(SHARD_GATHER_S * 1e6))
+
+
+def _end_all(attempts: Sequence[Any], outcome: str) -> None:
+    for attempt in attempts:
+        attempt.end(outcome)
+
+
+class ObjectWorkload(ProcessWorkload):
+    """Runs the replicas of a simulated group, and carries the callers' requests to them."""
+
+    def __init__(
+        self, cluster: World, seed: int, *, clients: int, think_us: int, timeout_us: int
+    ) -> None:
+        self.random = Random(f"{seed}:objects")
+        self.batch_count = 0
+        super().__init__(
+            cluster, seed, clients=clients, keys=1, think_us=think_us, timeout_us=timeout_us
+        )
+        cluster.clock.after(0, self._poll_nodes)
+        self.schedule_faults()
+
+    def burst(self, node: SimNode, random: Random) -> None:
+        """Propose no burst, because only a caller with a session can send commands."""
+
+    def machine(self, node: SimNode) -> ObjectMachine:
+        """Return the machine of a node that is up."""
+        return self.replica(node).objects
+
+    def replica(self, node: SimNode) -> NodeReplica:
+        """Return the replica of a node that is up, and create it on first use."""
+        held = node.machine.inner
+        assert isinstance(held, NodeMachine)
+        if held.replica is None:
+            held.replica = NodeReplica(self, node, held.machine)
+        return held.replica
+
+    def _poll_nodes(self, _: None) -> None:
+        for node in list(self.cluster.nodes.values()):
+            if node.up:
+                self.do(node, self.replica(node).do_periodic_work)
+        self.cluster.clock.after(self.cluster.election_us // 2, self._poll_nodes)
+
+    def draws_fault(self, rate: float) -> bool:
+        """Return True with the probability `rate`, while the run's network has faults."""
+        cluster = self.cluster
+        is_faulty = cluster.faults.network.loss_rate and cluster.clock.now_us < cluster.until_us
+        return bool(is_faulty) and self.random.random() < rate
+
+    def delay_us(self) -> int:
+        """Draw the time that a request or a reply takes between a caller and a node."""
+        return self.random.randrange(self.cluster.profile.tick_us // 4)
+
+    def send(self, attempt: Attempt) -> None:
+        """Send an attempt to a node that believes that it leads, or sometimes to any member."""
+        cluster, random = self.cluster, self.random
+        nodes = [it for it in cluster.nodes.values() if it.up and it.core.role == "leader"]
+        if not nodes or random.random() < 0.05:
+            nodes = [cluster.nodes[member] for member in cluster.members]
+        delay_us = self.delay_us()
+        is_broken = self.draws_fault(BROKEN_RATE)
+        if is_broken:
+            cluster.checker.coverage["connections broken"] += 1
+            attempt.end(LOST)
+        if self.draws_fault(0.3 if is_broken else HELD_RATE):
+            cluster.checker.coverage["requests held up"] += 1
+            delay_us += random.randrange(4 * cluster.election_us)
+        if not is_broken or random.random() < 0.7:
+            cluster.clock.after(delay_us, partial(self._arrive, attempt), random.choice(nodes))
+
+    def _arrive(self, attempt: Attempt, node: SimNode) -> None:
+        if node.up:
+            self.do(node, partial(self.replica(node).execute, attempt))
+        else:
+            attempt.end(REFUSED)
+
+
+class Caller:
+    """Drives one process's real `ClientSession` in virtual time."""
+
+    def __init__(self, workload: ObjectWorkload, random: Random) -> None:
+        self.workload = workload
+        self.clock = workload.cluster.clock
+        election_s = workload.cluster.election_us / 1e6
+        self.session = ClientSession(
+            partial(random.getrandbits, 64),
+            retry_s=election_s / 8,
+            attempt_timeout_s=3 * election_s,
+        )
+        self._is_ticking = False
+
+    @property
+    def now_s(self) -> float:
+        """Return the virtual time in seconds."""
+        return self.clock.now_us / 1e6
+
+    def submit(self, calls: Sequence[Call]) -> None:
+        """Submit the calls of one turn of the event loop, and send what the session allows."""
+        for call in calls:
+            self.session.submit(call)
+        self._send()
+
+    def close(self) -> None:
+        """Fail the pending calls, and ask the shard to end the session."""
+        request = self.session.close("the process ends")
+        if request is not None:
+            self.workload.send(self._attempt(request))
+
+    def _attempt(self, request: Request) -> Attempt:
+        """Return the attempt that carries a request of the session."""
+        return Attempt(self.workload, request.args, partial(self._report, request))
+
+    def _report(self, request: Request, outcome: str, reply: bytes) -> None:
+        """Tell the session the outcome of a request."""
+        if outcome == ANSWERED:
+            self.session.answered(request, reply, self.now_s)
+        elif outcome == REFUSED:
+            self.session.refused(request, self.now_s)
+        else:
+            self.session.lost(request, self.now_s)
+        self._send()
+
+    def _send(self) -> None:
+        for request in self.session.take(self.now_s):
+            self.workload.send(self._attempt(request))
+        if self.session.pending and not self._is_ticking:
+            self._is_ticking = True
+            self.clock.after(self.workload.cluster.election_us // 5, self._tick)
+
+    def _tick(self, _: None) -> None:
+        self._is_ticking = False
+        self.session.expire(self.now_s)
+        self._send()
