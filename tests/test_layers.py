@@ -85,7 +85,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "spark": {"placement", "_engines"},
     "dask": {"placement", "_engines"},
     "cli": {
-        *("containers", "availability", "locks", "node", "sim"),
+        *("containers", "availability", "locks", "node", "replicated", "sim"),
         *(ALL_RUNTIME - {"consensus"} | STORE | LOCKS | SCENARIOS),
     },
     "__main__": {"cli"},

@@ -678,6 +678,39 @@ OBJECT_TASK_RESTART_S: Final = 1.0
 #: Each step of `upgrade` and `accept` waits this long for a shard.
 OBJECT_OPERATION_TIMEOUT_S: Final = 60.0
 
+# --- the client port of replicated objects ------------------------------------------------------
+#: Connections to one member, and its unfinished TLS handshakes.
+OBJECT_CLIENTS_MAX: Final = 4096
+OBJECT_HANDSHAKES_MAX: Final = 256
+#: A client's first message, its later ones, and a member's messages.
+OBJECT_HELLO_BYTES_MAX: Final = 256
+OBJECT_REQUEST_FRAME_BYTES_MAX: Final = OBJECT_ARGUMENTS_BYTES_MAX + 2**20
+OBJECT_REPLY_FRAME_BYTES_MAX: Final = OBJECT_REPLY_BYTES_MAX + OBJECT_RESULT_BYTES_MAX + 2**20
+#: The unanswered requests of one connection. Further ones wait.
+OBJECT_CLIENT_UNANSWERED_MAX: Final = 256
+#: The bytes of those requests, and again the unsent replies, beyond which results are left out.
+OBJECT_CLIENT_BYTES_MAX: Final = 2**24
+#: The input, requests and output of all connections. Beyond it, the largest one is closed.
+OBJECT_CLIENTS_BYTES_MAX: Final = 2**28
+#: The objects that one connection watches. A client polls further ones.
+OBJECT_CLIENT_WATCHES_MAX: Final = 4096
+#: The output that a member passes to a connection's transport at once.
+OBJECT_WRITE_BYTES: Final = 2**16
+#: A client may take this long to send one frame, or leave its replies unread for this long.
+OBJECT_CLIENT_STALLED_S: Final = 30.0
+#: A client pings a member that has been quiet for this long, while calls wait and otherwise.
+OBJECT_PING_S: Final = 0.3
+OBJECT_IDLE_PING_S: Final = 5.0
+#: Without an answer it turns to other members, and later closes the connection.
+OBJECT_SILENT_S: Final = 1.0
+OBJECT_DEAD_S: Final = 10.0
+#: One attempt to connect, and the first and the longest pause before the next one.
+OBJECT_CONNECT_S: Final = 5.0
+OBJECT_RECONNECT_S: Final = 0.05
+OBJECT_RECONNECT_S_MAX: Final = 1.0
+#: Closing a client waits this long for its connections to end.
+OBJECT_CLIENT_CLOSE_S: Final = 1.0
+
 # --- members inside a program -------------------------------------------------------------------
 
 #: The default election timeout of a member, which shares the GIL with its application.

@@ -29,6 +29,7 @@ from ringleader.services.locks import commands as cell_commands
 from ringleader.services.locks import machine as cell_machine
 from ringleader.services.locks import tree as cell_tree
 from ringleader.services.objects import snapshots as object_snapshots
+from ringleader.services.objects.hosting import frames as object_frames
 from ringleader.services.objects.hosting import messages as object_messages
 
 VECTORS = Path(__file__).parents[1] / "vectors" / "wire.json"
@@ -56,6 +57,8 @@ MSGPACK: dict[str, Any] = {
     "peer request": codec.PeerRequest,
     "peer response": codec.PeerResponse,
     "object member message": object_messages.Message,
+    "object client frame": object_frames.FromClient,
+    "object port frame": object_frames.FromMember,
     "lock command": cell_commands.Command,
     "lock message": cell_commands.Message,
     "lock session": cell_machine.CellSession,

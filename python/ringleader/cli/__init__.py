@@ -15,6 +15,8 @@
     ringleader bench --at HOST:PORT                 measure a cluster, or any Redis server
     ringleader wal dump|verify DIR                  show or check a node's log
     ringleader secret                               print a secret for replicated objects
+    ringleader token                                print the token for their clients
+    ringleader serve --class MODULE:CLASS           run one member that replicates a class
     ringleader lock PATH -- COMMAND                 run a command while holding a lock
     ringleader cell ls|get|set|holders|...          show or change the lock service's tree
     ringleader demo                                 place keys, kill a datacenter, lose no write

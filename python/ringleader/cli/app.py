@@ -54,6 +54,7 @@ MODULES = {
     "serve": "cluster.serve",
     "simulate": "simulate",
     "status": "cluster.status",
+    "token": "cluster.token",
     "up": "cluster.up",
     "wal": "cluster.wal",
 }

@@ -110,7 +110,7 @@ def extra_for(words: Sequence[str]) -> str:
         return "cli" if "--hosts" in flags else "node"
     if command == "simulate":  # all other machines are parts of the node
         return "cli" if _values(words, "--machine") <= {"map"} else "node"
-    return "node" if command in {*_NEED_LINUX, "bench"} - {"demo"} else "cli"
+    return "node" if command in {*_NEED_LINUX, "bench", "token"} - {"demo"} else "cli"
 
 
 def _extra_for_files(arguments: Sequence[str]) -> str:

@@ -21,6 +21,7 @@ GROUPS: Final = {
         "readdress",
         "wal",
         "secret",
+        "token",
     ),
     "Test and compare algorithms": ("simulate", "compare"),
     "Set up your shell": ("completion",),

@@ -32,16 +32,19 @@ from ringleader.errors import (
     Unavailable,
     VersionError,
 )
+from ringleader.replicated.client import Client, connect
 from ringleader.replicated.leading import AsyncLead, Lead
 from ringleader.replicated.member import Member, replicate
 from ringleader.replicated.secret import new_secret
 from ringleader.replicated.settings import TlsFiles
 from ringleader.services.objects.context import now, random
 from ringleader.services.objects.decorators import Watch, command, query
+from ringleader.services.objects.hosting.client_tls import client_token
 
 __all__ = [
     "ArgumentError",
     "AsyncLead",
+    "Client",
     "HandleError",
     "Lead",
     "LeadershipLost",
@@ -53,7 +56,9 @@ __all__ = [
     "Unavailable",
     "VersionError",
     "Watch",
+    "client_token",
     "command",
+    "connect",
     "new_secret",
     "now",
     "query",

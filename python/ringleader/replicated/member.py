@@ -35,6 +35,7 @@ from ringleader.runtime.datadir import disks, identity
 from ringleader.runtime.monitor import verdict
 from ringleader.runtime.monitor.health import node_state
 from ringleader.runtime.service import Service
+from ringleader.services.objects.hosting.client_port import ClientPort
 from ringleader.services.objects.hosting.service import ObjectService
 from ringleader.services.objects.schema import Schema
 
@@ -59,6 +60,7 @@ def replicate(
     consensus: str | None = None,
     bind: str | None = None,
     port: int | None = None,
+    client_ca: str | os.PathLike[str] | None = None,
     http_port: int | None = None,
     join: bool = False,
     replaces: str | None = None,
@@ -82,7 +84,9 @@ def replicate(
         replicas: the number of members that hold each shard.
         consensus: "raft" or "paxos".
         bind: the address to listen on, if others reach this member at another one.
-        port: the port for clients that are not members. By default there is none.
+        port: the port for the clients of `connect`. By default there is none.
+        client_ca: with `tls`, the authority that signs the certificates of those clients. It must
+            not be the members' authority. With `secret`, clients use a token instead.
         http_port: the port for /status, /health, /ready and /metrics. By default there is none.
         join: join a running cluster. `members` then names this member and an existing one.
         replaces: the member whose replicas this one takes over when it joins.
@@ -105,6 +109,7 @@ def replicate(
         consensus=consensus,
         bind=bind,
         port=port,
+        client_ca=client_ca,
         http_port=http_port,
         join=join,
         replaces=replaces,
@@ -144,7 +149,10 @@ class Member(Generic[T]):
         return f"<member {self.name!r} that replicates {self._service.schema.newest.name}>"
 
     def _make_services(self) -> Sequence[Service]:
-        return [self._service]
+        settings = self._node.settings
+        if not settings.own.port:
+            return [self._service]
+        return [self._service, ClientPort(self._calls, settings.client_tls)]
 
     # --- start and stop -------------------------------------------------------------------------
 

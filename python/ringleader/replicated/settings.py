@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ipaddress
 import os
+import ssl
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -26,6 +27,7 @@ from ringleader.runtime.membership import joining
 from ringleader.runtime.membership.map.effective import config_at_start, stored_map
 from ringleader.runtime.monitor.certificates import check_certificate
 from ringleader.runtime.peers.cluster_secret import random_bytes
+from ringleader.services.objects.hosting import client_tls
 
 #: The name of the service that replicates objects.
 SERVICE: Final = "objects"
@@ -64,6 +66,7 @@ class Settings:
         config: the cluster as the arguments describe it. For a member that joins, its nodes are
             only that member and those that it may ask.
         secrets: the secrets from which the member derives its TLS files; the first one signs.
+        client_tls: the TLS context of the client port, or None if it has no TLS or is not open.
         given: the names of the arguments that were passed.
         join, replaces, refetch: as in `replicate`, with "" for None.
         replicas: the number of replicas up to which a member that joins raises the cluster's.
@@ -73,6 +76,7 @@ class Settings:
     directory: Path | None
     config: ClusterConfig
     secrets: tuple[str, ...] = field(default=(), repr=False)
+    client_tls: ssl.SSLContext | None = field(default=None, compare=False)
     given: frozenset[str] = frozenset()
     join: bool = False
     replaces: str = ""
@@ -98,6 +102,7 @@ def resolve(
     consensus: str | None = None,
     bind: str | None = None,
     port: int | None = None,
+    client_ca: FilePath | None = None,
     http_port: int | None = None,
     join: bool = False,
     replaces: str | None = None,
@@ -133,7 +138,7 @@ def resolve(
     if [bool(secrets), tls is not None, parsed.tls != Tls()].count(True) > 1:
         raise SettingError("pass only one of secret=, tls= and a config with [tls]")
     if tls is not None:
-        parsed = replace(parsed, tls=_own_tls(tls))
+        parsed = replace(parsed, tls=own_tls(tls))
     parsed = _with_own_ports(parsed, name, bind, port, http_port)
     if not secrets and not parsed.tls.peers:
         _check_loopback(parsed.nodes)
@@ -146,6 +151,7 @@ def resolve(
         directory=folder,
         config=replace(parsed, is_embedded=True),
         secrets=secrets,
+        client_tls=_client_port_tls(parsed, name, secrets, client_ca),
         given=frozenset(given),
         join=join,
         replaces=replaces or "",
@@ -210,7 +216,8 @@ def _secrets(secret: object) -> tuple[str, ...]:
     return secrets
 
 
-def _own_tls(files: object) -> Tls:
+def own_tls(files: object) -> Tls:
+    """Return the TLS settings of a `TlsFiles`, with absolute paths."""
     if not isinstance(files, TlsFiles):
         raise SettingError("tls must be a TlsFiles(ca=..., cert=..., key=...)")
     cert, key, ca = (str(_path(f"tls.{it}", getattr(files, it))) for it in ("cert", "key", "ca"))
@@ -312,14 +319,35 @@ def _with_own_ports(
     return replace(config, nodes=tuple(own if it.name == name else it for it in config.nodes))
 
 
+def _client_port_tls(
+    config: ClusterConfig, name: str, secrets: Sequence[str], client_ca: FilePath | None
+) -> ssl.SSLContext | None:
+    """Return the TLS context of this member's client port. Only on loopback may it have none."""
+    port = config.node(name).port
+    if client_ca is not None:
+        if not port or not config.tls.cert:
+            raise SettingError("client_ca needs port= and tls=: with secret=, clients use a token")
+        return client_tls.port_of_files(config.tls, str(_path("client_ca", client_ca)))
+    if port and config.tls != Tls():
+        raise SettingError(
+            "client_ca is missing: with your own certificates, the client port needs the separate "
+            "authority that signs those of the clients. Pass its PEM file as client_ca="
+        )
+    return client_tls.port_of_secrets(name, secrets) if port and secrets else None
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether only this machine can reach a host."""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
 def _check_loopback(nodes: Sequence[NodeConfig]) -> None:
     """Refuse any address that another machine can reach, for members without TLS."""
     for host in (host for node in nodes for host in (node.host, node.listen)):
-        try:
-            is_loopback = ipaddress.ip_address(host).is_loopback
-        except ValueError:
-            is_loopback = host == "localhost"
-        if not is_loopback:
+        if not is_loopback(host):
             raise SettingError(
                 f"secret is missing: without it, anybody who reaches {host} could pose as a "
                 "member. Make one with `ringleader secret`, and pass it as secret= to every member"

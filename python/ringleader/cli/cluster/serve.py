@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import signal
 import socket
 import sys
 import threading
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
 from ringleader.cli.app import describe_error
 from ringleader.cli.cluster.options import DEFAULT_HELP, cluster_directory
+from ringleader.cli.cluster.serve_class import class_options, refuse_without_class, run_member
 from ringleader.errors import ClusterFileError
+from ringleader.limits import OBJECT_CLIENTS_MAX
 
 if TYPE_CHECKING:
     from ringleader.runtime.config.cluster import ClusterConfig
@@ -65,6 +69,7 @@ class TransientStartError(click.ClickException):
     "down, or if there are signs of a prior cluster.",
 )
 @click.option("--until-eof", is_flag=True, hidden=True, help="Stop when standard input ends.")
+@class_options
 def serve(
     file: str | None,
     name: str | None,
@@ -73,6 +78,7 @@ def serve(
     refetch: bool,
     is_new: bool,
     until_eof: bool,
+    **options: Any,
 ) -> None:
     """Run one node of a cluster.
 
@@ -80,8 +86,12 @@ def serve(
     needs no cluster file, and reads its settings from DIR/node.toml. For a node of `ringleader up`,
     --node is enough.
 
-    SIGHUP reloads the certificates, the passwords and the log level. If any of them has an error,
-    none is changed.
+    With --class, the node is a member that replicates a Python class, as with `replicate`. Give it
+    --node, --dir, --secret-file and each --member, and --port for the clients of `connect`. With
+    --class and --port alone, it is a temporary cluster of one on this machine.
+
+    Without --class, SIGHUP reloads the certificates, the passwords and the log level. If any of
+    them has an error, none is changed.
 
     SIGTERM and SIGINT stop the node cleanly: it transfers its leaderships, answers pending commands
     and closes its data.
@@ -94,6 +104,17 @@ def serve(
          full.
       2  Correct the cluster file or the data first. The node refused to start.
     """
+    if options["target"] is not None:
+        if refetch or is_new:
+            raise click.UsageError(
+                "--refetch and --new are for the store. With --class, use --refetch-label LABEL."
+            )
+        if not check:
+            _allow_open_files(2 * OBJECT_CLIENTS_MAX)  # clients may take half of them
+        with _serving(until_eof=until_eof):
+            code = run_member(me=name, config=file, directory=directory, check=check, **options)
+        _exit(code, until_eof=until_eof)
+    refuse_without_class(click.get_current_context(), options)
     if refetch and is_new:
         raise click.UsageError(
             "Give only one: --refetch is for a node that held data, --new for one that never did."
@@ -130,16 +151,27 @@ def serve(
         return
     from ringleader.node.serve import run
 
-    if until_eof:
-        threading.Thread(target=_stop_at_eof, name="until eof", daemon=True).start()
-    try:
+    with _serving(until_eof=until_eof):
         code = run(
             _with_files(config), name, data, refetch=refetch, is_new=is_new, as_written=config
         )
+    _exit(code, until_eof=until_eof)
+
+
+@contextlib.contextmanager
+def _serving(*, until_eof: bool) -> Iterator[None]:
+    """Watch standard input if that is asked for, and give transient errors their exit code."""
+    if until_eof:
+        threading.Thread(target=_stop_at_eof, name="until eof", daemon=True).start()
+    try:
+        yield
     except OSError as error:
         if error.errno in TRANSIENT_ERRNOS or isinstance(error, socket.gaierror):
             raise TransientStartError(describe_error(error)) from error
         raise
+
+
+def _exit(code: int, *, until_eof: bool) -> NoReturn:
     if until_eof:
         # The thread must not run while the interpreter shuts down.
         sys.stdout.flush()

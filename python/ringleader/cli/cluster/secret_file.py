@@ -1,0 +1,53 @@
+"""Reads the secrets of replicated objects from a file or the environment.
+
+No option takes a secret itself, because all users of a machine can see a command line.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Final
+
+import click
+
+from ringleader.errors import SettingError
+
+SECRET_VARIABLE: Final = "RINGLEADER_SECRET"
+#: Only this much of a file is read, which is far more than two secrets have.
+_FILE_BYTES_MAX: Final = 4096
+
+secret_file_option = click.option(
+    "--secret-file",
+    metavar="FILE",
+    help="File with the output of `ringleader secret`, or with two secrets during a rotation.  "
+    f"[default: the variable {SECRET_VARIABLE}]",
+)
+
+
+def read_secrets(path: str | None) -> list[str]:
+    """Return the secrets in a file, or else in the environment variable, or [] if it is not set.
+
+    Raises:
+        SettingError: the file or the variable is empty, or holds something else.
+        OSError: the file cannot be read.
+    """
+    from ringleader.runtime.peers.cluster_secret import random_bytes
+
+    if path is None:
+        if (text := os.environ.get(SECRET_VARIABLE)) is None:
+            return []
+    elif path.startswith("rls1-") and not os.path.exists(path):
+        raise SettingError(
+            "--secret-file takes the name of a file, and not the secret, which other users could "
+            "see there: make a new secret, and write it into a file"
+        )
+    else:
+        with open(path, "rb") as file:
+            text = file.read(_FILE_BYTES_MAX).decode(errors="replace")
+    secrets = text.split() or [""]
+    try:
+        for each in secrets:
+            random_bytes(each)
+    except SettingError as error:
+        raise SettingError(f"{path or SECRET_VARIABLE}: {error}") from None
+    return secrets

@@ -1,0 +1,164 @@
+"""`connect` and the client that it returns, which calls replicated objects without a replica."""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import os
+import weakref
+from collections.abc import Sequence
+from typing import Generic, Self, TypeVar, cast
+
+from ringleader.errors import SettingError
+from ringleader.limits import OBJECT_CLIENT_CLOSE_S
+from ringleader.replicated.blocking import in_thread
+from ringleader.replicated.channel import Channel
+from ringleader.replicated.handles import Handle
+from ringleader.replicated.settings import TlsFiles, is_loopback, own_tls, parse_address
+from ringleader.services.objects.hosting import client_tls
+from ringleader.services.objects.hosting.remote import RemoteDispatcher
+from ringleader.services.objects.schema import Schema
+
+T = TypeVar("T")
+
+#: The dispatchers of this process's clients, which a fork resets and the exit closes.
+_DISPATCHERS: weakref.WeakSet[RemoteDispatcher] = weakref.WeakSet()
+
+
+def connect(
+    cls: type[T],
+    addresses: str | Sequence[str],
+    *,
+    token: str | None = None,
+    tls: TlsFiles | None = None,
+) -> Client[T]:
+    """Return a client of the members that replicate a class. It connects at its first call.
+
+    Call this once, for example when a module is imported. All threads and event loops may share the
+    client, and a forked child opens connections of its own.
+
+    Args:
+        cls: the class that the members replicate.
+        addresses: the "host:port" of the members' client ports, which `replicate` opens with
+            `port=`. One string may hold several, separated by commas. Calls go to the leader if it
+            is among them, and go on as long as one of them reaches it.
+        token: the result of `client_token` or of `ringleader token`, for members with a secret.
+        tls: for members with their own authority: that authority, and this client's certificate
+            from their `client_ca`. Without `token` or `tls`, only loopback addresses are accepted.
+
+    Raises:
+        SchemaError: the class cannot be replicated.
+        SettingError: another argument is invalid.
+    """
+    schema, parsed = Schema(cls), _addresses(addresses)
+    if token is not None and tls is not None:
+        raise SettingError("pass only one of token= and tls=")
+    credentials = None
+    if token is not None:
+        credentials = client_tls.credentials_of_token(token)
+    elif tls is not None:
+        credentials = client_tls.credentials_of_files(own_tls(tls))
+    elif remote := [text for text, (host, _) in parsed.items() if not is_loopback(host)]:
+        raise SettingError(
+            f"token is missing: without it, anybody could pose as the member at {remote[0]}. Make "
+            "it with `ringleader token`, and pass it as token="
+        )
+    return Client(schema, RemoteDispatcher(parsed, credentials))
+
+
+def _addresses(addresses: object) -> dict[str, tuple[str, int]]:
+    """Return the host and port of each address, by its text."""
+    if isinstance(addresses, str):
+        addresses = addresses.replace(",", " ").split()
+    if not isinstance(addresses, Sequence) or not addresses:
+        raise SettingError(
+            'addresses must list the client ports of members, such as ["10.0.0.1:7100"]: '
+            "`replicate` opens one with port="
+        )
+    parsed = [parse_address("addresses", each) for each in addresses]
+    return dict(zip(addresses, parsed, strict=True))
+
+
+class _SharedChannel:
+    """The channel that a client and its handles share. It closes when the last of them is gone."""
+
+    def __init__(self, dispatcher: RemoteDispatcher) -> None:
+        self._dispatcher = dispatcher
+        self.opening, self.trouble = dispatcher.opening, dispatcher.trouble
+        self.submit, self.cancel = dispatcher.submit, dispatcher.cancel
+        self.read_local, self.subscribe = dispatcher.read_local, dispatcher.subscribe
+        weakref.finalize(self, dispatcher.shut_down, 0.0).atexit = False
+
+    @property
+    def is_open(self) -> bool:
+        """Whether calls may be submitted."""
+        return self._dispatcher.is_open
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether the client has ended for good."""
+        return self._dispatcher.is_closed
+
+    @property
+    def loops(self) -> set[asyncio.AbstractEventLoop]:
+        """The event loops that a call must not block."""
+        return self._dispatcher.loops
+
+
+class Client(Generic[T]):
+    """Calls the replicated objects of a cluster from a process that is not one of its members.
+
+    `connect` creates it. `with` and `async with` close it, but are optional: it also closes when
+    the process exits, or when neither it nor a handle is in use any more.
+    """
+
+    def __init__(self, schema: Schema, dispatcher: RemoteDispatcher) -> None:
+        self._schema = schema
+        self._dispatcher = dispatcher
+        self._channel = cast(Channel, _SharedChannel(dispatcher))
+        _DISPATCHERS.add(dispatcher)
+
+    def __repr__(self) -> str:
+        addresses = ", ".join(self._dispatcher.addresses)
+        return f"<client of the replicated {self._schema.newest.name} at {addresses}>"
+
+    def get(self, name: str = "", *, timeout: float | None = None) -> T:
+        """Return a handle of the object with this name, which has its commands and queries.
+
+        A client has no replica, so `local` asks the leader.
+
+        Args:
+            timeout: the seconds that each call waits for a majority. The default is 10 s.
+        """
+        return cast(T, Handle(self._channel, self._schema, name, timeout))
+
+    def close(self) -> None:
+        """End this client's sessions, watches and connections. Pending and later calls fail."""
+        self._dispatcher.shut_down(OBJECT_CLIENT_CLOSE_S)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    async def __aenter__(self) -> Self:
+        self._dispatcher.loops.add(asyncio.get_running_loop())
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await in_thread(self.close)
+
+
+def _after_fork() -> None:
+    for dispatcher in _DISPATCHERS:
+        dispatcher.after_fork()
+
+
+@atexit.register
+def _close_all() -> None:
+    for dispatcher in list(_DISPATCHERS):
+        dispatcher.shut_down(OBJECT_CLIENT_CLOSE_S)
+
+
+os.register_at_fork(after_in_child=_after_fork)

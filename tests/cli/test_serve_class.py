@@ -1,0 +1,161 @@
+"""`ringleader serve --class` and `ringleader token`, and the web application that uses both."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import logging
+import os
+import signal
+import socket
+import subprocess
+import sys
+import urllib.error
+import urllib.request
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+from replicated.client_cluster import HOST, Counter
+from runtime.counter import wait_for
+from support.ports import free_ports
+
+from ringleader.cli.app import app
+from ringleader.replicated import client_token, connect, new_secret
+
+TESTS = Path(__file__).parents[1]
+EXAMPLE = TESTS.parent / "examples" / "web_counter"
+COUNTER = "replicated.client_cluster:Counter"
+SECRET = new_secret()
+Start = Callable[..., subprocess.Popen[bytes]]
+
+
+@pytest.fixture(autouse=True)
+def _own_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", sys.path.copy())
+    monkeypatch.delenv("RINGLEADER_SECRET", raising=False)
+    yield
+    sys.modules.pop("shop", None)
+
+
+def invoke(line: str, **env: str) -> Result:
+    return CliRunner().invoke(app, line.split(), env=env)
+
+
+def test_the_token_comes_from_a_file_or_the_environment() -> None:
+    Path("secret").write_text(f"{SECRET}\n{new_secret()}\n", "utf-8")
+    assert invoke("token --secret-file secret").stdout == client_token(SECRET) + "\n"
+    printed = invoke("token --json", RINGLEADER_SECRET=SECRET).stdout
+    assert json.loads(printed)["token"] == client_token(SECRET)
+    assert "--secret-file or RINGLEADER_SECRET" in invoke("token").stderr
+    assert "RINGLEADER_SECRET: a secret is" in invoke("token", RINGLEADER_SECRET="").stderr
+    refusal = invoke(f"token --secret-file {SECRET}").stderr
+    assert "takes the name of a file" in refusal
+    assert SECRET not in refusal
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("--class shop", "like shop:Counter"),
+        ("--class shop.py:Counter", "like shop:Counter"),
+        ("--class shops:Counter", "there is no module shops"),
+        ("--class shop:Plane", "Plain"),
+        ("--class shop:number", "number is not a class"),
+        ("--class shop:Plain", "Plain"),
+        ("--class broken:Counter", 'broken.py", line 1'),
+        (f"--class {COUNTER} --member a", "like a=10.0.0.1:7000"),
+        (f"--class {COUNTER} --member a=127.0.0.1:1", "--node is missing"),
+        (f"--class {COUNTER} --node a --member a=127.0.0.1:1", "--dir is missing"),
+        (f"--class {COUNTER} --node a --member a=192.0.2.1:1 --dir d", "as --secret-file to"),
+        (f"--class {COUNTER} --secret-file none", "none: No such file"),
+        (f"--class {COUNTER} --tls-ca ca", "all of --tls-ca"),
+        (f"--class {COUNTER} --refetch", "--refetch-label"),
+        ("--shards 0", "--shards is only for --class"),
+    ],
+)
+def test_a_wrong_command_line_is_refused(line: str, message: str) -> None:
+    Path("shop.py").write_text("number = 1\nclass Plain: pass\n", "utf-8")
+    Path("broken.py").write_text("import a_missing_package\n", "utf-8")
+    result = invoke(f"serve {line}")
+    assert (result.exit_code, result.stdout) == (2, "")
+    assert message in result.stderr
+    assert not Path("d").exists()
+
+
+def test_check_starts_nothing() -> None:
+    handlers = logging.getLogger().handlers.copy()
+    result = invoke(f"serve --class {COUNTER} --dir d --check")
+    assert (result.exit_code, Path("d").exists()) == (0, False)
+    assert logging.getLogger().handlers == handlers
+
+
+def environment(**more: str) -> dict[str, str]:
+    return {**os.environ, "PYTHONPATH": os.pathsep.join([str(TESTS), *sys.path]), **more}
+
+
+def test_a_member_serves_until_sigterm_and_keeps_its_data(start: Start) -> None:
+    [port] = free_ports(1)
+    line = f"-m ringleader serve --class {COUNTER} --dir data --port {port}".split()
+    with connect(Counter, f"{HOST}:{port}", token=client_token(SECRET)) as client:
+        for total in (1, 2):
+            process = start(*line, env=environment(RINGLEADER_SECRET=SECRET))
+            assert client.get(timeout=60).add(1) == total
+            process.send_signal(signal.SIGTERM)
+            log = process.communicate(timeout=60)[1].decode()
+            assert process.returncode == 0, log
+            assert "Traceback" not in log
+
+
+@pytest.mark.soak
+def test_a_port_in_use_has_the_exit_code_for_a_later_attempt(start: Start) -> None:
+    [port] = free_ports(1)
+    with socket.create_server((HOST, port)):
+        line = f"-m ringleader serve --class {COUNTER} --port {port}"
+        process = start(*line.split(), env=environment())
+        assert b"cannot listen" in process.communicate(timeout=60)[1]
+    assert process.returncode == 1
+
+
+@pytest.mark.soak
+def test_the_web_application_outlasts_each_member(start: Start, tmp_path: Path) -> None:
+    for package in ("fastapi", "uvicorn"):
+        pytest.importorskip(package, reason="FastAPI and uvicorn: pip install --group web")
+    web, *ports = free_ports(7)
+    members = ",".join(f"{name}={HOST}:{port}" for name, port in zip("abc", ports, strict=False))
+
+    def serve(at: int) -> subprocess.Popen[bytes]:
+        line = f"-m ringleader serve --class counter:Counter --member {members} --node {'abc'[at]}"
+        own = ["--dir", str(tmp_path / "abc"[at]), "--port", str(ports[3 + at])]
+        return start(*line.split(), *own, cwd=EXAMPLE, env=environment(RINGLEADER_SECRET=SECRET))
+
+    def request(method: str, query: str = "") -> tuple[int, object]:
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        url = f"http://{HOST}:{web}/counters/visits{query}"
+        try:
+            with opener.open(urllib.request.Request(url, method=method), timeout=30) as response:
+                return response.status, json.load(response)
+        except urllib.error.HTTPError as error:
+            with error:
+                return error.code, json.load(error)
+
+    def is_up() -> bool:
+        with contextlib.suppress(OSError):
+            return request("GET") == (200, 0)
+        return False
+
+    processes = [serve(at) for at in range(3)]
+    addresses = ",".join(f"{HOST}:{port}" for port in ports[3:])
+    env = environment(COUNTER_ADDRESSES=addresses, RINGLEADER_TOKEN=client_token(SECRET))
+    start(*f"-m uvicorn app:app --host {HOST} --port {web}".split(), cwd=EXAMPLE, env=env)
+    wait_for(is_up, "the web application")
+    assert request("POST", "?number=0")[0] == 422
+    for at, number in enumerate([signal.SIGTERM, signal.SIGKILL, signal.SIGKILL]):
+        processes[at].send_signal(number)
+        assert request("POST", "?number=5") == (200, 5 * at + 5)
+        assert processes[at].wait(30) == (0 if number == signal.SIGTERM else -number)
+        if at < 2:
+            processes[at] = serve(at)
+    assert request("GET") == (200, 15)
