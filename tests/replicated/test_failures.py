@@ -6,6 +6,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -303,6 +304,7 @@ def test_three_processes_survive_a_kill_and_end_on_ctrl_c(tmp_path: Path, consen
         ]
         try:
             assert sorted(int(each.stdout.readline()) for each in processes) == sums
+            time.sleep(2)  # the programs go from `print` into `wait`
             for each in processes:
                 each.send_signal(getattr(signal, end))
             assert [each.communicate(timeout=TIMEOUT_S)[0] for each in processes] == [last] * 3
