@@ -24,10 +24,12 @@ RUNTIME = [
     for name in (
         *("base", "datadir", "config", "net", "monitor", "peers", "groups"),
         *("membership.map", "membership.planner", "membership.moves", "membership"),
+        "backup",
     )
 ]
 UNDER_RUNTIME = {
     "__init__",
+    "_atomic",
     "_text",
     "kernels",
     "keys",
@@ -47,6 +49,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "errors": set(),
     "limits": set(),
     "_lazy": set(),
+    "_atomic": set(),
     "_text": set(),
     "_extras": set(),
     "_native": {"keys"},  # the stubs name the key types

@@ -20,7 +20,7 @@ from support.ports import free_ports
 from ringleader import locks
 from ringleader.cli.app import app
 from ringleader.node import local
-from ringleader.node.backup.file import BackupWriter
+from ringleader.runtime.backup.file import BackupWriter
 
 pytestmark = pytest.mark.soak
 

@@ -18,7 +18,7 @@ from support.certificates import Authority
 
 from ringleader.cli.app import app
 from ringleader.limits import BACKUPS_MAX
-from ringleader.node.backup.file import BackupWriter
+from ringleader.runtime.backup.file import BackupWriter
 
 SETTINGS = {"shards": 2, "locks": {}}
 DATA = {f"k{number}": b"%d" % number * 10_000 for number in range(150)}

@@ -15,9 +15,9 @@ import msgspec
 from msgspec import inspect
 
 from ringleader.limits import DISK_ID_BYTES
-from ringleader.node.backup import file as backup_file
 from ringleader.node.console import gather as console_gather
 from ringleader.node.console import locks as console_locks
+from ringleader.runtime.backup import file as backup_file
 from ringleader.runtime.config import outline
 from ringleader.runtime.datadir import addresses
 from ringleader.runtime.membership import admin_server, joining, report, standalone

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import time
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -17,14 +16,14 @@ import click
 from ringleader._text import decoded
 from ringleader.cli.as_json import json_option, json_text, print_json
 from ringleader.cli.cluster.options import cluster_directory, config_option, dir_option
-from ringleader.cli.files.atomic import replacing, signals_unwind
+from ringleader.cli.files.atomic import signals_unwind
 from ringleader.cli.progress import working
-from ringleader.errors import OutputExists, SettingError
+from ringleader.errors import SettingError
 from ringleader.limits import CELL_GROUP
 
 if TYPE_CHECKING:
-    from ringleader.node.backup.file import Backup, BackupWriter, ReportProgress
     from ringleader.node.backup.salvage import KnownLayout
+    from ringleader.runtime.backup.file import BackupFile, BackupWriter, ReportProgress
     from ringleader.runtime.config.cluster import ClusterConfig
 
 LOSS_WARNING = (
@@ -124,10 +123,13 @@ def backup(
     from ringleader.cli.cluster.finding import cluster_of
     from ringleader.node.backup.file import Backup
     from ringleader.node.backup.salvage import salvage
+    from ringleader.runtime.backup.file import BackupFile
 
+    _refuse_members([Path(directory)] if directory else directories)
     with reporting() as report:
         if verify:
-            Backup(path).verify(report)
+            saved = BackupFile(path)  # objects cannot be loaded without their class
+            (saved if saved.service else Backup(path)).verify(report)
         elif not directories:
             config = (
                 cluster_of(directory, None, secrets=True) if file is None else _client_config(file)
@@ -156,7 +158,7 @@ def backup(
                     advice = "Add the directories of more nodes, or give --accept-loss"
                     raise SettingError(f"{_loss_warning(writer.doubtful)} {advice}")
                 writer.finish(name, report)
-    made = Backup(path)
+    made = BackupFile(path)
     click.echo(json_text(_summary(made)) if as_json else _describe(made))
 
 
@@ -199,7 +201,7 @@ def restore(
     from ringleader.runtime.config.parse import load_config
     from ringleader.storage import durable
 
-    config, saved = load_config(file, secrets=False), Backup(path)
+    saved, config = Backup(path), load_config(file, secrets=False)
     config.node(name)
     if no_locks and config.locks:
         raise SettingError(f"{file}: has [locks]: remove that, or --no-locks")
@@ -225,24 +227,25 @@ def restore(
 
 @contextlib.contextmanager
 def writing(path: Path) -> Iterator[BackupWriter]:
-    """Open a writer for a new backup file, which only its owner can read.
+    """Open a writer for a new backup of the store, which leaves nothing behind after a signal."""
+    from ringleader.node.backup.file import Backup
+    from ringleader.runtime.backup import file
 
-    The file appears when the `with` block ends. If the block fails, nothing is left behind.
-    """
-    from ringleader.node.backup.file import BackupWriter
-    from ringleader.storage import durable
-
-    _check_free(path)
-    with replacing(str(path), mode=0o600) as file:
-        yield BackupWriter(path, file)
-        _check_free(path)
-    durable.sync_names(path.parent)
+    with signals_unwind(), file.writing(path, Backup) as writer:
+        yield writer
 
 
-def _check_free(path: Path) -> None:
-    """Raise `OutputExists` if anything exists at this path, because a backup never overwrites."""
-    if os.path.lexists(path):
-        raise OutputExists(f"{path}: exists, and a backup replaces nothing: choose another name")
+def _refuse_members(directories: Iterable[Path]) -> None:
+    """Refuse the directories of members that replicate objects, which the program backs up."""
+    from ringleader.runtime.datadir import identity
+
+    for directory in directories:
+        is_node = (directory / identity.FILE_NAME).exists()
+        if is_node and identity.service_of(identity.read(directory)["cluster"]):
+            raise SettingError(
+                f"{directory}: it has replicated objects, and this command saves only the store: "
+                'call member.backup("FILE") in the program, on any running member'
+            )
 
 
 def read_map(directory: Path) -> KnownLayout | None:
@@ -301,7 +304,7 @@ def reporting() -> Iterator[ReportProgress]:
         yield lambda step, done, of: bar.update(done, of, f"{step}: {done} of {of}")
 
 
-def _summary(saved: Backup) -> dict[str, Any]:
+def _summary(saved: BackupFile) -> dict[str, Any]:
     """Return the description of a backup file that --json prints."""
     manifest, cell = saved.manifest, saved.parts.get(CELL_GROUP)
     return {
@@ -318,13 +321,15 @@ def _summary(saved: Backup) -> dict[str, Any]:
     }
 
 
-def _describe(saved: Backup) -> str:
+def _describe(saved: BackupFile) -> str:
     """Describe a verified backup file in one line, and add a warning if it may lack writes."""
     facts = _summary(saved)
     locks = "no lock service" if facts["znodes"] is None else f"{facts['znodes']:,} znodes"
+    shards = f"in {facts['shards']} shards"
+    content = f"objects {shards}" if saved.service else f"keys {shards}, {locks}"
     message = (
-        f"{saved.path}: verified: {facts['cluster']} at {facts['began']}, {facts['keys']:,} keys "
-        f"in {facts['shards']} shards, {locks}, {facts['bytes']:,} bytes."
+        f"{saved.path}: verified: {facts['cluster']} at {facts['began']}, {facts['keys']:,} "
+        f"{content}, {facts['bytes']:,} bytes."
     )
     return (
         f"{message}\nwarning: {_loss_warning(facts['doubtful'])}" if facts["doubtful"] else message
@@ -334,6 +339,6 @@ def _describe(saved: Backup) -> str:
 def _loss_warning(groups: list[int]) -> str:
     """Return the warning that acknowledged writes may be missing, for the consensus groups that
     were saved from fewer than a majority of their replicas."""
-    from ringleader.node.backup.file import name_of
+    from ringleader.runtime.backup.file import name_of
 
     return f"no majority was read of {', '.join(map(name_of, groups))}. {LOSS_WARNING}"

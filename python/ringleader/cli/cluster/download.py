@@ -10,7 +10,7 @@ from typing import Any
 from ringleader.cli.cluster.resp import RespConnection, RespError, describe_error, tls
 from ringleader.errors import FormatError, SettingError, StorageError
 from ringleader.limits import CELL_GROUP
-from ringleader.node.backup.file import BackupWriter, ReportProgress, name_of
+from ringleader.runtime.backup.file import BackupWriter, ReportProgress, name_of
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.layout import ShardLayout

@@ -22,7 +22,8 @@ from ringleader.errors import OutputExists, SettingError
 from ringleader.limits import CELL_GROUP
 
 if TYPE_CHECKING:
-    from ringleader.node.backup.file import Backup, ReportProgress
+    from ringleader.node.backup.file import Backup
+    from ringleader.runtime.backup.file import ReportProgress
     from ringleader.runtime.config.cluster import ClusterConfig
 
 

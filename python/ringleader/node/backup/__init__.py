@@ -1,1 +1,1 @@
-"""Backups: their file format, how a node serves one, and how data directories become or use one."""
+"""The parts of backups that belong to the store and the lock service. See also `runtime.backup`."""

@@ -25,8 +25,9 @@ from ringleader.errors import (
     StorageError,
 )
 from ringleader.limits import CELL_GROUP, SHARDS_MAX
-from ringleader.node.backup.file import Backup, BackupWriter, ReportProgress, machine_of, name_of
+from ringleader.node.backup.file import Backup, machine_of
 from ringleader.node.backup.gather import PendingSplits, from_backup
+from ringleader.runtime.backup.file import BackupWriter, ReportProgress, name_of
 from ringleader.runtime.config.outline import GroupOutline
 from ringleader.runtime.config.slots import shard_ranges
 from ringleader.runtime.datadir import identity

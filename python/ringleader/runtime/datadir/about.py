@@ -37,7 +37,7 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
         ahead_ms: how far the sender's system clock is ahead of the cluster's time; None if that is
             unknown (`runtime.base.clock`).
         restored: identifies the restore that the sender's cluster began with, or b""
-            (`node.backup.restore`). None means that the sender waits to refetch, and adopts the
+            (`runtime.backup.restore`). None means that the sender waits to refetch, and adopts the
             value of the first peer that it meets.
         second_port: the sender's port for Redis Cluster clients, or 0.
         map: the label of the admin key in the sender's cluster map, or b"". Two clusters that were

@@ -47,7 +47,7 @@ NEW_TOGETHER = "together"
 INITIAL_DISKS = "founders"
 #: The nodes of the lock service (`services.locks.hosting.membership`).
 CELL = "cell"
-#: Identifies the restore that the cluster began with (`node.backup.restore`).
+#: Identifies the restore that the cluster began with (`runtime.backup.restore`).
 RESTORED = "restored"
 #: Set once the directory has a `map.json`, so that its loss is noticed.
 MAPPED = "mapped"
