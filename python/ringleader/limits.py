@@ -677,6 +677,11 @@ OBJECT_HANG_S: Final = 5.0
 OBJECT_TASK_RESTART_S: Final = 1.0
 #: Each step of `upgrade` and `accept` waits this long for a shard.
 OBJECT_OPERATION_TIMEOUT_S: Final = 60.0
+#: A piece of a backup between members. It is small, because heartbeats share its connection.
+OBJECT_BACKUP_PIECE_BYTES: Final = 2**18
+#: How long a backup retries a shard, and how much longer than a replica it waits for a leader.
+OBJECT_BACKUP_TIMEOUT_S: Final = 30.0
+OBJECT_BACKUP_SLACK_S: Final = 5.0
 
 # --- the client port of replicated objects ------------------------------------------------------
 #: Connections to one member, and its unfinished TLS handshakes.

@@ -72,6 +72,8 @@ class EmbeddedNode:
     Args:
         make_services: returns new service objects. It may be called several times, because a node
             that waits for a refetch, or learns of a new address, builds its services again.
+        restore: fills a new directory from a backup. It gets the configuration, the member's name
+            and the directory before anything is written, unless the member joins or refetches.
 
     Attributes:
         name: the member's name.
@@ -84,12 +86,18 @@ class EmbeddedNode:
     runtime: Runtime
     loop: asyncio.AbstractEventLoop
 
-    def __init__(self, settings: Settings, make_services: Callable[[], Sequence[Service]]) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        make_services: Callable[[], Sequence[Service]],
+        restore: Callable[[ClusterConfig, str, Path], None] | None = None,
+    ) -> None:
         self.settings = settings
         self.name = settings.name
         self.ended: Future[None] = Future()
         self.ended.set_running_or_notify_cancel()  # a cancelled waiter must not cancel it
         self._make_services = make_services
+        self._restore = restore
         self._serving: Future[None] = Future()
         self._stopping = threading.Event()
         self._stop = asyncio.Event()
@@ -254,6 +262,13 @@ class EmbeddedNode:
         used = (fields or {}).get(identity.REFETCH_LABELS, [])
         refetch = bool(settings.refetch) and settings.refetch not in used and not has_to_join
         config = for_directory(settings, directory, refetch=refetch)
+        if self._restore is not None and not (has_to_join or refetch):
+            self._restore(config, name, directory)
+        elif self._restore is not None and fields is None:
+            argument = "join=" if has_to_join else "refetch="
+            logger.warning(
+                f"the data comes from the other members, as {argument} overrides restore="
+            )
         with (
             locked(directory / "log") if (directory / "log").is_dir() else contextlib.nullcontext()
         ):

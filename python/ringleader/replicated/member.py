@@ -13,6 +13,7 @@ import time
 import weakref
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
+from functools import partial
 from time import monotonic
 from typing import Any, Generic, Self, TypeVar, cast, overload
 
@@ -20,21 +21,29 @@ import msgspec
 
 from ringleader.errors import MisuseError, SettingTypeError, Unavailable
 from ringleader.limits import (
+    OBJECT_BACKUP_TIMEOUT_S,
     OBJECT_FIRST_CALLS_S,
     OBJECT_LINGER_S_MAX,
     OBJECT_START_WAIT_S,
     POLL_PERIOD_S,
 )
-from ringleader.replicated import operations
+from ringleader.replicated import backups, operations
 from ringleader.replicated.blocking import in_thread, with_aio
 from ringleader.replicated.embedded import EmbeddedNode
 from ringleader.replicated.handles import Handle, checked_timeout
 from ringleader.replicated.leading import AsyncLead, Lead, LoopTask, ThreadTask
-from ringleader.replicated.settings import Settings, TlsFiles, resolve, stored_identity
+from ringleader.replicated.settings import (
+    Settings,
+    TlsFiles,
+    absolute_path,
+    resolve,
+    stored_identity,
+)
 from ringleader.runtime.datadir import disks, identity
 from ringleader.runtime.monitor import verdict
 from ringleader.runtime.monitor.health import node_state
 from ringleader.runtime.service import Service
+from ringleader.services.objects.hosting.backups import BackupService
 from ringleader.services.objects.hosting.client_port import ClientPort
 from ringleader.services.objects.hosting.service import ObjectService
 from ringleader.services.objects.schema import Schema
@@ -65,6 +74,7 @@ def replicate(
     join: bool = False,
     replaces: str | None = None,
     refetch: str | None = None,
+    restore: str | os.PathLike[str] | None = None,
 ) -> Member[T]:
     """Return a member of a cluster that replicates the objects of a class. `with` starts it.
 
@@ -91,6 +101,9 @@ def replicate(
         join: join a running cluster. `members` then names this member and an existing one.
         replaces: the member whose replicas this one takes over when it joins.
         refetch: discard this member's data and fetch it from the others, once for each label.
+        restore: a file of `Member.backup`, with which a new cluster begins. Stop the old one, and
+            give every member the same file. It acts only on an empty directory, and not if the
+            member joins or refetches, so it can stay in the program.
 
     Raises:
         SchemaError: the class cannot be replicated safely. The message names the field.
@@ -114,6 +127,7 @@ def replicate(
         join=join,
         replaces=replaces,
         refetch=refetch,
+        restore=restore,
     )
     return Member(schema, settings)
 
@@ -136,7 +150,9 @@ class Member(Generic[T]):
         self.name = settings.name
         self._service = ObjectService(schema, self._on_fatal)
         self._calls = self._service.calls
-        self._node = EmbeddedNode(settings, self._make_services)
+        self._backups = BackupService()
+        restore = partial(backups.restore, settings.restore, schema) if settings.restore else None
+        self._node = EmbeddedNode(settings, self._make_services, restore)
         self._was_started = False
         self._is_serving = False
         self._is_forked = False
@@ -151,8 +167,8 @@ class Member(Generic[T]):
     def _make_services(self) -> Sequence[Service]:
         settings = self._node.settings
         if not settings.own.port:
-            return [self._service]
-        return [self._service, ClientPort(self._calls, settings.client_tls)]
+            return [self._service, self._backups]
+        return [self._service, self._backups, ClientPort(self._calls, settings.client_tls)]
 
     # --- start and stop -------------------------------------------------------------------------
 
@@ -164,7 +180,9 @@ class Member(Generic[T]):
         Raises:
             MisuseError: the member was started before.
             IdentityError, StorageError: the directory is another member's, in use, or damaged.
-            VersionError: the directory holds objects of a class that this member lacks.
+            VersionError: the directory or the backup has objects of a class that this member lacks.
+            FormatError, SettingError: the backup is damaged, is not one of objects, or has another
+                number of shards. Nothing was written.
             OSError: a port is not available.
         """
         if self._was_started:
@@ -450,6 +468,36 @@ class Member(Generic[T]):
         self._check_may_block("remove")
         self._check_running()
         self._node.remove(name)
+
+    @with_aio
+    def backup(
+        self, path: str | os.PathLike[str], *, timeout: float = OBJECT_BACKUP_TIMEOUT_S
+    ) -> None:
+        """Save all objects of the cluster to a new file, for `replicate(..., restore=path)`.
+
+        The file has every command that was acknowledged before this call, and calls go on
+        meanwhile. Each shard is saved as of one moment, from a replica whose checksum a majority
+        has just confirmed. The file appears only when it is complete and durable. Only its owner
+        can read it, but it is not encrypted.
+
+        Args:
+            timeout: the seconds for which a shard is retried. Copying may take longer.
+
+        Raises:
+            OutputExists: the path exists, and a backup replaces nothing.
+            Unavailable: a shard has no majority of replicas that run and agree.
+            SnapshotRefused: a field holds a value that is not of its annotated type.
+            OSError: the file cannot be written.
+        """
+        self._check_may_block("backup")
+        self._check_running()
+        target = absolute_path("path", path)
+        timeout_s = checked_timeout(timeout) or OBJECT_BACKUP_TIMEOUT_S
+        try:
+            backups.save(self._node, self._service, self._backups, target, timeout_s)
+        except (MisuseError, TimeoutError):
+            self._check_running()  # this says why the member's loop has not answered
+            raise
 
     # --- monitoring -----------------------------------------------------------------------------
 

@@ -31,7 +31,7 @@ def upgrade(node: EmbeddedNode, service: ObjectService) -> None:
         for old, new in pairwise(versions):
             args = entries.upgrade_args(old.fingerprint, new.fingerprint)
             try:
-                _log(node, service, shard, args, "upgrade()")
+                log_entry(node, service, shard, args, "upgrade()")
             except VersionError:
                 if new is versions[-1]:  # before that, the shard may be past this step already
                     raise
@@ -84,7 +84,9 @@ def _accept_shard(node: EmbeddedNode, service: ObjectService, shard: int) -> Non
 
     def log_own_checkpoint() -> bool:
         own = machine.checkpoint
-        return own is not None and _log(node, service, shard, entries.accept_args(own), "accept()")
+        return own is not None and log_entry(
+            node, service, shard, entries.accept_args(own), "accept()"
+        )
 
     _repeat_until(log_own_checkpoint, f"accept() lags behind the checkpoints of shard {shard}")
     _repeat_until(
@@ -105,11 +107,16 @@ def _repeat_until(attempt: Callable[[], bool], failure: str) -> None:
         time.sleep(POLL_PERIOD_S)
 
 
-def _log(
-    node: EmbeddedNode, service: ObjectService, shard: int, args: list[bytes], what: str
+def log_entry(
+    node: EmbeddedNode,
+    service: ObjectService,
+    shard: int,
+    args: list[bytes],
+    what: str,
+    timeout_s: float = OBJECT_OPERATION_TIMEOUT_S,
 ) -> Any:
     """Log an entry that may safely be repeated until a leader answers, and return its outcome."""
-    deadline_s = time.monotonic() + OBJECT_OPERATION_TIMEOUT_S
+    deadline_s = time.monotonic() + timeout_s
     while (left_s := deadline_s - time.monotonic()) > 0:
         answer: Future[bytes | ReplyError] = Future()
         node.call(partial(service.calls.execute, shard, args, answer.set_result))
@@ -120,6 +127,6 @@ def _log(
             break
         time.sleep(POLL_PERIOD_S)
     raise OutcomeUnknown(
-        f"{what} got no answer from shard {shard} in {OBJECT_OPERATION_TIMEOUT_S:g} s: call it "
+        f"{what} got no answer from shard {shard} in {timeout_s:g} s: call it "
         f"again. {service.calls.trouble()}".rstrip()
     )

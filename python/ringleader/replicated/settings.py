@@ -69,6 +69,7 @@ class Settings:
         client_tls: the TLS context of the client port, or None if it has no TLS or is not open.
         given: the names of the arguments that were passed.
         join, replaces, refetch: as in `replicate`, with "" for None.
+        restore: the absolute path of the backup with which a new directory begins, or None.
         replicas: the number of replicas up to which a member that joins raises the cluster's.
     """
 
@@ -81,6 +82,7 @@ class Settings:
     join: bool = False
     replaces: str = ""
     refetch: str = ""
+    restore: Path | None = None
     replicas: int = 0
 
     @property
@@ -107,6 +109,7 @@ def resolve(
     join: bool = False,
     replaces: str | None = None,
     refetch: str | None = None,
+    restore: FilePath | None = None,
     service: str = SERVICE,
 ) -> Settings:
     """Check the arguments of `replicate`, and return the settings that they describe.
@@ -124,7 +127,7 @@ def resolve(
     if me is None and not is_alone:
         raise SettingError('me is missing: pass the name of this member, such as me="a"')
     name = MEMBER_NAME if me is None else _name("me", me)
-    folder = None if directory is None else _path("directory", directory)
+    folder = None if directory is None else absolute_path("directory", directory)
     if config is None:
         if folder is None and not is_alone:
             raise SettingError("directory is missing: pass where this member keeps its data")
@@ -132,7 +135,7 @@ def resolve(
     elif clash := sorted(given - {"config"}):
         raise SettingError(f"config has the {listed(clash)}: leave out {clash[0]}=")
     else:
-        parsed = _from_file(_path("config", config), service)
+        parsed = _from_file(absolute_path("config", config), service)
         folder = folder or parsed.directory(parsed.node(name).name)
     secrets = _secrets(secret)
     if [bool(secrets), tls is not None, parsed.tls != Tls()].count(True) > 1:
@@ -156,6 +159,7 @@ def resolve(
         join=join,
         replaces=replaces or "",
         refetch=refetch or "",
+        restore=None if restore is None else absolute_path("restore", restore),
         replicas=0 if isinstance(wanted, Mapping) else wanted or limits.MEMBER_JOINED_REPLICAS_MAX,
     )
 
@@ -170,7 +174,7 @@ def _name(key: str, value: object) -> str:
     return value
 
 
-def _path(key: str, value: object) -> Path:
+def absolute_path(key: str, value: object) -> Path:
     """Return an absolute path, so that the application may change its working directory."""
     if not isinstance(value, str | os.PathLike) or not (text := os.fspath(value)) or "\0" in text:
         raise SettingError(f"{key} must be a path, not {value!r}")
@@ -220,7 +224,9 @@ def own_tls(files: object) -> Tls:
     """Return the TLS settings of a `TlsFiles`, with absolute paths."""
     if not isinstance(files, TlsFiles):
         raise SettingError("tls must be a TlsFiles(ca=..., cert=..., key=...)")
-    cert, key, ca = (str(_path(f"tls.{it}", getattr(files, it))) for it in ("cert", "key", "ca"))
+    cert, key, ca = (
+        str(absolute_path(f"tls.{it}", getattr(files, it))) for it in ("cert", "key", "ca")
+    )
     return Tls(cert, key, ca, peers=True)
 
 
@@ -327,7 +333,7 @@ def _client_port_tls(
     if client_ca is not None:
         if not port or not config.tls.cert:
             raise SettingError("client_ca needs port= and tls=: with secret=, clients use a token")
-        return client_tls.port_of_files(config.tls, str(_path("client_ca", client_ca)))
+        return client_tls.port_of_files(config.tls, str(absolute_path("client_ca", client_ca)))
     if port and config.tls != Tls():
         raise SettingError(
             "client_ca is missing: with your own certificates, the client port needs the separate "

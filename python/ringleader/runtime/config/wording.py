@@ -21,6 +21,10 @@ PHRASES: Final = (
      "and start it with a new name and join=True"),
     ("start this node with `ringleader serve --dir` alone, because with this file",
      "pass join=True and another member's address from now on, because with these arguments"),
+    ("restore all nodes from one backup with one token, or start the node that differs with "
+     "--refetch on an empty directory",
+     "stop any members of the old cluster, and give all new ones an empty directory and the same "
+     "file as restore="),
     ("--config and --refetch", "--refetch"),
     ("`serve --refetch`", "--refetch"),
     ("without --refetch", "without refetch="),

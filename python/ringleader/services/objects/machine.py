@@ -312,6 +312,10 @@ class ObjectMachine(ReplicaMachine):
                 raise FormatError(f"the log entry {context.index} comes before any version")
             self.version = self.schema.require(description)
             self._touches_all = True
+        if self._claim_base and not self.index:
+            # This is the first entry after a restore. No log grows by an entry per microsecond, so
+            # claims go on above those of the old cluster, and of any earlier restore of that file.
+            self._claim_base = max(self._claim_base, context.now_ms * 1000)
         self._now_ms = context.now_ms
         self.sessions.expire(context.now_ms)
         replies = []

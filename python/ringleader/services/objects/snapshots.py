@@ -299,10 +299,11 @@ def for_restore(source: SnapshotSource, now_ms: int) -> Iterator[bytes]:
     """Yield the bytes of a backup's snapshot, rewritten for a cluster that begins a new log.
 
     All sessions end, because their callers may have seen results that the backup lacks. Claims
-    continue above the time in microseconds, and so above those that were made after the backup.
+    continue above the time in microseconds, which the machine takes again from its first entry. So
+    they are also above those that were made after the backup.
 
     Args:
-        now_ms: the time of the restore. Every replica of a shard must get the same bytes.
+        now_ms: the time of the backup. Every replica of a shard must get the same bytes.
 
     Raises:
         FormatError: the snapshot is damaged.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from ringleader.runtime.config.wording import for_program
 from ringleader.runtime.monitor.health import MethodStatus, ObjectShardStatus
 from ringleader.runtime.monitor.verdict import describe_groups
 from ringleader.services.objects.hosting.local import LocalDispatcher
@@ -65,7 +66,7 @@ def cause_of_failures(calls: LocalDispatcher) -> str:
     for peer in runtime.peers.status():
         if not peer["connected"] or runtime.peers.silent(peer["name"]):
             node = runtime.config.node(peer["name"])
-            why = f" ({_ERRNO.sub('', peer['trouble'])})" if peer["trouble"] else ""
+            why = f" ({for_program(_ERRNO.sub('', peer['trouble']))})" if peer["trouble"] else ""
             missing.append(f"{node.name} at {node.host}:{node.peer_port}{why}")
     if missing:
         return (
