@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -13,7 +14,7 @@ import pytest
 from click.testing import Result
 
 from ringleader import HashRing
-from ringleader.cli.cluster import demo, demo_cluster, demo_placement
+from ringleader.cli.cluster import demo, demo_cluster, demo_counter, demo_placement
 from ringleader.cli.cluster.demo_clients import TimedWrite, Timeline
 from ringleader.cli.cluster.demo_placement import file_paths
 from ringleader.node import local
@@ -112,11 +113,44 @@ def test_a_lost_write_is_the_verdict_and_the_exit_code(
 
     monkeypatch.setattr(demo_cluster, "pipeline", pipeline)
     monkeypatch.setattr(demo_cluster, "run", check_twice)
+    monkeypatch.setattr(demo_counter, "run", lambda out: demo_counter.CounterOutcome([1], 1, 0.0))
     result = run("demo", "--keys", "1000", "--rounds", "1", "--latency-plot", "-", "--json")
     assert result.exit_code == 1
     assert json.loads(result.stdout)["cluster"]["lost"] == 2
     assert "read back first: 2 are missing or wrong" in result.stderr
     assert result.stderr.endswith("the store LOST 2 of the 4 acknowledged writes.\n")
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="the node needs Linux")
+@pytest.mark.soak
+def test_the_counter_loses_its_leader_and_no_command(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(demo_cluster, "run", lambda *_: demo_cluster.DemoOutcome())
+    result = run("demo", "--keys", "1000", "--rounds", "1", "--latency-plot", "-", "--json")
+    assert result.exit_code == 0, result.output
+    counter = json.loads(result.stdout)["counter"]
+    assert counter["calls"] == counter["total"] > 0
+    (killed,) = re.findall(r"kills the leader, (\w), with kill -9", result.stderr)
+    (leader,) = re.findall(r"Now (\w) leads", result.stderr)
+    assert killed != leader
+    assert "No command was lost or applied twice." in result.stderr
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="the node needs Linux")
+@pytest.mark.parametrize(
+    ("results", "total"),
+    [([1, 2, 2], 2), ([1, 2, 4], 4), ([1, 1, 3], 3), ([1, 2, 3], 2), ([], 0)],
+    ids=["lost", "twice", "both", "lost at the end", "no calls"],
+)
+def test_a_wrong_counter_is_the_exit_code(
+    results: list[int], total: int, run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    outcome = demo_counter.CounterOutcome(results, total, 0.0)
+    assert outcome.verdict.endswith("Commands were LOST or applied TWICE.")
+    monkeypatch.setattr(demo_counter, "run", lambda out: outcome)
+    monkeypatch.setattr(demo_cluster, "run", lambda *_: demo_cluster.DemoOutcome())
+    assert run("demo", "--keys", "1000", "--rounds", "1", "--latency-plot", "-").exit_code == 1
 
 
 def test_a_picture_that_cannot_be_written_is_refused_at_the_start(refused: Refused) -> None:

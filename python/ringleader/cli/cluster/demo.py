@@ -1,6 +1,7 @@
 """`ringleader demo`: places keys, kills a datacenter of a store, and checks that nothing is lost.
 
-`demo_placement` has the first step, and `demo_cluster` has the steps that run the store.
+`demo_placement` has the first step, `demo_counter` replicates a class in the second, and
+`demo_cluster` has the steps that run the store.
 """
 
 from __future__ import annotations
@@ -44,6 +45,14 @@ def _check_pictures(plot: str | None, force: bool, latency_plot: str | None) -> 
             folder = os.path.dirname(os.path.realpath(path))
             if os.path.isdir(path) or not (os.path.isdir(folder) and os.access(folder, os.W_OK)):
                 raise SettingError(f"{path} cannot be written: name another file with {flag}")
+
+
+def _show_counter(out: Console) -> dict[str, Any]:
+    """Run the demo's step with a replicated class, and return its figures."""
+    from ringleader.cli.cluster import demo_counter
+
+    out.print("\n2. A Python class is replicated, and its leader dies", style="bold cyan")
+    return demo_counter.run(out).figures()
 
 
 def _show_store(
@@ -99,7 +108,8 @@ def _program() -> str:
 @click.option(
     "--cluster/--no-cluster",
     default=True,
-    help="Run the replicated store. --no-cluster shows only placement, with all its tables.",
+    help="Run the replicated class and the store. --no-cluster shows only placement, with all its "
+    "tables.",
 )
 @click.option(
     "--nodes-per-dc",
@@ -129,10 +139,11 @@ def demo(
 ) -> None:
     """Place keys, kill a datacenter of a replicated store, and check that nothing is lost.
 
-    Everything runs on this machine, and needs no input files. With --json, the text goes to
-    standard error.
+    Before the store, a replicated Python class loses its leader. Everything runs on this machine,
+    and needs no input files. With --json, the text goes to standard error.
 
-    Exit codes: 0 no acknowledged write was lost; 1 one was lost; 2 the demo could not run.
+    Exit codes: 0 no acknowledged write was lost; 1 one was lost or applied twice; 2 the demo could
+    not run.
     """
     from ringleader.cli.tables import console
 
@@ -144,7 +155,10 @@ def demo(
             "RINGLEADER_PURE=1 is set, so everything runs as slow plain Python.", style="yellow"
         )
     if cluster:
-        out.print("This demo places keys, kills a datacenter, and checks that no write is lost.")
+        out.print(
+            "This demo places keys, kills a leader and a datacenter, and checks that no write "
+            "is lost."
+        )
         out.print("\n1. Keys are placed", style="bold cyan")
     paths = file_paths()
     tables = console(stderr=as_json, width=PLAIN_WIDTH)
@@ -158,8 +172,9 @@ def demo(
         save_ring(demo_ring(), plot, force=True)
         out.print(f"The ring is drawn in {plot}.", soft_wrap=True)
     if cluster:
+        figures["counter"] = _show_counter(out)
         figures["cluster"] = _show_store(out, paths, nodes_per_dc, picture)
     if as_json:
         print_json(figures, indent=2)
-    if cluster and figures["cluster"]["lost"]:
+    if cluster and (figures["cluster"]["lost"] or not figures["counter"]["exactly_once"]):
         raise click.exceptions.Exit(EXIT_LOST)

@@ -110,23 +110,23 @@ def run(out: Console, paths: Sequence[bytes], nodes_per_dc: int) -> DemoOutcome:
         shards=SHARDS,
         leaders=(HOME, "us"),
         wan="default",
-        base_port=_free_base_port(len(DCS) * nodes_per_dc + 1),
+        base_port=free_base_port(len(DCS) * nodes_per_dc + 1),
     )
     outcome = DemoOutcome()
     with signals_unwind(), tempfile.TemporaryDirectory(prefix="ringleader-demo-") as temporary:
         directory = Path(temporary, "cluster")
         config = local.prepare(directory, options)
         with local.LocalCluster(config, directory) as cluster:
-            _heading(out, "2. A replicated store starts in three datacenters")
+            _heading(out, "3. A replicated store starts in three datacenters")
             _start(out, cluster)
             outcome.loaded = _load(out, config, paths)
             with Writers({dc: _address(config, dc) for dc in DCS}) as writers:
                 outcome.timeline = writers.timeline
                 outcome.latency_ms = _measure(out, config)
-                _heading(out, f"3. Datacenter {HOME} dies, and with it the leader of every shard")
+                _heading(out, f"4. Datacenter {HOME} dies, and with it the leader of every shard")
                 outcome.pauses_s = _kill(out, cluster, writers)
                 _check(out, _address(config, "us"), outcome, f"without {HOME}")
-                _heading(out, f"4. Datacenter {HOME} returns and grows, while the clients write")
+                _heading(out, f"5. Datacenter {HOME} returns and grows, while the clients write")
                 _restart(out, cluster, writers)
                 _check(out, _address(config, HOME), outcome, f"in {HOME}")
                 _add_node(out, cluster, writers)
@@ -143,7 +143,7 @@ def _heading(out: Console, text: str) -> None:
     out.print(text, style="bold cyan")
 
 
-def _free_base_port(nodes: int) -> int:
+def free_base_port(nodes: int) -> int:
     """Return a base port from which a local cluster of this many nodes finds all its ports free."""
     bases = list(BASE_PORTS)
     first = os.getpid() % len(bases)  # two demos at once should not choose the same
