@@ -35,6 +35,8 @@ NOT_RUN = {
     r"ringleader up$": "the fixture runs it, once for all pages",
 }
 PAGES_NOT_RUN = {
+    "docs/start/consensus.md": "it needs several terminals: replicated/test_manual.py runs it",
+    "docs/howto/clients.md": "it starts its own members: replicated/test_manual.py runs it",
     "docs/operations.md": "it needs systemd and three machines: test_operations.py runs it",
     "docs/howto/grow.md": "it needs more machines: test_cluster_changes.py has these commands",
     "docs/howto/addresses.md": "it needs more machines: test_copies.py has these commands",
