@@ -395,6 +395,16 @@ def test_the_commands_of_the_store_say_what_to_use(tmp_path: Path) -> None:
     assert sorted(each.name for each in tmp_path.iterdir()) == ["cluster.toml", "data"]
 
 
+def test_serve_passes_the_file_to_its_member(tmp_path: Path) -> None:
+    serving = ["serve", f"--class={__name__}:Tally", f"--dir={tmp_path / 'data'}"]
+    program = [sys.executable, "-m", "ringleader", *serving, f"--restore={FROZEN}"]
+    result = subprocess.run(
+        program, cwd=VECTORS.parent, capture_output=True, text=True, check=False, timeout=60
+    )
+    assert result.returncode == 2
+    assert "number of shards from 2 to 1" in result.stderr
+
+
 @pytest.mark.soak
 def test_the_last_release_does_not_restore_objects_as_a_store(tmp_path: Path) -> None:
     environment = {"PYTHONPATH": str(release(FOURTH, tmp_path / "old")), "RINGLEADER_PURE": "1"}

@@ -70,6 +70,9 @@ _OPTIONS: Final = (
         help="Discard this member's data and fetch it from the others, once for each label.",
     ),
     click.option(
+        "--restore", metavar="FILE", help="Backup of objects with which an empty --dir begins."
+    ),
+    click.option(
         "--upgrade", is_flag=True, help="Convert the objects once all members have this class."
     ),
 )
@@ -86,7 +89,7 @@ _ARGUMENT: Final = re.compile(
     r"^(me|members|directory|secret|client_ca|bind|port|http_port|join|replaces|shards|replicas)"
     r"(?=:| is missing| must| needs)"
     r"|(?<![-\w])(me|members|secret|tls|client_ca|bind|port|http_port|join|replaces|refetch"
-    r"|shards|replicas|consensus)=(True)?(?=[\"' ,.:]|$)"
+    r"|restore|shards|replicas|consensus)=(True)?(?=[\"' ,.:]|$)"
 )
 
 
