@@ -22,7 +22,7 @@ from runtime.counter import wait_for
 from support.ports import free_ports
 
 from ringleader.cli.app import app
-from ringleader.replicated import client_token, connect, new_secret
+from ringleader.replicated import client_token, connect, new_secret, replicate
 
 TESTS = Path(__file__).parents[1]
 EXAMPLE = TESTS.parent / "examples" / "web_counter"
@@ -96,17 +96,51 @@ def environment(**more: str) -> dict[str, str]:
     return {**os.environ, "PYTHONPATH": os.pathsep.join([str(TESTS), *sys.path]), **more}
 
 
-def test_a_member_serves_until_sigterm_and_keeps_its_data(start: Start) -> None:
+def test_a_restored_member_serves_until_sigterm_and_keeps_its_data(start: Start) -> None:
+    with replicate(Counter) as member:
+        member.get().add(10)
+        member.backup("backup")
     [port] = free_ports(1)
-    line = f"-m ringleader serve --class {COUNTER} --dir data --port {port}".split()
+    line = (
+        f"-m ringleader serve --class {COUNTER} --dir data --restore backup --port {port}".split()
+    )
     with connect(Counter, f"{HOST}:{port}", token=client_token(SECRET)) as client:
-        for total in (1, 2):
+        for total in (11, 12):
             process = start(*line, env=environment(RINGLEADER_SECRET=SECRET))
             assert client.get(timeout=60).add(1) == total
             process.send_signal(signal.SIGTERM)
             log = process.communicate(timeout=60)[1].decode()
             assert process.returncode == 0, log
             assert "Traceback" not in log
+
+
+VERSION_2 = """
+from dataclasses import dataclass
+from replicated.client_cluster import Counter
+
+@dataclass
+class Counter2(Counter):
+    limit: int = 100
+
+    @classmethod
+    def upgrade(cls, old: Counter) -> "Counter2":
+        return cls(total=10 * old.total)
+"""
+
+
+@pytest.mark.soak
+def test_upgrade_converts_the_objects(start: Start) -> None:
+    [port] = free_ports(1)
+    Path("shop.py").write_text(VERSION_2, "utf-8")
+    line = f"-m ringleader serve --dir data --port {port} --class".split()
+    with connect(Counter, f"{HOST}:{port}") as client:
+        counter = client.get(timeout=60)
+        process = start(*line, COUNTER, env=environment())
+        assert counter.add(4) == 4
+        process.send_signal(signal.SIGINT)
+        assert process.wait(60) == 0
+        start(*line, "shop:Counter2", "--upgrade", env=environment())
+        wait_for(lambda: counter.value() == 40, "the upgrade")
 
 
 @pytest.mark.soak

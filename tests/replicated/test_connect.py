@@ -188,6 +188,15 @@ def test_a_client_never_mixes_two_clusters() -> None:
             assert client.get().add(1) == 2
 
 
+def test_a_client_follows_the_cluster_that_replaces_its_own() -> None:
+    [port] = free_ports(1)
+    with connect(Counter, f"{HOST}:{port}") as client:
+        for name in ("old", "new"):
+            with alone(me=name, port=port):
+                assert client.get().value() == 0
+                assert client.get().add(1) == 1
+
+
 def test_watches_beyond_the_limit_are_polled(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "OBJECT_CLIENT_WATCHES_MAX", 1)
     with alone() as (member, address), connect(Counter, address) as client:
