@@ -8,6 +8,7 @@ clients' history is checked.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from dataclasses import replace
 from random import Random
 
 from ringleader.consensus.config import CoreConfig
@@ -71,6 +72,9 @@ class Cluster(World):
             nodes=nodes,
             until_us=until_us,
         )
+        block_bytes = getattr(self.scenario, "block_bytes_min", 0)
+        if config is None and self.config.max_block_bytes < block_bytes:
+            self.config = replace(self.config, max_block_bytes=block_bytes)
         random = self._random
         self._is_paced = faults.pieces.paced and not self.has_neighbours
         #: The other groups of the nodes, where a `RaftGroups` runs them.

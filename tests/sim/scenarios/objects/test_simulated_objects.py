@@ -66,6 +66,12 @@ def test_many_seeds_reach_every_state(consensus: str) -> None:
     assert not MUST_REACH - reached
 
 
+@pytest.mark.soak
+def test_a_group_with_tiny_windows_works_off_its_backlog() -> None:
+    """These runs have one block in flight at a time, between continents."""
+    sound(Settings(5, "wan-3dc", duration_us=12_000_000, consensus="paxos"), [5, 6])
+
+
 def test_short_runs_and_omitted_results(monkeypatch: pytest.MonkeyPatch) -> None:
     """A caller's commands are divided among several requests, and their replies overflow."""
     monkeypatch.setattr(caller, "OBJECT_RUN_CALLS_MAX", 3)

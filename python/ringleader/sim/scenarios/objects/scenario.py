@@ -59,6 +59,9 @@ class ObjectScenario:
 
     #: As in a real member, groups have no witnesses, and each driver has its own core.
     plain = True
+    #: Entries have about 200 bytes. In smaller blocks, a distant follower that fetches one block
+    #: for each round trip could not catch up within the simulator's time limit.
+    block_bytes_min = 2000
 
     def machine(self, cluster: World, node: NodeId) -> NodeMachine:
         """Return a new, empty machine for a simulated node."""
@@ -160,7 +163,11 @@ class JournalClient(Client):
             return
         rng, kind = self.rng, self.rng.random()
         pause_us = rng.randrange(1, 4 * self.workload.think_us)
-        if kind < 0.01:
+        if self.clock.now_us > self.cluster.until_us + 10 * self.cluster.election_us:
+            # A group with tiny windows commits a few entries a second, and must work off its
+            # backlog. Under the full load, the callers' retries would keep it from doing so.
+            self.caller.submit([] if self.calls else [self._draw_call()])
+        elif kind < 0.01:
             self._restart()
         elif kind < 0.04:
             self.workload.send(Attempt(self.workload, entries.claim_args("p"), self._claimed))
