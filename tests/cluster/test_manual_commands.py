@@ -35,6 +35,7 @@ NOT_RUN = {
     r"ringleader up$": "the fixture runs it, once for all pages",
 }
 PAGES_NOT_RUN = {
+    "docs/howto/driver.md": "it starts its own nodes: cli/test_durable_counter.py runs it",
     "docs/start/consensus.md": "it needs several terminals: replicated/test_manual.py runs it",
     "docs/howto/clients.md": "it starts its own members: replicated/test_manual.py runs it",
     "docs/operations.md": "it needs systemd and three machines: test_operations.py runs it",

@@ -217,7 +217,6 @@ class Findings:
     """The result of simulating a state machine: the first failure, if any, and the totals.
 
     Attributes:
-        ok: nothing was found.
         failed: the first run that failed, or None.
         smallest: the same failure after shrinking.
         total: all runs, added up.
