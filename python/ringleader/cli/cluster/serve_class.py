@@ -69,7 +69,6 @@ _OPTIONS: Final = (
         metavar="LABEL",
         help="Discard this member's data and fetch it from the others, once for each label.",
     ),
-    click.option("--restore", metavar="FILE", help="Backup with which an empty directory begins."),
     click.option(
         "--restore", metavar="FILE", help="Backup of objects with which an empty --dir begins."
     ),
