@@ -4,14 +4,20 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import count
 from typing import Any
 
 import pytest
 from support.object_shard import Item, Shard, Shop, Shop2, SoldOut, restored
 
-from ringleader.errors import LeadershipLost, RemoteError, Unavailable, VersionError
+from ringleader.errors import (
+    LeadershipLost,
+    RemoteError,
+    SnapshotRefused,
+    Unavailable,
+    VersionError,
+)
 from ringleader.limits import OBJECT_RESULT_BYTES_MAX
 from ringleader.services.objects import entries
 from ringleader.services.objects.checksums import verdict
@@ -290,3 +296,70 @@ def test_an_upgrade_that_the_leader_cannot_follow_is_refused() -> None:
         assert shard.leader.next_due_ms is None
         with pytest.raises(VersionError, match="not upgraded"):
             shard.control(entries.upgrade_args(*(each.fingerprint for each in pair)))
+
+
+@dataclass(frozen=True)
+class Overdrawn(Exception):
+    missing: int
+
+
+class Misused(Exception):
+    args = None  # type: ignore[assignment]
+
+
+@dataclass
+class Discounted(Item):
+    percent: int = 10
+
+
+@dataclass(frozen=True)
+class Square:
+    row: int
+    column: int
+
+
+@dataclass
+class Account(Shop):
+    balance: float = 1.0
+    board: dict[Square, str] = field(default_factory=lambda: {Square(0, 0): "rook"})
+
+    @command
+    def empty(self) -> None:
+        self.balance = 0
+
+    @command
+    def report(self) -> tuple[float, str]:
+        return self.balance, self.board[Square(0, 0)]
+
+    @command
+    def withdraw(self, amount: int) -> None:
+        raise Overdrawn(amount) if amount > 0 else Misused("nothing")
+
+    @command
+    def discount(self) -> None:
+        self.items.append(Discounted("tea"))
+
+
+def test_an_int_in_a_float_field_does_not_split_a_restored_replica_from_the_others() -> None:
+    shard = Shard(Account)
+    shard.call("empty")
+    shard.machines.append(restored(shard.leader))
+    assert shard.call("report") == (0.0, "rook")
+    shard.control(entries.checkpoint_args())
+    assert shard.machines[1].checkpoint == shard.leader.checkpoint
+
+
+def test_frozen_exceptions_and_those_that_hide_their_args_reach_the_caller() -> None:
+    shard = Shard(Account)
+    with pytest.raises(Overdrawn) as raised:
+        shard.call("withdraw", 3)
+    assert raised.value.missing == 3
+    with pytest.raises(Misused, match="nothing"):
+        shard.call("withdraw", 0)
+
+
+def test_a_snapshot_that_would_lose_the_fields_of_a_subclass_is_refused() -> None:
+    shard = Shard(Account)
+    shard.call("discount")
+    with pytest.raises(SnapshotRefused, match=r"Account\.items.*subclass"):
+        shard.leader.snapshot()

@@ -93,6 +93,8 @@ class ObjectMachine(ReplicaMachine):
         version: the active version. The first entry sets it to the leader's newest.
         index: the last applied entry that holds a batch.
         upgraded_index: the entry of the last upgrade, or 0.
+        converted_index: the last entry that ran conversions here, even if they failed, or 0. A
+            snapshot should replace it soon, because the operator may correct or remove that code.
         claim, claim_holder: the generation of the newest claim or 0, and who made it.
         checksum: covers the results of all commands, and the objects at all checkpoints.
         checkpoint: the newest checkpoint, with this replica's checksum.
@@ -121,7 +123,7 @@ class ObjectMachine(ReplicaMachine):
         self.sessions: SessionTable[bytes] = SessionTable() if sessions is None else sessions
         self.version: Version | None = None
         self.index = 0
-        self.upgraded_index = 0
+        self.upgraded_index = self.converted_index = 0
         self.claim = 0
         self.claim_holder = ""
         self.checksum = 0
@@ -245,9 +247,11 @@ class ObjectMachine(ReplicaMachine):
         except BaseException as error:
             if isinstance(error, MemoryError) and method.is_command:
                 raise
+            if not method.is_command and _may_be_signal(error):
+                raise
             return results.failure(error, method.exceptions), type(error).__name__
         try:
-            result = encode(value)
+            result = method.encode_result(value)
         except MemoryError:
             raise
         except Exception as error:
@@ -446,7 +450,7 @@ class ObjectMachine(ReplicaMachine):
             initial = iter(version.initial)
             is_initial = True
             try:
-                for piece in version.pieces(self.objects[name]):
+                for piece in map(version.as_restored, version.pieces(self.objects[name])):
                     checksum = hashing.xxh3_64(piece.data, checksum)
                     is_initial = is_initial and piece == next(initial, None)
                     work += len(piece.data) + _OBJECT_BYTES
@@ -501,6 +505,7 @@ class ObjectMachine(ReplicaMachine):
                 "opposite order: run the same classes as the other members"
             )
         converted = {}
+        self.converted_index = context.index
         for name in sorted(self.objects):
             context.position += 1
             self.running = "upgrade", context.index
@@ -611,6 +616,15 @@ class ObjectMachine(ReplicaMachine):
             self._size = source.total_bytes
         if self.on_applied is not None:
             self.on_applied(None)
+
+
+def _may_be_signal(error: BaseException) -> bool:
+    """Return whether an exception may come from a signal handler, as that of Ctrl-C does.
+
+    Handlers run on the main thread, where local queries may run too, but never a member.
+    """
+    is_main = threading.current_thread() is threading.main_thread()
+    return is_main and isinstance(error, KeyboardInterrupt | SystemExit)
 
 
 def _finish(steps: _Steps[T]) -> T:

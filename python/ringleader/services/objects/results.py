@@ -34,6 +34,8 @@ _OWN: Final[Exceptions] = {
     f"ringleader.{kind.__name__}": kind
     for kind in (ArgumentError, LeadershipLost, RemoteError, VersionError)
 }
+#: The arguments of an exception, even if its class has another attribute called `args`.
+_ARGS: Final = vars(BaseException)["args"]
 _PLAIN: Final = (type(None), bool, int, float, str, bytes)
 #: These would end a loop of the caller, or they need other exceptions as arguments.
 _NOT_KEPT: Final = (StopIteration, StopAsyncIteration, BaseExceptionGroup)
@@ -90,7 +92,7 @@ def message_of(error: BaseException) -> str:
 
 def _details(error: BaseException) -> bytes:
     """Encode an exception's arguments and plain attributes, or else its message alone."""
-    args = error.args
+    args = _ARGS.__get__(error)
     attributes = {key: value for key, value in vars(error).items() if type(value) in _PLAIN}
     if all(type(value) in _PLAIN for value in args):
         try:
@@ -121,7 +123,7 @@ def exception(result: bytes, known: Exceptions) -> Exception:
         try:
             # A subclass's `__init__` may take other arguments than those that it passes on.
             rebuilt = kind(*args) if kind.__module__ == "builtins" else kind.__new__(kind, *args)
-            rebuilt.args = tuple(args)
+            _ARGS.__set__(rebuilt, tuple(args))
             vars(rebuilt).update(attributes)
             str(rebuilt)
             error = rebuilt
@@ -129,5 +131,6 @@ def exception(result: bytes, known: Exceptions) -> Exception:
             if kind.__module__ == "builtins":
                 error = kind.__new__(kind, message)
     if trace:
-        error.__cause__ = RemoteError(f"the traceback on the replica was:{trace}")
+        cause = RemoteError(f"the traceback on the replica was:{trace}")
+        BaseException.__setattr__(error, "__cause__", cause)  # the class may be a frozen dataclass
     return error

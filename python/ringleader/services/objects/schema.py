@@ -87,6 +87,7 @@ class Method:
         description: the signature, from which the fingerprint is made.
         invoke: runs the function with an instance and the decoded arguments, all by position.
         arguments: decodes what `pack` returned, or raises one of `DECODE_ERRORS`.
+        encode_result: encodes what the function returned.
     """
 
     def __init__(
@@ -123,6 +124,9 @@ class Method:
         self._decode = values.decoder(tuple.__class_getitem__(tuple(self._types.values())))
         self.arguments = self._decode_exactly if self._has_records else self._decode
         self._decode_result = values.decoder(hints["return"])
+        self.encode_result: Callable[[Any], bytes] = encode
+        if self.is_command and "float" in result:
+            self.encode_result = self._encode_with_floats
         for each in parameters:
             if each.default is not each.empty and (why := self._misfit(each.name, each.default)):
                 raise SchemaError(f"{why}: change the parameter's default or its annotation")
@@ -154,6 +158,11 @@ class Method:
         first = len(args) - len(self._keywords)
         keywords = dict(zip(self._keywords, args[first:], strict=True))
         return self.function(instance, *args[:first], **keywords)
+
+    def _encode_with_floats(self, value: Any) -> bytes:
+        """Encode a result so that the checksum is the same for `0` and `0.0` as a `float`."""
+        data = encode(value)
+        return data if type(value) is float else values.with_floats(data, self._decode_result)
 
     def _decode_exactly(self, data: bytes) -> Any:
         """Decode arguments that contain records, and refuse any but their own encoding.
@@ -247,6 +256,8 @@ class Version:
         types = [values.describe(kind, f"{self.name}.{key}") for key, kind in annotations.items()]
         self._decode = values.decoder(tuple.__class_getitem__(tuple(annotations.values())))
         self._decoders = [values.decoder(kind) for kind in annotations.values()]
+        self._has_floats = any("float" in text for text in types)
+        self._has_records = any("{" in text for text in types)
         #: The fields that may be divided into pieces, with their types. A limit on the length, or a
         #: union, would be judged for each piece alone.
         self._divisible = {
@@ -408,6 +419,13 @@ class Version:
                 at = _first_failure(encode, state)
             raise self._refusal(at, error) from None
 
+    def as_restored(self, piece: Piece) -> Piece:
+        """Return a piece with floats for the ints in `float` fields, as a restored copy has it."""
+        if not self._has_floats:
+            return piece
+        decode = self._decode if piece.field == WHOLE else self._decoders[piece.field]
+        return Piece(piece.field, values.with_floats(piece.data, decode))
+
     def load(self, state: list[Any], piece: Piece) -> None:
         """Decode a piece into `state`, which is empty before an instance's first piece.
 
@@ -471,12 +489,21 @@ class Version:
         """Check that a restore could read a piece. `state` is a list for this instance's pieces.
 
         Raises:
-            SnapshotRefused: it could not.
+            SnapshotRefused: it could not, or it would drop the fields that a subclass adds.
         """
         if self._is_custom:
             self.load(state, piece)
-        else:
-            self.decode(piece)
+        decoded = state if self._is_custom and piece.field == WHOLE else self.decode(piece)
+        if self._has_records and len(encode(decoded)) < len(piece.data):
+            at = piece.field
+            if at == WHOLE:
+                stored = msgspec.msgpack.decode(piece.data, type=list[msgspec.Raw])
+                losses = [len(a) - len(encode(b)) for a, b in zip(stored, decoded, strict=True)]
+                at = losses.index(max(losses))
+            why = (
+                "a restore would lose data, such as the fields of a subclass of the annotated type"
+            )
+            raise self._refusal(at, TypeError(why))
 
     def verify_end(self, state: list[Any]) -> None:
         """Check that the class's own `restore`, if any, accepts the pieces that `verify` read."""

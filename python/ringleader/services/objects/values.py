@@ -70,6 +70,19 @@ def decoder(annotation: Any) -> Callable[[bytes], Any]:
     return decode
 
 
+def with_floats(data: bytes, decode: Callable[[bytes], Any]) -> bytes:
+    """Return an encoding as it is after `decode`, which turns an int into an annotated float.
+
+    Python allows `0` for a `float`, and a replica that was restored has `0.0` there. Bytes that
+    `decode` refuses, or of which it drops a part, are returned as they are.
+    """
+    try:
+        restored = encode(decode(data))
+    except DECODE_ERRORS:
+        return data
+    return restored if len(restored) >= len(data) else data
+
+
 def describe(annotation: Any, where: str, *, is_replicated: bool = True) -> str:
     """Return the structure of a type as text without class names, from which fingerprints are made.
 
@@ -205,12 +218,14 @@ def describe_value(value: Any, where: str) -> str:
     """
     try:
         data = encode(value)
-        plain = msgspec.msgpack.decode(data)
     except DECODE_ERRORS as error:
         raise SchemaError(
             f"the default of {where} cannot be encoded ({error}): use a value of its type"
         ) from None
-    return ascii(plain)
+    try:
+        return ascii(msgspec.msgpack.decode(data))
+    except DECODE_ERRORS:  # a record as the key of a dict cannot be decoded without its type
+        return data.hex()
 
 
 def find_flaw(value: Any, copy: Any, where: str, seen: dict[int, str]) -> str | None:
