@@ -22,6 +22,7 @@ class BoundQuery(BoundMethod):
         """Run the query on this member's replica, or on the leader's if this one cannot answer.
 
         The result may be stale, but it reflects every command that was answered to this process.
+        After a result from the leader, the next one may be older: a watch never goes back.
         """
         if in_command():
             self.refuse_in_command()

@@ -110,8 +110,9 @@ class QueryWatch:
         if not query.channel.is_open:
             return True
         if flag.is_set():
+            must_ask, self._must_ask = self._must_ask, True  # so that Ctrl-C loses no change
             flag.clear()
-            if not self._must_ask:
+            if not must_ask:
                 # An equal local result saves the round trip. A replica that lags signals again.
                 self._must_ask = self._local_result() != self._last
         return self._must_ask or self._is_closed or not query.channel.is_open

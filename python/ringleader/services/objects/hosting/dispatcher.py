@@ -69,15 +69,17 @@ class Dispatcher(ABC):
 
     def submit(self, call: Call) -> None:
         """Send a call to its shard. `call.done(call)` follows once, unless it is cancelled."""
-        self._inbox.append(call)
-        if not self._is_awake:
-            self._is_awake = True
-            try:
+        try:
+            self._inbox.append(call)
+            if not self._is_awake:
+                self._is_awake = True
                 self.loop.call_soon_threadsafe(self._drain)
-            except BaseException as error:  # the loop has ended, or Ctrl-C came before the call
-                self._is_awake = False
-                if not isinstance(error, RuntimeError):
-                    raise
+        except RuntimeError:  # the loop has ended
+            self._is_awake = False
+        except BaseException:  # after Ctrl-C, the call must not wait in the inbox for the next one
+            self._is_awake = False
+            self.cancel(call)
+            raise
         if self.is_closed:
             self._fail_inbox()
 

@@ -136,15 +136,18 @@ class LocalDispatcher(Dispatcher):
         if machine is None or (session is not None and machine.index < session.index):
             return b""
         lock = machine.lock
-        if not lock.acquire(True, timeout_s):
-            raise Unavailable(
-                f"the replica of shard {shard} was busy for {timeout_s:g} s: a command or query "
-                "does not return, and the member's log names it"
-            )
-        try:
-            return machine.query(fingerprint, name, arguments)
+        try:  # Ctrl-C may come right after `acquire`, and must not leave the replica locked
+            if lock.acquire(True, timeout_s):
+                return machine.query(fingerprint, name, arguments)
         finally:
-            lock.release()
+            try:  # noqa: SIM105, because Ctrl-C could also come inside `contextlib.suppress`
+                lock.release()
+            except RuntimeError:  # it was not acquired
+                pass
+        raise Unavailable(
+            f"the replica of shard {shard} was busy for {timeout_s:g} s: a query does not return, "
+            "or a command, which the member's log then names"
+        )
 
     def poll_watches(self) -> None:
         """Have watches ask the leader, if no local replica tells them when their object changes."""
