@@ -312,3 +312,81 @@ def test_three_processes_survive_a_kill_and_end_on_ctrl_c(tmp_path: Path, consen
             for each in processes:
                 each.kill()
                 each.wait()
+
+
+def test_the_class_can_be_rolled_back_after_a_failed_upgrade(tmp_path: Path) -> None:
+    with running(tmp_path, "a") as cluster:
+        cluster["a"].get().note("unconvertible")
+        with pytest.raises(RemoteError, match="cannot be converted"):
+            cluster.start("a", Counter2).upgrade()
+        assert cluster.start("a").get().note("back") == ["unconvertible", "back"]
+
+
+@pytest.mark.soak
+def test_a_member_that_joins_is_ready_only_with_its_replicas(tmp_path: Path) -> None:
+    with running(tmp_path, "a", shards=2) as cluster:
+        joined = cluster.start("b", listed="ab", join=True)
+        joined.wait_ready(TIMEOUT_S)
+        assert len(joined.status()["objects"]["shards"]) == 2
+
+
+def test_an_ordinary_start_logs_no_warning(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("INFO", "ringleader.replicated")
+    cluster = Cluster(tmp_path)
+    try:
+        node = cluster.start("a")._node
+        node.call(lambda: time.sleep(0.1))
+        wait_for(lambda: "not connected" in caplog.text and "slow turn" in caplog.text, "the log")
+    finally:
+        cluster.stop()
+    warnings = str([each.message for each in caplog.records if each.levelname != "INFO"])
+    assert "not connected" not in warnings
+    assert "slow turn" not in warnings
+
+
+#: After its first byte of input, the program holds the GIL until the second.
+GIL_PROGRAM = (
+    PROGRAM.partition("    print(")[0]
+    + """\
+    import ctypes, os
+    def task(lead):
+        os.write(1, f"{{member.name}} {{lead.generation}} {{lead.get().add(1)}}\\n".encode())
+    member.while_leader(task)
+    os.read(0, 1)
+    ctypes.PyDLL(None).read(0, ctypes.create_string_buffer(1), 1)
+    os.write(1, f"resumed 0 {{member.get().add(100)}}\\n".encode())
+    member.wait()
+"""
+)
+
+
+@pytest.mark.soak
+def test_another_member_leads_while_an_application_holds_the_gil(tmp_path: Path) -> None:
+    cluster, output = Cluster(tmp_path), tmp_path / "output"
+    members = {name: cluster.addresses[name] for name in "abc"}
+    text = GIL_PROGRAM.format(members=members, secret=cluster.common["secret"], consensus="raft")
+
+    def lines() -> list[tuple[str, int, int]]:
+        rows = map(str.split, output.read_text().splitlines())
+        return [(name, int(generation), int(total)) for name, generation, total in rows]
+
+    with output.open("ab") as file:
+        pipes: Any = {"stdin": subprocess.PIPE, "stdout": file, "bufsize": 0, "cwd": tmp_path}
+        processes: dict[str, Any] = {
+            name: subprocess.Popen([sys.executable, "-c", text, name], **pipes) for name in "abc"
+        }
+    try:
+        leader, generation, _ = wait_for(lines, "the first leader")[-1]
+        processes[leader].stdin.write(b"1")
+        later = wait_for(
+            lambda: [it for it in lines() if it[0] != leader and it[1] > generation], "a successor"
+        )
+        processes[leader].stdin.write(b"2")
+        [resumed] = wait_for(lambda: [it for it in lines() if it[0] == "resumed"], "the old leader")
+        assert resumed[2] >= later[-1][2] + 100
+    finally:
+        for each in processes.values():
+            each.kill()
+            each.communicate()

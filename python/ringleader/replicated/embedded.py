@@ -99,6 +99,7 @@ class EmbeddedNode:
         self._make_services = make_services
         self._restore = restore
         self._serving: Future[None] = Future()
+        self._runner: _MemberRunner | None = None
         self._stopping = threading.Event()
         self._stop = asyncio.Event()
         self._pid = os.getpid()
@@ -215,6 +216,10 @@ class EmbeddedNode:
             f"safe to try again; see `ringleader cluster status --dir {self.directory}`"
         )
 
+    def asks_for_replicas(self) -> bool:
+        """Return whether this member has just joined, and still raises the number of replicas."""
+        return self._runner is not None and self._runner.replicas > 0
+
     def _check_caller(self) -> None:
         """Refuse a call that would wait forever."""
         if os.getpid() != self._pid:
@@ -243,7 +248,7 @@ class EmbeddedNode:
                     stack.callback(shutil.rmtree, self.directory, ignore_errors=True)
                 else:
                     self.directory = self.settings.directory
-                runner = self._prepare(logger)
+                runner = self._runner = self._prepare(logger)
                 with asyncio.Runner(loop_factory=_new_loop) as loop:
                     loop.run(self._run(runner))
         except BaseException as error:
@@ -337,10 +342,11 @@ class _MemberRunner(Runner):
         while self.replicas and (map := runtime.agent_host.agent.map) is not None:
             wanted = min(self.replicas, len(goal.eligible_nodes(map)))
             if not isinstance(map.policy.replicas, int) or map.policy.replicas >= wanted:
-                return
+                break
             reply = await asyncio.wrap_future(_submit(runtime, SetPolicy(replicas=wanted)))
             self.logger.info("asked for more replicas", replicas=wanted, why=reply.reason)
             await asyncio.sleep(_ASK_AGAIN_S)
+        self.replicas = 0
 
 
 def _submit(runtime: Runtime, request: AdminRequest) -> Future[AdminReply]:

@@ -153,11 +153,12 @@ class Member(Generic[T]):
         self._backups = BackupService()
         restore = partial(backups.restore, settings.restore, schema) if settings.restore else None
         self._node = EmbeddedNode(settings, self._make_services, restore)
+        self._service.asks_for_replicas = self._node.asks_for_replicas
         self._was_started = False
         self._is_serving = False
         self._is_forked = False
         #: Whether this is one of the cluster's initial members, and has never voted.
-        self._is_founder = False
+        self._is_new_initial_member = False
         self._fatal: Exception | None = None
         self._loop_tasks: list[LoopTask] = []
 
@@ -191,7 +192,7 @@ class Member(Generic[T]):
         settings = self._node.settings
         if settings.directory is not None and not (settings.join or settings.refetch):
             stored = stored_identity(settings, settings.directory)
-            self._is_founder = stored is None or stored.get(identity.STATE) == disks.NEW
+            self._is_new_initial_member = stored is None or stored.get(identity.STATE) == disks.NEW
         _STARTED.add(self)
         self._node.ended.add_done_callback(self._on_ended)
         try:
@@ -261,7 +262,7 @@ class Member(Generic[T]):
         with contextlib.suppress(KeyboardInterrupt, MisuseError, TimeoutError):
             while calls.is_open and not calls.trouble() and not self._hang():
                 now_s = monotonic()
-                absent = members.never_heard() if self._is_founder else []
+                absent = members.never_heard() if self._is_new_initial_member else []
                 if absent and now_s < calls.open_by_s:
                     since_s = now_s
                     if not is_logged and now_s >= begun_s + OBJECT_FIRST_CALLS_S:
@@ -382,7 +383,10 @@ class Member(Generic[T]):
 
     @property
     def ready(self) -> bool:
-        """Whether this member has caught up, reaches the leaders, and has no diverged replica."""
+        """Whether this member has caught up, reaches the leaders, and has no diverged replica.
+
+        A member that joins is ready only once it has the replicas that are planned for it.
+        """
         return self._calls.is_open and self._service.ready.is_set() and not self._hang()
 
     @with_aio
@@ -436,6 +440,7 @@ class Member(Generic[T]):
         Raises:
             RefusedError: a member is down, or lacks the class. Nothing was changed.
             RemoteError: a conversion raised. Its shard is unchanged, and the others are upgraded.
+                The conversion may then be corrected under the same version.
             OutcomeUnknown: a shard did not answer. Call this method again.
         """
         self._check_may_block("upgrade")

@@ -5,6 +5,7 @@ The functions here block the calling thread, and do their steps on the node's ev
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -37,11 +38,29 @@ def upgrade(node: EmbeddedNode, service: ObjectService) -> None:
                     raise
             except RemoteError as error:
                 failures.append(f"shard {shard} stays at {old.name}: {error}")
+                _drop_failed_upgrade(node, service, shard)
                 break
     if failures:
         raise RemoteError(
             f"{'; '.join(failures[:3])}. Correct the conversion or the objects, and call "
             "upgrade() again"
+        )
+
+
+def _drop_failed_upgrade(node: EmbeddedNode, service: ObjectService, shard: int) -> None:
+    """Wait until a snapshot has replaced a failed upgrade here, as it does on all other replicas.
+
+    A member that replayed that entry with a corrected or a deleted class would leave the others.
+    """
+    machine = service.calls.machines.get(shard)
+    if machine is None:
+        return
+    with contextlib.suppress(OutcomeUnknown):  # the failed conversion is the error to report
+        index = log_entry(node, service, shard, entries.checkpoint_args(), "upgrade()")
+        _repeat_until(lambda: machine.index >= index, "upgrade() is not applied")
+        drop_log = partial(service.drop_log_through, shard, machine.converted_index)
+        _repeat_until(
+            lambda: not machine.takes_snapshots or node.call(drop_log), "upgrade() is not saved"
         )
 
 

@@ -118,6 +118,8 @@ class Config:
     wan: Mapping[frozenset[str], float] = field(default_factory=dict)
     shards: int = 1
 
+    is_embedded = False
+
     def identity(self) -> Identity:
         return Identity(self.name, self.consensus, self.shards, (("eu-1", "us-1"),) * self.shards)
 

@@ -86,6 +86,10 @@ class PeerConfig(Protocol):
     def wan(self) -> Mapping[frozenset[str], float]:
         """The simulated round trip in ms between each pair of datacenters."""
 
+    @property
+    def is_embedded(self) -> bool:
+        """Whether the node runs inside a program."""
+
     def identity(self) -> Identity:
         """Return the settings that all nodes must share, which determine the cluster id."""
 
@@ -125,6 +129,9 @@ class Dialer(ABC):
         #: `start`.
         self.only_dials_back = False
         self._dial_back = DialBack(lambda link, text: self._refuse(link, "address", text))
+        #: Members inside programs start one by one, and their service says whom they wait for. So
+        #: until this time, a peer that has sent nothing yet is no reason for a warning.
+        self._quiet_until_s = loop.time() + _REPEAT_SECONDS if config.is_embedded else 0.0
         self._own = own
         self._codec = CODECS[config.consensus]
         self._server_ssl = server_ssl
@@ -429,7 +436,9 @@ class Dialer(ABC):
         now = self.loop.time()
         if why != peer.trouble or now - peer.trouble_at > _REPEAT_SECONDS:
             peer.trouble_at = now
-            self._log.warning("not connected", peer=peer.name, why=why)
+            is_expected = now < self._quiet_until_s and not peer.counters.bytes_in
+            log = self._log.info if is_expected else self._log.warning
+            log("not connected", peer=peer.name, why=why)
         peer.trouble = why
 
     def _log_refusal(self, where: str, reason: str, text: str, event: str = "peer refused") -> None:

@@ -20,6 +20,8 @@ from ringleader.limits import (
     OBJECT_WAITING_QUIET_S,
 )
 from ringleader.runtime.groups.replica import Replica
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
+from ringleader.runtime.membership.planner.goal import planned_nodes
 from ringleader.runtime.monitor.health import LocalNodeStatus, MethodStatus, ObjectsStatus
 from ringleader.runtime.service import Service, ServiceContext, is_shard
 from ringleader.services.objects import entries
@@ -50,6 +52,7 @@ class ObjectService(Service):
         ready: is set while the member has caught up, reaches all leaders and has not diverged.
         is_done: the owner sets this once its program makes no more calls.
         is_leaving: the owner sets this before it stops the node for good.
+        asks_for_replicas: the owner's test of whether this new member still asks for replicas.
     """
 
     name = "objects"
@@ -68,10 +71,14 @@ class ObjectService(Service):
         self.watchdog: Watchdog | None = None
         self.ready = threading.Event()
         self.is_done = self.is_leaving = False
+        self.asks_for_replicas: Callable[[], bool] = lambda: False
         self._on_fatal = on_fatal
+        self._map: ClusterMap | None = None
+        #: Whether the member has had no replica, and still lacks some of those that it will get.
+        self._awaits_replicas = False
         #: The shards whose local replica has been as current as its leader since it started.
         self._caught_up: set[int] = set()
-        #: For each shard, the log index of `accept`, while earlier entries are still in the log.
+        #: For each shard, the highest index that was given to `drop_log_through`.
         self._accepted: dict[int, int] = {}
         #: The counters of replicas that are gone, so that the totals never fall.
         self._dropped: dict[str, MethodStatus] = {}
@@ -106,12 +113,27 @@ class ObjectService(Service):
         self._accepted.pop(group, None)
         self.checkpoints.forget(group)
 
+    def use_map(self, map: ClusterMap) -> None:
+        """Note the cluster map, which says whether replicas are on their way to this member."""
+        self._map = map
+
+    def _is_joining(self) -> bool:
+        """Return whether this member is new, and has yet to get the replicas planned for it."""
+        name, shards = self.runtime.name, [] if self._map is None else self._map.shards
+        if self._awaits_replicas or not any(name in shard.nodes for shard in shards):
+            self._awaits_replicas = self.asks_for_replicas() or any(
+                name in planned_nodes(shard)
+                and not (name in shard.nodes and shard.number in self._caught_up)
+                for shard in shards
+            )
+        return self._awaits_replicas or self.asks_for_replicas()
+
     def drop_log_through(self, shard: int, index: int) -> bool:
         """Have a snapshot replace a shard's log up to an index, and return whether it has.
 
         A member that is refetched then gets this replica's state, and does not compute its own.
         """
-        self._accepted[shard] = index
+        self._accepted[shard] = max(index, self._accepted.get(shard, 0))
         replica = self.runtime.router.local_replicas[shard]
         return replica is None or replica.compact_through(index)
 
@@ -191,7 +213,7 @@ class ObjectService(Service):
             replica.when_current(partial(self._on_caught_up, shard))
         self.checkpoints.poll(replica, machine)
         # A new replica must never be sent entries whose class may be gone, or that were overruled.
-        index = max(machine.upgraded_index, self._accepted.get(shard, 0))
+        index = max(machine.upgraded_index, machine.converted_index, self._accepted.get(shard, 0))
         return not replica.compact_through(index) or machine.version is not self.schema.newest
 
     def _on_failure(self, shard: int, error: BaseException) -> None:
@@ -210,9 +232,14 @@ class ObjectService(Service):
     def _update_ready(self) -> None:
         runtime, calls = self.runtime, self.calls
         serves = runtime.ready and calls.is_open and not (calls.cause or runtime.waiting)
-        if serves and all(
-            replica.number in self._caught_up and calls.machines[replica.number].diverged is None
-            for replica in runtime.shards
+        if (
+            not self._is_joining()
+            and serves
+            and all(
+                replica.number in self._caught_up
+                and calls.machines[replica.number].diverged is None
+                for replica in runtime.shards
+            )
         ):
             self.ready.set()
         else:
