@@ -26,6 +26,7 @@ from ringleader.errors import (
     RingleaderError,
     StorageError,
     UnreachableError,
+    VersionError,
 )
 from ringleader.replicated.joining import join
 from ringleader.replicated.secret import write_certificates
@@ -298,7 +299,10 @@ class EmbeddedNode:
         """Run the node on this loop, and raise the reason if it fails."""
 
         def log_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-            runner.logger.error(context["message"], exc_info=context.get("exception"))
+            error = context.get("exception")
+            # A replica has met data of another class. Its service reports that without a traceback.
+            log = runner.logger.debug if isinstance(error, VersionError) else runner.logger.error
+            log(context["message"], exc_info=error)
 
         self.loop = asyncio.get_running_loop()
         self.loop.set_exception_handler(log_error)
