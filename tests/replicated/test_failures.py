@@ -17,7 +17,14 @@ from replicated.members import SKEW, Cluster, Counter2, Counter2Alone, adding, r
 from runtime.counter import TIMEOUT_S, wait_for
 
 from ringleader.errors import RefusedError
-from ringleader.replicated import Lead, OutcomeUnknown, RemoteError, Unavailable, VersionError
+from ringleader.replicated import (
+    Lead,
+    OutcomeUnknown,
+    RemoteError,
+    Unavailable,
+    VersionError,
+    new_secret,
+)
 from ringleader.replicated import member as member_module
 from ringleader.services.objects.hosting import service
 
@@ -133,6 +140,7 @@ def test_the_first_call_waits_for_the_others_and_says_so(
             with pytest.raises(Unavailable, match=r"no majority.*cannot reach b at .* and c at"):
                 cluster.start("a").get().add(1)
         assert "waiting for a majority of the members: a cannot reach b" in caplog.text
+        assert "(connection refused). Start the missing members\n" in caplog.text
         monkeypatch.undo()
 
         def first_example(name: str) -> int:
@@ -215,13 +223,29 @@ def test_an_upgrade_under_load_fails_no_call(tmp_path: Path, consensus: str) -> 
         assert cluster["c"].get().value.local() == len(results)
 
 
-def test_a_member_with_another_class_stops(tmp_path: Path) -> None:
+def test_a_member_with_another_secret_says_so(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path, "ab")
+    try:
+        cluster.start("a")
+        calls = cluster.start("b", secret=new_secret())._calls
+        wait_for(lambda: "it has another secret" in calls.cause, "the cause")
+        assert "run with the same `members` and `secret`" in calls.cause
+    finally:
+        for name in "ab":
+            cluster.stop(name)
+
+
+def test_a_member_with_another_class_stops(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     with running(tmp_path, "a") as cluster:
         cluster["a"].get().add(1)
         with pytest.raises(VersionError, match="limit"):
             cluster.start("a", Counter2Alone).get().add(1)
         with pytest.raises(VersionError, match="limit"):
             cluster["a"].wait(TIMEOUT_S)
+        assert "the member a stops: the stored data" in caplog.text
+        assert "Traceback" not in caplog.text
         cluster.start("a", Counter2).upgrade()
         assert (cluster["a"].get().value(), cluster["a"].get().set_limit(1)) == (1, 1)
 

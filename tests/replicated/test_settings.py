@@ -141,7 +141,7 @@ def test_every_reworded_phrase_is_one_of_the_runtime() -> None:
     texts = "\n".join(
         node.value
         for source in sources
-        if "cluster file" in source or "--" in source.replace("---", "")
+        if "cluster file" in source or "certificate" in source or "--" in source.replace("---", "")
         for node in ast.walk(ast.parse(source))
         if isinstance(node, ast.Constant) and isinstance(node.value, str)
     )

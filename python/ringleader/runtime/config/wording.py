@@ -31,6 +31,7 @@ PHRASES: Final = (
     ("with --refetch again", 'with refetch="a new label"'),
     ("--refetch has", "the refetch has"),
     ("--refetch", 'refetch="a new label"'),
+    ("its certificate is not accepted", "it has another secret, or a certificate that is refused"),
     ("where the cluster file or map says", "at its address"),
     ("has a cluster file that puts shards elsewhere",
      "began with other members, shards or replicas"),

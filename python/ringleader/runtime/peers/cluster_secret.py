@@ -34,7 +34,8 @@ def random_bytes(secret: str) -> bytes:
     """
     if not isinstance(secret, str) or not _SHAPE.fullmatch(secret.strip()):
         raise SettingError(
-            f"a secret is {_PREFIX} and 32 capitals and digits, because a password could be "
-            "guessed: make one with `ringleader secret` or ringleader.replicated.new_secret()"
+            f"a secret is {_PREFIX} and 32 capitals and digits, and not a password, a client's "
+            "token or the name of a file: make one with `ringleader secret` or "
+            "ringleader.replicated.new_secret()"
         )
     return base64.b32decode(secret.strip().removeprefix(_PREFIX))

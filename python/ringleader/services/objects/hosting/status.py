@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import re
 from collections.abc import Mapping
 
@@ -11,7 +13,8 @@ from ringleader.runtime.monitor.verdict import describe_groups
 from ringleader.services.objects.hosting.local import LocalDispatcher
 from ringleader.services.objects.machine import ObjectMachine
 
-_ERRNO = re.compile(r"\[Errno \d+\] ")
+_ERRNO = re.compile(r"\[Errno (\d+)\] ")
+_REFUSED = os.strerror(errno.ECONNREFUSED).lower()
 
 
 def shard_status(shard: int, machine: ObjectMachine) -> ObjectShardStatus:
@@ -62,17 +65,38 @@ def cause_of_failures(calls: LocalDispatcher) -> str:
     unled = [shard for shard in shards if not calls.can_send(shard)]
     if not unled:
         return ""
-    missing = []
+    missing, troubles = [], []
     for peer in runtime.peers.status():
         if not peer["connected"] or runtime.peers.silent(peer["name"]):
-            node = runtime.config.node(peer["name"])
-            why = f" ({for_program(_ERRNO.sub('', peer['trouble']))})" if peer["trouble"] else ""
+            node, trouble = runtime.config.node(peer["name"]), _plain(peer["trouble"])
+            why = f" ({trouble})" if trouble else ""
             missing.append(f"{node.name} at {node.host}:{node.peer_port}{why}")
+            troubles.append(trouble)
     if missing:
-        return (
-            f"{runtime.name} cannot reach {' and '.join(missing)}. Start the missing members with "
-            "the same `members` and `secret`, and keep them running, for example with member.wait()"
-        )
+        remedy = _remedy(troubles, had_majority=calls.is_open)
+        return f"{runtime.name} cannot reach {' and '.join(missing)}. {remedy}"
     if runtime.waiting:
         return f"{runtime.name} does not vote: {runtime.waiting}"
     return f"{runtime.name} reaches all members, but knows no leader of {describe_groups(unled)}"
+
+
+def _plain(trouble: str) -> str:
+    """Return why a peer is not connected, in the same words with every event loop."""
+    if match := _ERRNO.match(trouble):
+        return os.strerror(int(match[1])).lower()
+    return for_program(trouble)
+
+
+def _remedy(troubles: list[str], *, had_majority: bool) -> str:
+    """Return what to do about peers that are not connected for these reasons."""
+    if any(trouble != _REFUSED for trouble in troubles):
+        return (
+            "Check that the missing members run with the same `members` and `secret`, and that the "
+            "network lets them connect"
+        )
+    if had_majority:
+        return (
+            "Start the missing members. If their programs end too early, keep them running with "
+            "member.wait()"
+        )
+    return "Start the missing members"
