@@ -244,7 +244,8 @@ def _refuse_members(directories: Iterable[Path]) -> None:
         if is_node and identity.service_of(identity.read(directory)["cluster"]):
             raise SettingError(
                 f"{directory}: it has replicated objects, and this command saves only the store: "
-                'call member.backup("FILE") in the program, on any running member'
+                'call member.backup("FILE") in the program, on any running member. If all run '
+                "under `serve --class`, stop one, and run it with replicate() for the backup"
             )
 
 
