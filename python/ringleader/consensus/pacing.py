@@ -16,7 +16,9 @@ backlog in slices, and uses these methods where they exist:
 
 With or without a pacer, a machine can decline snapshots, and the driver then keeps the log and goes
 on. No snapshot is begun while `machine.takes_snapshots` is false. One that has begun is abandoned
-if `snapshot()` or a cut's `read()` raises `SnapshotRefused`.
+if `snapshot()` or a cut's `read()` raises `SnapshotRefused`. While the log is over
+`snapshot_bytes`, the driver begins another at its next call, so a machine that will refuse again
+should also set `takes_snapshots` to false.
 """
 
 from __future__ import annotations

@@ -48,8 +48,20 @@ class SimPacer:
         cluster.clock.after(self.random.randint(0, most_us), self._run, call)
 
     def read(self, cut: Cut, done: Callable[[list[bytes] | Exception], None]) -> None:
-        """Read the next piece of a snapshot after a random delay, and pass it to `done`."""
-        self.soon(lambda: done([piece] if (piece := cut.read()) else []))
+        """Read the next piece of a snapshot after a random delay, and pass it to `done`.
+
+        If reading raises an exception, `done` gets that.
+        """
+
+        def read_piece() -> None:
+            pieces: list[bytes] | Exception
+            try:
+                pieces = [piece] if (piece := cut.read()) else []
+            except Exception as error:
+                pieces = error
+            done(pieces)
+
+        self.soon(read_piece)
 
     def _run(self, call: Callable[[], None]) -> None:
         """Run `call` as an event of the node, unless the node has restarted meanwhile."""
