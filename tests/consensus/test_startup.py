@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from ringleader.consensus import Driver, MultiPaxos, Outcome, Raft, Recovered, load_core
+from ringleader.consensus import Driver, MultiPaxos, Outcome, Raft, Recovered, load_core, raft
 from ringleader.errors import MisuseError
-from ringleader.storage.memory import MemoryDisk
+from ringleader.storage.memory import MemoryDisk, MemoryStorage
 from ringleader.storage.record import LogIdentity
 from ringleader.storage.wal import GroupStorage
 
@@ -33,7 +33,7 @@ class Text:
         assert not messages
 
 
-def elected(core: Any, storage: GroupStorage) -> Any:
+def elected(core: Any, storage: Any) -> Any:
     driver = Driver(core, storage, Text(), Text(), keep_entries=0)
     for _ in range(30):
         driver.tick()
@@ -80,3 +80,36 @@ def test_the_errors_of_a_core_without_its_state_name_the_remedy(is_loaded: bool)
         storage.load()
     with pytest.raises(MisuseError, match="load_core"):
         elected(Raft(1, [1]), storage)
+
+
+@pytest.mark.parametrize("algorithm", [Raft, MultiPaxos])
+@pytest.mark.parametrize("is_on_disk", [False, True])
+@pytest.mark.parametrize("has_hard_state", [False, True])
+def test_a_core_without_its_log_is_refused_before_it_writes(
+    algorithm: Any, is_on_disk: bool, has_hard_state: bool
+) -> None:
+    disk, memory = MemoryDisk(), MemoryStorage()
+
+    def reopened() -> Any:
+        return storage_on(disk) if is_on_disk else memory
+
+    storage = reopened()
+    driver = elected(load_core(algorithm, 1, [1], storage, seed=1), storage)
+    driver.propose([b"kept"], lambda outcome: None)
+    storage = reopened()
+    found = storage.load()
+    core = algorithm(1, [1], hard_state=found.hard_state if has_hard_state else None)
+    with pytest.raises(MisuseError, match="load_core"):
+        Driver(core, storage, Text(), Text())
+    storage = reopened()
+    assert elected(load_core(algorithm, 1, [1], storage, seed=2), storage).machine.text == b"kept"
+
+
+def test_a_core_without_its_vote_is_refused() -> None:
+    storage = MemoryStorage()
+    transport: Any = type("Transport", (), {"send": lambda self, messages: None})()
+    core = Raft(1, [1, 2, 3], config=raft.Config(pre_vote=False))
+    Driver(core, storage, transport, None).tick(30)
+    assert (core.vote, core.log.last) == (1, 0)
+    with pytest.raises(MisuseError, match="load_core"):
+        Driver(Raft(1, [1, 2, 3]), storage, transport, None)

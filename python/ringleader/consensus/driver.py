@@ -20,6 +20,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Protocol
 
 from ringleader.consensus.interface import Core as Core
+from ringleader.consensus.interface import check_recovered
 from ringleader.consensus.log import ENTRY_BYTES, Block, Entries, Log
 from ringleader.consensus.membership import ConfChange, NodeId
 from ringleader.consensus.pacing import CutFeed, Pacer
@@ -197,6 +198,7 @@ class Driver:
         patience_ticks: int = 50,
         pacer: Pacer | None = None,
     ) -> None:
+        check_recovered(core, storage)
         self.core = core
         self.storage = storage
         self.transport = transport
@@ -748,11 +750,9 @@ class Driver:
         if self.defers(self.take_snapshot) or index <= max(core.log.base, self._snapshot_index()):
             return
         membership = core.membership_at(index)
-        if not membership.voters:
-            return  # a joining node has no configuration to record yet
         machine: Any = self.machine
-        if not getattr(machine, "takes_snapshots", True):
-            return
+        if not membership.voters or not getattr(machine, "takes_snapshots", True):
+            return  # without voters, a joining node has no configuration to record yet
         save_pieces: Any = getattr(self.storage, "save_pieces", None)
         data = b""
         try:

@@ -8,6 +8,7 @@ from typing import Any, Protocol
 from ringleader.consensus.log import Log
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
 from ringleader.consensus.ready import Ready, Snapshot
+from ringleader.errors import MisuseError
 
 
 class Core(Protocol):
@@ -39,3 +40,22 @@ class Core(Protocol):
     def ready(self) -> Ready: ...
     def persisted(self, ready: Ready) -> None: ...
     def applied(self, index: int) -> None: ...
+
+
+def check_recovered(core: Core, storage: object) -> None:
+    """Raise `MisuseError` if `core` lacks a term or entries that `storage` holds.
+
+    A storage takes part by having `stored_position`: its term, and the term and the index of its
+    last entry. Any other storage is not checked.
+    """
+    position = getattr(storage, "stored_position", None)
+    if not isinstance(position, tuple):
+        return
+    term, last_term, last = position
+    own_term = getattr(core, "term", term)
+    if own_term < term or (core.log.last_term, core.log.last) < (last_term, last):
+        raise MisuseError(
+            f"the storage holds term {term} and entries up to {last}, but the core has term "
+            f"{own_term} and entries up to {core.log.last}, and would overwrite them: build the "
+            "core from the stored state, as ringleader.consensus.load_core does"
+        )

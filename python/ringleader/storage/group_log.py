@@ -120,6 +120,11 @@ class GroupLog:
     def failed(self) -> StorageError | None:
         return self.wal.failed
 
+    @property
+    def stored_position(self) -> tuple[int, int, int]:
+        """See `consensus.interface.check_recovered`."""
+        return self._hard_state.term, self._last_term, self._last_index
+
     def load(self) -> Recovered:
         """The recovered state of this group. Call it once, before any write."""
         self.wal._check_usable()

@@ -36,6 +36,11 @@ class MemoryStorage:
         self._received = bytearray()
         self._aside: list[Block] = []
 
+    @property
+    def stored_position(self) -> tuple[int, int, int]:
+        """See `consensus.interface.check_recovered`."""
+        return self._hard_state.term, self._log.last_term, self._log.last
+
     def load(self) -> Recovered:
         log = Log(self._log.base, self._log.base_term)
         while log.last < self._log.last:
