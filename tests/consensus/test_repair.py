@@ -13,6 +13,7 @@ import pytest
 from ringleader.consensus import paxos, raft
 from ringleader.consensus.driver import Driver
 from ringleader.consensus.membership import ConfChange
+from ringleader.consensus.quorum import Flexible, Majority
 from ringleader.consensus.repair import (
     ABSTAINS,
     Abstention,
@@ -106,6 +107,13 @@ class Group:
             for name in only or self.names:
                 self.drivers[name].tick()
             self.deliver()
+
+    def run_until(self, is_done: Callable[[], bool], only: str = "") -> None:
+        for _ in range(20 * ELECTION):
+            if is_done():
+                return
+            self.run(1, only)
+        pytest.fail("the group did not reach the expected state")
 
     def elect(self, name: str) -> None:
         self[name].campaign()
@@ -324,7 +332,10 @@ def test_a_joining_node_does_not_win_without_the_voters_that_it_does_not_know(
     assert group.commands("c") == group.commands("d") == [b"old", b"new", b"last"]
 
 
-def test_a_leader_that_inherits_a_change_of_members_waits_for_the_new_voter() -> None:
+@pytest.mark.parametrize("duplicates", [False, True])
+def test_a_leader_that_inherits_a_change_of_members_waits_for_the_new_voter(
+    duplicates: bool,
+) -> None:
     """In Multi-Paxos, "b" does not know that "c" was added, and chose `b"new"` with "a"."""
     group = Group(paxos, "ab", joining="c")
     image = group.image("a")
@@ -342,6 +353,12 @@ def test_a_leader_that_inherits_a_change_of_members_waits_for_the_new_voter() ->
     assert group["a"].repairing
     assert group["b"].commit < slot
 
+    if duplicates:  # a late abstention from the probe must not hide the one from the ballot
+        group.cuts, group.drops = {"c"}, is_reply
+        group.run_until(lambda: group.leaders() == ["b"], only="ab")
+        late = [it for it in group.sent if isinstance(it, Abstention) and it.pre]
+        assert late
+        group.wire += late
     group.cuts, group.drops = {"c"}, lambda message: False
     for _ in range(10 * ELECTION):
         group.run(1, only="ab")
@@ -402,6 +419,165 @@ def test_a_provisional_repair_ends_when_the_inherited_slots_are_chosen() -> None
     group.run(5 * ELECTION)
     assert any(isinstance(it, RepairReply) and it.index == INDEX_MAX for it in group.sent)
     assert not group["b"].repairing
+
+
+def test_a_provisional_repair_does_not_count_among_new_voters_until_all_have_answered() -> None:
+    """In Multi-Paxos, "b" may have forgotten a promise to "e", which "a" did not know yet."""
+    group = Group(paxos, "ab", joining="cde", check_quorum=False, max_block_bytes=1024)
+    inherited = b"x" * 2000  # it needs a block of its own
+    group.cuts, group.drops = {"e"}, is_reply
+    group.lose_last_write("b")
+    group.run(3, only="a")
+    slot = group["a"].change_config(ConfChange(voters=["c", "d", "e"]))
+    group.write("a", inherited)
+    group.start("a")
+    group.run_until(lambda: group.leaders() == ["a"], only="a")
+
+    # At first only the change is chosen, so the leader still has an inherited slot open.
+    group.drops = lambda message: carries_entries(message) and message.block.last > slot
+    group.run_until(lambda: group["a"].commit == slot, only="ab")
+    group.drops = lambda message: False
+    group.run(ELECTION, only="ab")
+    assert group["a"].commit == slot
+
+    group.cuts = set()
+    group.run_until(lambda: not group["b"].repairing)
+    assert group.write("a", b"last") == ["applied"]
+    assert group.commands("b") == [b"old", b"new", inherited, b"last"]
+
+
+@pytest.mark.parametrize("pre_vote", [False, True])
+def test_it_refuses_a_candidate_that_lacks_its_change_of_members(pre_vote: bool) -> None:
+    """In Raft, "a" and "c" commit the addition of "c" and `b"new"`. "b" knows of neither."""
+    group = Group(raft, "ab", joining="c", pre_vote=pre_vote)
+    group.cuts = {"b"}
+    index = group.drivers["a"].change_config(ConfChange(voters=["c"]))
+    image = group.image("a")
+    group.run(3, only="a")
+    group.drivers["a"].transfer("c")
+    group.run(3, only="ac")
+    assert group.write("c", b"new") == ["applied"]
+    group.put_back("a", image)
+    group.run(4, only="c")
+    assert group["a"].repairing
+    assert group["b"].log.last < group["a"].log.last == index > group["a"].commit
+
+    group.cuts = {"c"}
+    for _ in range(6 * ELECTION):
+        group.run(1, only="ab")
+        assert group.leaders() == []
+    group.cuts = set()
+    group.run(10 * ELECTION)
+    assert all(group.commands(name) == [b"old", b"new"] for name in "abc")
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(
+    "change",
+    [
+        ConfChange(remove=["b"]),
+        ConfChange(learners=["b"]),
+        ConfChange(voters=["d"], remove=["b"]),
+    ],
+    ids=["removal", "demotion", "joint"],
+)
+def test_a_deposed_leader_cannot_remove_its_successor_with_a_member_that_forgot_its_vote(
+    change: ConfChange, restarts: bool
+) -> None:
+    """Raft uses a change before it is committed, so "a" no longer has "b" among its voters."""
+    group = Group(raft, joining="d", check_quorum=False)
+    image = group.image("c")
+    group.write("a", b"new")
+    group.cuts = {"a"}
+    group.elect("b")
+    assert group.write("b", b"of b") == ["applied"]
+    group.put_back("c", image)
+    group.cuts = {"b"}
+    group.run(3, only="a")
+    assert group["c"].repairing
+    index = group.drivers["a"].change_config(change)
+    if restarts:
+        group.start("a")
+    for _ in range(6 * ELECTION):
+        group.run(1, only="ac")
+        assert group["a"].commit < index
+        assert not restarts or group.leaders() == []
+    group.cuts = set()
+    group.run(6 * ELECTION)
+    assert all(group.commands(name) == [b"old", b"new", b"of b"] for name in "abc")
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_voter_whose_removal_is_not_committed_helps_the_repair(restarts: bool) -> None:
+    group = Group(raft, check_quorum=False)
+    group.cuts = {"b"}
+    group.lose_last_write()
+    group.run(3, only="a")
+    group.drivers["a"].change_config(ConfChange(remove=["b"]))
+    group.run(3 * ELECTION, only="a")
+    assert group["c"].repairing
+    if restarts:
+        group.start("a")
+    group.cuts = set()
+    group.run_until(lambda: not group["c"].repairing, only="ac")
+    assert group.write("a", b"next") == ["applied"]
+
+
+def test_a_voter_that_is_under_repair_itself_answers_while_it_is_being_removed() -> None:
+    group = Group(raft, check_quorum=False)
+    images = {name: group.image(name) for name in "bc"}
+    group.write("a", b"new")
+    group.drops = lambda message: isinstance(message, RepairRequest)
+    for name, image in images.items():
+        group.put_back(name, image)
+    group.run(3, only="a")
+    assert group["b"].repairing
+    index = group.drivers["a"].change_config(ConfChange(remove=["b"]))
+    group.drops = lambda message: False
+    group.run_until(lambda: group["a"].commit >= index, only="a")
+
+
+def test_a_voter_whose_removal_is_committed_is_not_needed_after_a_restart() -> None:
+    group = Group(raft)
+    image = group.image("c")
+    group.cuts = {"b"}
+    group.drivers["a"].change_config(ConfChange(remove=["b"]))
+    group.run(2, only="a")
+    group.put_back("c", image)
+    group.drops = is_reply
+    group.run(3, only="a")
+    assert group["c"].repairing
+    group.start("a")
+    group.drops = lambda message: False
+    group.run_until(lambda: not group["c"].repairing, only="ac")
+
+
+@pytest.mark.parametrize(
+    ("change", "quorum"),
+    [
+        (ConfChange(learners=["d"]), Majority),
+        (ConfChange(witnesses=["d"], remove=["b"]), Majority),
+        (ConfChange(voters=["d"], remove=["a"], transition="explicit"), Majority),
+        (ConfChange(voters=["d"]), lambda ids: Flexible(ids, replication=2, election=len(ids) - 1)),
+    ],
+    ids=["learner", "witness", "joint", "flexible"],
+)
+def test_abstentions_elect_nobody_while_a_voter_is_silent(change: ConfChange, quorum: Any) -> None:
+    """In the joint configuration, all of the new half vote or abstain, but "a" does neither."""
+    group = Group(raft, joining="d", quorum=quorum)
+    group.drivers["a"].change_config(change)
+    group.run(3)
+    group.drops = is_reply
+    group.lose_last_write()
+    group.run(3, only="a")
+    assert group["c"].repairing
+    group.cuts = {"a"}
+    for _ in range(6 * ELECTION):
+        group.run(1)
+        assert group.leaders() == []
+    group.cuts, group.drops = set(), lambda message: False
+    group.run_until(lambda: not group["c"].repairing)
+    assert group.commands("c") == [b"old", b"new"]
 
 
 def test_it_refuses_a_candidate_that_lacks_what_it_knows_to_be_committed(family: Any) -> None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Any
 
-from ringleader.consensus.constants import FOLLOWER, NEVER
+from ringleader.consensus.constants import CANDIDATE, FOLLOWER, NEVER
 from ringleader.consensus.core import CoreBase
 from ringleader.consensus.membership import NodeId
 from ringleader.consensus.message import Message, TimeoutNow
@@ -125,7 +125,9 @@ class RepairingCore(CoreBase):
     def _step_repair(self, message: Message) -> None:
         """Process a message that is none of the algorithm's own."""
         if isinstance(message, Abstention):
-            if self.role_number != FOLLOWER and self._knows_voter(message.sender):
+            # A delayed one must not replace the record of this term's election.
+            is_due = self.role_number < CANDIDATE if message.pre else message.term == self.term
+            if is_due and self.role_number != FOLLOWER and self._knows_voter(message.sender):
                 self._abstentions[message.sender] = (message.term, bool(message.pre))
                 self._on_abstention()
         elif not isinstance(message, (LossNotice, RepairRequest, RepairReply)):
@@ -149,6 +151,11 @@ class RepairingCore(CoreBase):
         """Leader: whether it knows every membership under which an entry may have been committed,
         and has inherited those entries. A Raft leader always does. Until a Multi-Paxos leader does,
         its repairs are provisional: the member accepts entries, but goes on abstaining."""
+        return True
+
+    def _departing_answered(self, round: int) -> bool:
+        """Leader: whether the voters that an uncommitted change removes have answered `round`. In
+        Multi-Paxos they are still among the peers."""
         return True
 
     def _abstainers(self) -> set[NodeId]:
@@ -245,7 +252,7 @@ class RepairingCore(CoreBase):
             answered = max(other.round, other.ignored_round)
             if other is not peer and answered < peer.check_round and self._knows_voter(other.id):
                 return False
-        return True
+        return self._departing_answered(peer.check_round)
 
     def _grant_repair(self, peer: CoreProgress) -> None:
         self._early.append(

@@ -79,6 +79,7 @@ from ringleader.consensus.message import (
 from ringleader.consensus.nobody import Nobody
 from ringleader.consensus.progress import CatchUp, CoreProgress
 from ringleader.consensus.quorum import Joint, Majority, QuorumSystem
+from ringleader.consensus.raft import repair
 from ringleader.consensus.raft.blocks import repeats
 from ringleader.consensus.raft.config import Config
 from ringleader.consensus.raft.messages import (
@@ -103,7 +104,7 @@ from ringleader.consensus.ready import (
     Received,
     Snapshot,
 )
-from ringleader.consensus.repair import Abstention, LossNotice, RepairReply
+from ringleader.consensus.repair import Abstention, LossNotice, RepairReply, RepairRequest
 from ringleader.consensus.repairing import RepairingCore
 from ringleader.consensus.survivor import without
 from ringleader.errors import (
@@ -232,6 +233,8 @@ class Raft(RepairingCore):
         for peer in self._strangers.values():
             peer.late += config.heartbeat_ticks
             self._watch_snapshot(peer)
+        if self._repairs_peers:  # so that it waits for no removed voter after a restart
+            self._commit_to_persist = min(self.membership_index, self.commit)
         RepairingCore._on_leader_deadline(self)
 
     def _watch_snapshot(self, peer: Progress) -> None:
@@ -306,6 +309,9 @@ class Raft(RepairingCore):
             self._on_timeout_now(message)
         elif isinstance(message, Quiesce):
             self._on_quiesce(message)
+        elif isinstance(message, RepairRequest) and message.sender in self._strangers:
+            if message.round <= self.round:  # it shows the term of a departing voter
+                self._ignore(self._strangers[message.sender], message.round)
         else:
             self._step_repair(message)
 
@@ -338,6 +344,7 @@ class Raft(RepairingCore):
             and message.sender not in self.membership.members
             and message.term >= self.term
             and not (message.term == self.term and self._outlasts(message))
+            and not repair.is_departing_vote(self, message)
         ):
             return "not a member"
         if (
@@ -359,7 +366,7 @@ class Raft(RepairingCore):
         if isinstance(message, TimeoutNow):
             return message.sender == self.leader
         return message.sender in self._strangers and isinstance(
-            message, (AppendReply, SnapshotReply)
+            message, (AppendReply, SnapshotReply, RepairRequest)
         )
 
     def _second_leader(self, message: Message) -> bool:
@@ -462,14 +469,7 @@ class Raft(RepairingCore):
 
     def _on_request_vote(self, message: RequestVote) -> None:
         if self.repairing:
-            # What is left of its log still rules out a candidate that lacks a committed entry.
-            lacks = message.last_index < self.commit or message.last_term < self.log.term(
-                self.commit
-            )
-            if lacks or (message.pre and message.term == self.term):
-                self._reply(VoteReply(self.id, message.sender, self.term, False, message.pre))
-            else:
-                self._reply(Abstention(self.id, message.sender, message.term, message.pre))
+            self._reply(repair.answer_candidate(self, message))
             return
         # §5.2: one vote per term, and none against a known leader. A pre-vote binds nobody, so one
         # for a later term is always available.
@@ -500,7 +500,8 @@ class Raft(RepairingCore):
             return
         if message.granted and message.term != self.term + (1 if message.pre else 0):
             return
-        if not self.membership.is_voter(message.sender):
+        is_departing = repair.is_departing_vote(self, message)
+        if not self.membership.is_voter(message.sender) and not is_departing:
             self._reject("vote of a non-voter")
             return
         self.ballots.setdefault(message.sender, message.granted)
@@ -511,7 +512,8 @@ class Raft(RepairingCore):
         if outcome == "pending" and self._abstentions:
             pre, now = self.role_number == PRE_CANDIDATE, self.membership
             voted = [voter for voter, granted in self.ballots.items() if granted]
-            if self._all_others_abstain(now.voters + now.outgoing, voted, self.term + pre, pre):
+            voters = now.voters + now.outgoing + repair.departing(self)
+            if self._all_others_abstain(voters, voted, self.term + pre, pre):
                 outcome = "won"
         if outcome == "won":
             if self.role_number == PRE_CANDIDATE:
@@ -527,7 +529,18 @@ class Raft(RepairingCore):
 
     def _on_abstention(self) -> None:
         if self.role_number != LEADER:
+            pre = self.role_number == PRE_CANDIDATE
+            self._waiting.extend(repair.ask_departing(self, self._abstentions, pre))
             self._count_ballots()
+
+    def _departing_answered(self, round: int) -> bool:
+        for node in repair.departing(self):
+            if node not in self.progress:
+                self._meet(node)
+                peer = self._strangers.get(node)
+                if peer is None or max(peer.round, peer.ignored_round) < round:
+                    return False
+        return True
 
     # --- 2  replication: §5.3, §5.4.2 --------------------------------------------------------
 
@@ -564,18 +577,9 @@ class Raft(RepairingCore):
             self._reject("block that breaks the log's rules")
             return
         if isinstance(found, tuple):
-            self._reply(
-                AppendReply(
-                    self.id,
-                    message.sender,
-                    self.term,
-                    message.prev_index,
-                    message.round,
-                    True,
-                    found[0],
-                    found[1],
-                )
-            )
+            sender, prev, round = message.sender, message.prev_index, message.round
+            hint, term = found
+            self._reply(AppendReply(self.id, sender, self.term, prev, round, True, hint, term))
             return
         matched = found
         if block is not None:
@@ -619,6 +623,7 @@ class Raft(RepairingCore):
             self._ignore(peer, message.round)
             return
         if message.refused and peer.shows_loss(message) and message.sender in self.progress:
+            self._commit_to_persist = min(self.membership_index, self.commit)
             self._on_loss(peer)
             return
         self._heard(peer, message.round)
@@ -856,17 +861,9 @@ class Raft(RepairingCore):
     def _heartbeat_below(self, peer: Progress) -> None:
         """Probe a member whose next entry is compacted, at the base of the log."""
         peer.round_sent = self.round
+        base, term = self._base, self.log.base_term
         self._early.append(
-            AppendEntries(
-                self.id,
-                peer.id,
-                self.term,
-                self._base,
-                self.log.base_term,
-                self.commit,
-                self.round,
-                None,
-            )
+            AppendEntries(self.id, peer.id, self.term, base, term, self.commit, self.round, None)
         )
 
     def _send_chunks(self, peer: Progress) -> None:
