@@ -1,0 +1,260 @@
+"""Members in processes of their own, and callers that record the outcome of every command.
+
+The processes are forked from a server that has imported everything, so a restart is cheap.
+"""
+
+from __future__ import annotations
+
+import logging
+import multiprocessing
+import random
+import threading
+import time
+from collections import Counter
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from multiprocessing.connection import Connection
+from pathlib import Path
+from typing import Any, Self
+
+from support.ports import free_ports
+
+from ringleader.replicated import (
+    Member,
+    OutcomeUnknown,
+    Unavailable,
+    client_token,
+    command,
+    connect,
+    new_secret,
+    query,
+    replicate,
+)
+from ringleader.runtime.groups import factory
+from ringleader.runtime.groups import member as group_member
+
+WAIT_S = 60.0
+#: The mean pause of a caller between two commands.
+PAUSE_S = 0.05
+_FORKS = multiprocessing.get_context("forkserver")
+
+
+@dataclass
+class Ledger:
+    """A counter that remembers which command has caused each step."""
+
+    ids: list[str] = field(default_factory=list)
+    notes: dict[str, int] = field(default_factory=dict)
+
+    @command
+    def add(self, id: str) -> int:
+        self.ids.append(id)
+        return len(self.ids)
+
+    @command
+    def fill(self, first: int, count: int) -> None:
+        self.notes |= {f"key {key}": key for key in range(first, first + count)}
+
+    @query
+    def sizes(self) -> tuple[int, int]:
+        return len(self.ids), len(self.notes)
+
+    @query
+    def history(self) -> list[str]:
+        return self.ids
+
+
+@dataclass
+class Ledger2(Ledger):
+    limit: int = 100
+
+    @classmethod
+    def upgrade(cls, old: Ledger) -> Self:
+        return cls(ids=old.ids, notes=old.notes)
+
+
+def call_until(stop: threading.Event, ledger: Ledger, journal: Path, caller: str) -> None:
+    """Send commands with unique ids. The journal gets a line before and after each of them."""
+    with journal.open("ab", buffering=0) as file:
+        number = 0
+        while not stop.wait(random.uniform(0, 2 * PAUSE_S)):
+            id = f"{caller}.{(number := number + 1)}"
+            file.write(f"{id} killed\n".encode())  # the outcome, unless another line follows
+            try:
+                outcome = str(ledger.add(id))
+            except Unavailable:
+                outcome = "refused"
+            except OutcomeUnknown:
+                outcome = "unknown"
+            except Exception as error:
+                outcome = f"raised {error!r}"
+            file.write(f"{id} {outcome}\n".encode())
+
+
+def check(journal: Path, history: list[str]) -> Counter[str]:
+    """Compare the callers' outcomes with the commands that have applied, and count them."""
+    outcomes = dict(line.split(" ", 1) for line in journal.read_text("utf-8").splitlines())
+    positions = {id: str(position) for position, id in enumerate(history, 1)}
+    twice = [id for id, count in Counter(history).items() if count > 1]
+    assert not twice, f"these commands have applied twice: {twice[:5]}"
+    assert positions.keys() <= outcomes.keys(), "a command has applied that nobody has sent"
+    counts: Counter[str] = Counter()
+    for id, outcome in outcomes.items():
+        position = positions.get(id)
+        if outcome in ("unknown", "killed"):
+            counts[f"{outcome}, {'applied' if position else 'not applied'}"] += 1
+        else:
+            assert outcome == (position or "refused"), f"{id} got {outcome}, but is at {position}"
+            counts["acknowledged" if position else "refused"] += 1
+    return counts
+
+
+def _serve(
+    pipe: Connection, cls: type, arguments: dict[str, Any], journal: Path, caller: str
+) -> None:
+    """Run a member, and call the functions that arrive on the pipe with it, until that closes."""
+    logging.basicConfig(filename=journal.with_name(f"{arguments['me']}.log"), level=logging.INFO)
+    if caller:
+        factory.SHARD_SNAPSHOT_BYTES_MIN = group_member.SHARD_SNAPSHOT_BYTES_MIN = 2_000
+        group_member.SHARD_SNAPSHOT_DIVISOR = 2**30
+        group_member.SHARD_KEEP_ENTRIES = 10
+    member: Member[Any] = replicate(cls, **arguments).start()
+    stop = threading.Event()
+    given = (stop, member.get(timeout=1), journal, caller)
+    calling = threading.Thread(target=call_until, args=given, daemon=True)
+    if caller:
+        member._service.checkpoints.period_s = 0.5
+        calling.start()
+    while (function := pipe.recv()) is not None:
+        stop.set()
+        if caller:
+            calling.join()
+        pipe.send(function(member))
+    member.stop()
+
+
+def status(member: Member[Ledger]) -> dict[str, Any]:
+    member.wait_ready(WAIT_S)
+    return member.status()
+
+
+def local_history(member: Member[Ledger]) -> list[str]:
+    return member.get().history.local()
+
+
+def local_notes(member: Member[Ledger]) -> int:
+    """Return the number of notes in the member's own replica, without asking the leader."""
+    machine = member._calls.machines.get(0)
+    return len(machine.objects[""].notes) if machine is not None and machine.objects else 0
+
+
+def names(member: Member[Ledger]) -> list[str]:
+    return [node.name for node in member._node.runtime.config.nodes]
+
+
+def snapshot_index(member: Member[Ledger]) -> int:
+    return int(member._node.runtime.router.local_replicas[0].snapshot_index)
+
+
+def take_snapshot(member: Member[Ledger]) -> None:
+    member._node.call(member._node.runtime.router.local_replicas[0].take_snapshot)
+
+
+def drop_log(member: Member[Ledger]) -> bool:
+    """Delete the beginning of the log, so that an empty replica needs a snapshot."""
+    replica = member._node.runtime.router.local_replicas[0]
+    return bool(member._node.call(lambda: replica.compact_through(1)))
+
+
+def upgrade(member: Member[Ledger]) -> None:
+    member.upgrade()
+
+
+class Processes:
+    """The members a, b and c with TLS and client ports, and a client. A member d can join.
+
+    Args:
+        is_busy: each member has a caller until it is first asked something, and takes a snapshot
+            after every few dozen commands. Its log is then so short that others need snapshots.
+    """
+
+    def __init__(self, root: Path, consensus: str, *, is_busy: bool = False) -> None:
+        _FORKS.set_forkserver_preload(["ringleader.replicated", "uvloop", __name__])
+        ports = free_ports(8)
+        self.journal = root / "journal"
+        self.journal.touch()
+        self.peers = {name: f"127.0.0.1:{it}" for name, it in zip("abcd", ports, strict=False)}
+        self._ports = dict(zip("abcd", ports[4:], strict=True))
+        self._root, self._is_busy = root, is_busy
+        self._common = {"secret": new_secret(), "consensus": consensus}
+        self._running: dict[str, tuple[Any, Connection]] = {}
+        addresses = [f"127.0.0.1:{port}" for port in self._ports.values()]
+        self.client = connect(Ledger, addresses, token=client_token(self._common["secret"]))
+
+    def __enter__(self) -> Self:
+        self.start("abc")
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.client.close()
+        for process, pipe in self._running.values():
+            process.kill()
+            process.join()
+            pipe.close()
+
+    def start(self, names: str, cls: type = Ledger, listed: str = "abc", **more: Any) -> None:
+        for name in names:
+            members = {each: self.peers[each] for each in listed}
+            arguments = {"me": name, "members": members, "directory": self._root / name}
+            arguments |= {"port": self._ports[name], **self._common, **more}
+            caller = f"{name}{time.monotonic_ns():x}" if self._is_busy else ""
+            pipe, other_end = _FORKS.Pipe()
+            given = (other_end, cls, arguments, self.journal, caller)
+            process = _FORKS.Process(target=_serve, args=given, daemon=True)
+            process.start()
+            other_end.close()
+            self._running[name] = process, pipe
+
+    def kill(self, names: str) -> None:
+        """Send SIGKILL to these members at once. None of them may have ended by itself."""
+        for name in names:
+            self._running[name][0].kill()
+        assert [self._join(name) for name in names] == [-9] * len(names)
+
+    def stop(self, name: str) -> None:
+        self._running[name][1].send(None)
+        assert self._join(name) == 0
+
+    def _join(self, name: str) -> int:
+        process, pipe = self._running[name]
+        process.join(WAIT_S)
+        code = process.exitcode
+        process.close()
+        pipe.close()
+        del self._running[name]
+        return int(code)
+
+    def ask(self, name: str, function: Any) -> Any:
+        """Return `function(member)` from a member's process."""
+        pipe = self._running[name][1]
+        pipe.send(function)
+        assert pipe.poll(2 * WAIT_S), f"{name} does not answer"
+        return pipe.recv()
+
+    @contextmanager
+    def calling(self, *timeouts: float) -> Iterator[None]:
+        """Run a caller with each of these timeouts through the client."""
+        stop = threading.Event()
+        with ThreadPoolExecutor(len(timeouts)) as pool:
+            callers = [
+                pool.submit(call_until, stop, self.client.get(timeout=it), self.journal, f"k{n}")
+                for n, it in enumerate(timeouts)
+            ]
+            try:
+                yield
+            finally:
+                stop.set()
+            for caller in callers:
+                caller.result()
