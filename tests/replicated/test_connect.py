@@ -10,6 +10,7 @@ import ssl
 import subprocess
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -274,6 +275,20 @@ def test_only_the_token_of_the_secret_gets_in() -> None:
         assert "takes no token" in failure(address, token=TOKEN)
 
 
+def test_a_wrong_token_fails_calls_without_their_timeout() -> None:
+    with alone(secret=SECRET) as (_, address):
+        client = connect(Counter, address, token=client_token(OTHER))
+        counter, begun_s = client.get(timeout=60), time.monotonic()
+        with pytest.raises(Unavailable, match="make the token from a secret"):
+            counter.add(1)
+        with pytest.raises(Unavailable, match="make the token from a secret"):
+            asyncio.run(counter.add.aio(1))
+        assert time.monotonic() < begun_s + 30
+    with client, alone(secret=OTHER, port=int(address.rpartition(":")[2])):
+        wait_for(lambda: client._dispatcher.is_open, "the connection")
+        assert counter.add(1) == 1
+
+
 def files_of(root: Path, name: str, signer: Authority, trusted: Authority) -> TlsFiles:
     (root / f"{name}.pem").write_bytes(signer.issue(name))
     (root / f"{name}-ca.pem").write_bytes(trusted.certificate())
@@ -342,6 +357,7 @@ def test_a_damaged_token_is_refused_without_being_shown() -> None:
         ([], {}, "must list the client ports"),
         ({"a": "127.0.0.1:7000"}, {}, "must list the client ports"),
         ("127.0.0.1", {}, "is not an address"),
+        pytest.param(TOKEN, {}, "^addresses: this is a secret or a token: [^1]*$", id="token"),
         ("127.0.0.1:1, 192.0.2.1:1", {}, "token is missing.*192.0.2.1"),
         ("127.0.0.1:1", {"token": SECRET}, "this is the members' secret"),
         ("127.0.0.1:1", {"token": b"x"}, "a token is a string"),

@@ -71,6 +71,7 @@ def test_a_cluster_file_gives_the_layout_and_the_directory(tmp_path: Path) -> No
             ({"members": {"a": it}}, "is not an address")
             for it in ("host", "host:0", "host:65536", "::1:7000", "[host]:1", ":1", "h:٣", 7000)
         ),
+        ({"members": {"a": SECRET}}, "this is a secret or a token"),
         ({"members": {"a": "0.0.0.0:7000"}}, "bind='0.0.0.0'"),
         ({"members": {"a": "h:1", "b": "h:1"}}, "a and b both have h:1"),
         ({"members": {"a": "h:1", "A": "h:2"}}, "differ only in case"),

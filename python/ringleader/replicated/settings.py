@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ipaddress
 import os
+import re
 import ssl
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -35,6 +36,8 @@ SERVICE: Final = "objects"
 CLUSTER_NAME: Final = "default"
 MEMBER_NAME: Final = "local"
 _PORT_MAX: Final = 65_535
+#: What a secret or a token begins with. No message repeats one that is in the wrong place.
+_CREDENTIAL: Final = re.compile(r"rls1-[A-Z2-7]{16}|rlt1-[\w-]{64}")
 
 FilePath: TypeAlias = "str | os.PathLike[str]"
 
@@ -193,6 +196,8 @@ def _is_host(host: object) -> bool:
 
 def parse_address(key: str, text: object) -> tuple[str, int]:
     """Split "host:port" or "[IPv6 address]:port". Raise a SettingError that names `key`."""
+    if isinstance(text, str) and _CREDENTIAL.search(text):
+        raise SettingError(f'{key}: this is a secret or a token: pass "host:port" here')
     host, _, port = text.rpartition(":") if isinstance(text, str) else ("", "", "")
     is_bracketed = host.startswith("[") and host.endswith("]")
     host = host[1:-1] if is_bracketed else host

@@ -151,6 +151,14 @@ class Dispatcher(ABC):
             self.is_open = True
             self._opened.set_result(None)
 
+    def release_waiters(self) -> None:
+        """Fail the calls that wait for `open`, as waiting is useless. Later calls wait again."""
+        if not (waited_for := self._opened).done():
+            opened: Future[None] = Future()
+            opened.set_running_or_notify_cancel()
+            self._opened = opened
+            waited_for.set_result(None)
+
     def close(self, error: Exception) -> None:
         """Fail all pending calls, end all watches, and have later calls raise `error`.
 

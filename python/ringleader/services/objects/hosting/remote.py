@@ -32,6 +32,10 @@ from ringleader.services.objects.hosting.frames import FrameParser, Outcome
 #: The objects of a parent process. Finalizing them in a child could disturb the parent's sockets.
 _INHERITED: list[dict[str, Any]] = []
 _NOT_A_CLIENT_PORT = "is this the member's port=, rather than its address in members?"
+_WRONG_AUTHORITY = (
+    "its certificate is not from the authority in this client's token or tls.ca: make the token "
+    "from a secret that the members have now"
+)
 
 
 class MemberConnection(asyncio.Protocol):
@@ -289,7 +293,11 @@ class RemoteDispatcher(Dispatcher):
                     )
             except OSError as error:
                 self.problems[address] = _describe(error)
+                if all(problem == _WRONG_AUTHORITY for problem in self.problems.values()):
+                    self.release_waiters()
             else:
+                if not connection.ended.done():
+                    self.problems[address] = "it does not answer"
                 await asyncio.shield(connection.ended)
                 if connection.routes is not None:
                     pause_s = limits.OBJECT_RECONNECT_S
@@ -416,10 +424,7 @@ class RemoteDispatcher(Dispatcher):
 def _describe(error: OSError) -> str:
     """Return why an attempt to connect has failed, as a clause about the address."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return (
-            "its certificate is not from the authority in this client's token or tls.ca: make the "
-            "token from a secret that the members have now"
-        )
+        return _WRONG_AUTHORITY
     if isinstance(error, ssl.SSLError) and "_ALERT_" in (error.reason or ""):
         return f"it does not accept this client's certificate: {_NOT_A_CLIENT_PORT}"
     if isinstance(error, ssl.SSLError | ConnectionResetError):
