@@ -6,6 +6,7 @@ import contextlib
 import json
 import logging
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -22,7 +23,9 @@ from runtime.counter import wait_for
 from support.ports import free_ports
 
 from ringleader.cli.app import app
-from ringleader.replicated import client_token, connect, new_secret, replicate
+from ringleader.replicated import TlsFiles, client_token, connect, new_secret, replicate
+from ringleader.runtime.membership.map.effective import stored_map
+from ringleader.runtime.peers.authority import Authority
 
 TESTS = Path(__file__).parents[1]
 EXAMPLE = TESTS.parent / "examples" / "web_counter"
@@ -72,6 +75,11 @@ def test_the_token_comes_from_a_file_or_the_environment() -> None:
         (f"--class {COUNTER} --node a --member a=192.0.2.1:1 --dir d", "as --secret-file to"),
         (f"--class {COUNTER} --secret-file none", "none: No such file"),
         (f"--class {COUNTER} --tls-ca ca", "all of --tls-ca"),
+        (f"--class {COUNTER} --tls-ca ca --tls-cert own --tls-key own --dir d", "own"),
+        (f"--class {COUNTER} --client-ca ca --dir d", "--client-ca needs --port and --tls-cert"),
+        (f"--class {COUNTER} --join --dir d", "--join: members must have"),
+        (f"--class {COUNTER} --replaces b --dir d", "pass --join as well"),
+        (f"--class {COUNTER} --refetch-label= --dir d", "--refetch-label must be a label"),
         (f"--class {COUNTER} --refetch", "--refetch-label"),
         ("--shards 0", "--shards is only for --class"),
     ],
@@ -193,3 +201,54 @@ def test_the_web_application_outlasts_each_member(start: Start, tmp_path: Path) 
         if at < 2:
             processes[at] = serve(at)
     assert request("GET") == (200, 15)
+
+
+@pytest.mark.soak
+def test_members_with_their_own_certificates_join_refetch_and_replace(start: Start) -> None:
+    members, clients = Authority(os.urandom(32)), Authority(os.urandom(32))
+    Path("ca").write_bytes(members.certificate())
+    Path("clients").write_bytes(clients.certificate())
+    Path("web.pem").write_bytes(clients.issue("web"))
+    ports = dict(zip("abcdABCD", free_ports(8), strict=True))
+
+    def serve(name: str, listed: str, more: str = "") -> subprocess.Popen[bytes]:
+        Path(f"{name}.pem").write_bytes(members.issue(name))
+        line = (
+            f"-m ringleader serve --class {COUNTER} --node {name} --dir {name} --tls-ca ca "
+            f"--tls-cert {name}.pem --tls-key {name}.pem --client-ca clients {more} "
+            f"--port {ports[name.upper()]} --member "
+        )
+        line += ",".join(f"{each}={HOST}:{ports[each]}" for each in listed)
+        return start(*line.split(), env=environment())
+
+    def add_at(name: str) -> int:
+        tls = TlsFiles(ca="ca", cert="web.pem", key="web.pem")
+        with connect(Counter, f"{HOST}:{ports[name.upper()]}", tls=tls) as client:
+            return client.get(timeout=60).add(1)
+
+    def kill(process: subprocess.Popen[bytes]) -> None:
+        process.kill()
+        process.wait()
+
+    def logs(process: subprocess.Popen[bytes], text: bytes) -> bool:
+        assert process.stderr is not None
+        return any(text in line for line in process.stderr)
+
+    a, b, c = (serve(name, "abc") for name in "abc")
+    assert add_at("c") == 1
+    for name in "abc":
+        wait_for(Path(name, "admin.key").exists, "the cluster map")
+    kill(c)
+    shutil.rmtree("c")
+    c = serve("c", "abc", "--refetch-label disk")
+    assert logs(c, b"votes in all its shards")
+    kill(b)
+    assert add_at("c") == 2
+    refused = serve("d", "da", "--join --replaces nobody")
+    assert b"nobody" in refused.communicate(timeout=60)[1]
+    assert refused.returncode == 2
+    serve("d", "da", "--join --replaces b")
+    assert add_at("d") == 3
+    wait_for(lambda: "b" not in stored_map(Path("d")).nodes, "the end of the replacement")
+    kill(a)
+    assert add_at("d") == 4

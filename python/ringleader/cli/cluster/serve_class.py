@@ -86,8 +86,8 @@ _FLAGS: Final = {
     "refetch": "--refetch-label",
 }
 _ARGUMENT: Final = re.compile(
-    r"^(me|members|directory|secret|client_ca|bind|port|http_port|join|replaces|shards|replicas)"
-    r"(?=:| is missing| must| needs)"
+    r"^(me|members|directory|secret|client_ca|bind|port|http_port|join|replaces|shards|replicas"
+    r"|refetch)(?=:| is missing| is for| must| needs)"
     r"|(?<![-\w])(me|members|secret|tls|client_ca|bind|port|http_port|join|replaces|refetch"
     r"|restore|shards|replicas|consensus)=(True)?(?=[\"' ,.:]|$)"
 )
