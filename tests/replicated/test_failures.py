@@ -128,19 +128,30 @@ def test_without_a_majority(tmp_path: Path, consensus: str) -> None:
         assert notes in (["acknowledged", *some, "later", "last"] for some in ([], ["unknown"]))
 
 
+@pytest.mark.parametrize(
+    ("replicas", "said"),
+    [
+        (3, "{}: waiting for other members: {} cannot reach c"),
+        pytest.param(2, "{}: this program is done, but it stays", marks=pytest.mark.soak),
+    ],
+)
 def test_the_first_call_waits_for_the_others_and_says_so(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    replicas: int,
+    said: str,
 ) -> None:
     monkeypatch.setattr(service, "OBJECT_WAITING_QUIET_S", 0.1)
     monkeypatch.setattr("ringleader.replicated.calls.OBJECT_CALL_TIMEOUT_S", 0.2)
-    cluster = Cluster(tmp_path)
+    cluster = Cluster(tmp_path, replicas=replicas)
     try:
         with monkeypatch.context() as patch:
             patch.setattr(member_module, "OBJECT_START_WAIT_S", 0.3)
             with pytest.raises(Unavailable, match=r"no majority.*cannot reach b at .* and c at"):
                 cluster.start("a").get().add(1)
-        assert "waiting for a majority of the members: a cannot reach b" in caplog.text
-        assert "(connection refused). Start the missing members\n" in caplog.text
+        assert "waiting for other members: a cannot reach b" in caplog.text
+        assert "(connection refused). Start the missing members. A new cluster" in caplog.text
         monkeypatch.undo()
 
         def first_example(name: str) -> int:
@@ -149,7 +160,7 @@ def test_the_first_call_waits_for_the_others_and_says_so(
 
         with ThreadPoolExecutor(3) as pool:
             programs = [pool.submit(first_example, name) for name in "ab"]
-            wait_for(lambda: caplog.text.count("Start c, or press") == 2, "a and b to stay")
+            wait_for(lambda: all(said.format(n, n) in caplog.text for n in "ab"), "a and b to stay")
             programs.append(pool.submit(first_example, "c"))
             assert sorted(each.result(TIMEOUT_S) for each in programs) == [5, 10, 15]
     finally:

@@ -84,7 +84,9 @@ def test_no_path_of_the_peer_port_is_open_without_a_members_certificate(tmp_path
 def test_a_member_with_another_secret_gets_no_data(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, "abc")
     try:
-        a, _, c = cluster.start("a"), cluster.start("b"), cluster.start("c", secret=new_secret())
+        a, *_ = map(cluster.start, "abc")
+        assert add(a, 0) == 0
+        c = cluster.start("c", secret=new_secret())
         assert add(a, 5) == 5
         wait_for(lambda: c.runtime.peers.refused["certificate"], "the refusal")
         assert not a.runtime.peers.connected("c")

@@ -83,7 +83,8 @@ def replicate(
     Args:
         cls: a dataclass whose methods are marked with `command` and `query`.
         me: this member's name in `members`.
-        members: the "host:port" of each member, by name. It is the same on all first members.
+        members: the "host:port" of each member, by name. It is the same on all first members,
+            and a new cluster begins only once they have all started. Others are added with `join`.
         directory: where this member keeps its log and snapshots.
         secret: the output of `ringleader secret`, from which the members derive mutual TLS. Of two
             secrets, the first signs and both are trusted. Without `secret` or `tls`, a member

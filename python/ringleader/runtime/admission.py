@@ -97,6 +97,7 @@ class Admission:
             cell=reserved.nodes if reserved else (),
             has_all_records=self.level.made_at > level.FIRST,
             is_new=is_new,
+            needs_all=config.is_embedded,
             on_report=self._on_disk_report,
         )
         self.fenced = asyncio.Event()

@@ -43,7 +43,7 @@ from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.wording import for_program
-from ringleader.runtime.datadir import identity, level
+from ringleader.runtime.datadir import disks, identity, level
 from ringleader.runtime.groups import quiescence, rejoin
 from ringleader.runtime.groups.claims import decode_claims, encode_claims
 from ringleader.runtime.groups.repair import RepairMonitor
@@ -294,6 +294,11 @@ class Runtime:
         """The reason why this node does not vote in all its groups, with the remedy, or None."""
         why = self.admission.waiting
         return for_program(why) if why and self.loaded.is_embedded else why
+
+    @property
+    def has_new_directory(self) -> bool:
+        """Whether this node began with an empty directory, and its peers have yet to accept it."""
+        return self.admission.disks.state == disks.NEW
 
     # --- start and stop -------------------------------------------------------------------------
 

@@ -101,6 +101,10 @@ class ServiceContext(Protocol):
     def waiting(self) -> str | None:
         """The reason why this node does not vote in all its groups, with the remedy, or None."""
 
+    @property
+    def has_new_directory(self) -> bool:
+        """Whether this node began with an empty directory, and its peers have yet to accept it."""
+
     def wake(self) -> None:
         """Have the event loop soon propose the queued commands and send the queued messages."""
 

@@ -200,6 +200,7 @@ class ClusterConfig:
         is_local: whether the settings come from `node.toml`, which says nothing about nodes, shards
             and replicas.
         is_embedded: whether the node runs inside a program, so that messages name arguments.
+            Its groups then begin only once all their replicas have met.
     """
 
     name: str

@@ -87,6 +87,8 @@ class Disks:
         cell: the names of the nodes that hold the lock service.
         has_all_records: whether the node's records of other disks go back to its first start.
         is_new: whether the operator asserts (`--new`) that this name never held data.
+        needs_all: whether a group begins only once all its replicas have met with new directories.
+            Otherwise a majority suffices, which may have lost its disks while the rest is down.
         on_report: is called after each HELLO of a peer, which may change this node's state.
 
     Raises:
@@ -104,6 +106,7 @@ class Disks:
         cell: Sequence[str] = (),
         has_all_records: bool,
         is_new: bool = False,
+        needs_all: bool = False,
         on_report: Callable[[], None] = lambda: None,
     ) -> None:
         self.directory = directory
@@ -115,6 +118,7 @@ class Disks:
         self.refetch = refetch
         self.has_all_records = has_all_records
         self.is_new = is_new
+        self.needs_all = needs_all
         self.on_report = on_report
         fields = identity.read(directory)
         if identity.DISK not in fields:
@@ -316,7 +320,10 @@ class Disks:
             count = len(replicas)
             if self.is_new:
                 return 2 * len((members | initial | silent).intersection(replicas)) > count
-            if silent.isdisjoint(replicas) and 2 * len(initial.intersection(replicas)) > count:
+            founders = initial.intersection(replicas)
+            # A founder that votes already has met all the others.
+            may_begin = not self.needs_all or len(founders) == count or bool(founders & members)
+            if may_begin and silent.isdisjoint(replicas) and 2 * len(founders) > count:
                 return True
             return 2 * len(members.intersection(replicas)) > count - 1
 

@@ -253,14 +253,14 @@ class ObjectService(Service):
             self._opened_s = now_s
             calls.open()
             if logged_cause:  # at the level of the message that it ends
-                logger.warning("the wait is over: a majority of the members is running")
+                logger.warning("the wait is over: enough members are running")
             return
         period_s = OBJECT_WAITING_LOG_PERIOD_S
         if calls.cause != logged_cause:
             period_s = OBJECT_WAITING_QUIET_S
         if now_s >= max(self._started_s + OBJECT_WAITING_QUIET_S, logged_s + period_s):
             self._logged_wait = now_s, calls.cause
-            logger.warning(f"waiting for a majority of the members: {calls.cause}")
+            logger.warning(f"waiting for other members: {calls.cause}")
 
     # --- peers and status -----------------------------------------------------------------------
 

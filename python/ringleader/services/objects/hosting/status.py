@@ -74,6 +74,11 @@ def cause_of_failures(calls: LocalDispatcher) -> str:
             troubles.append(trouble)
     if missing:
         remedy = _remedy(troubles, had_majority=calls.is_open)
+        if runtime.has_new_directory:
+            remedy += (
+                ". A new cluster begins only once all its members have met. To enter a cluster "
+                "that exists, use an empty directory and join=True"
+            )
         return f"{runtime.name} cannot reach {' and '.join(missing)}. {remedy}"
     if runtime.waiting:
         return f"{runtime.name} does not vote: {runtime.waiting}"

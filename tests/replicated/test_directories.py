@@ -1,0 +1,169 @@
+"""No lost or swapped directory, and no changed argument, takes a counter from 115 back to 15."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+from cluster.releases import FOURTH, release
+from replicated.members import Cluster, running
+from runtime.counter import TIMEOUT_S, wait_for
+from support.ports import free_ports
+
+from ringleader.errors import IdentityError, RingleaderError
+from ringleader.replicated import Unavailable, new_secret
+
+BOTH = pytest.mark.parametrize("consensus", ["raft", pytest.param("paxos", marks=pytest.mark.soak)])
+#: This is several election timeouts, in which members that may vote would find a leader.
+REFUSAL_S = 2.0
+
+
+def count_to_115(cluster: Cluster) -> None:
+    """Give all members the total 115 and the cluster map, and stop them."""
+    assert cluster["a"].get().add(115) == 115
+    for name in cluster.members:
+        wait_for((cluster.root / name / "admin.key").exists, "the cluster map")
+    cluster.stop()
+
+
+def assert_refuses(cluster: Cluster, name: str, cause: str) -> None:
+    with pytest.raises(Unavailable, match=cause):
+        cluster[name].get(timeout=REFUSAL_S).add(15)
+
+
+def files(directory: Path) -> dict[Path, tuple[int, int]]:
+    stats = {path: path.stat() for path in directory.rglob("*")}
+    return {path: (it.st_size, it.st_mtime_ns) for path, it in stats.items()}
+
+
+@BOTH
+def test_two_lost_directories_do_not_begin_again(tmp_path: Path, consensus: str) -> None:
+    with running(tmp_path, consensus=consensus) as cluster:
+        count_to_115(cluster)
+        for name in "bc":
+            (tmp_path / name).rename(tmp_path / f"unmounted {name}")
+            cluster.start(name)
+        assert_refuses(cluster, "b", "cannot reach a .* only once all its members have met")
+        cluster.start("a")
+        for name in "bc":
+            wait_for(lambda n=name: "lost its data" in str(cluster[n].status()["problems"]), name)
+        cluster.stop("b")
+        shutil.rmtree(tmp_path / "b")
+        (tmp_path / "unmounted b").rename(tmp_path / "b")
+        assert cluster.start("b").get(timeout=TIMEOUT_S).add(15) == 130
+
+
+@pytest.mark.soak
+@BOTH
+def test_a_lost_directory_does_not_outvote_the_only_copy(tmp_path: Path, consensus: str) -> None:
+    """Only a and b have the command. Then b loses its directory, and restarts beside c."""
+    with running(tmp_path, consensus=consensus) as cluster:
+        cluster.stop("c")
+        assert cluster["a"].get().add(115) == 115
+        cluster.stop()
+        shutil.rmtree(tmp_path / "b")
+        cluster.start("b")
+        cluster.start("c")
+        assert_refuses(cluster, "c", "cannot reach a")
+        assert cluster.start("a").get(timeout=TIMEOUT_S).add(15) == 130
+
+
+@pytest.mark.soak
+def test_longer_members_do_not_begin_a_second_cluster(tmp_path: Path) -> None:
+    with running(tmp_path, "a") as cluster:
+        count_to_115(cluster)
+        for name in "abc":
+            cluster.start(name, listed="abc")
+        assert_refuses(cluster, "b", "join=True")
+        assert cluster["a"].get().value() == 115
+
+
+@pytest.mark.soak
+def test_the_directory_of_another_cluster_does_not_vote(tmp_path: Path) -> None:
+    with running(tmp_path / "other") as other:
+        for _ in range(20):
+            other["c"].get().add(1)
+    with running(tmp_path) as cluster:
+        count_to_115(cluster)
+        cluster.start("c", directory=tmp_path / "other" / "c")
+        cluster.start("b")
+        assert_refuses(cluster, "b", "another cluster")
+        assert cluster.start("a").get(timeout=TIMEOUT_S).add(15) == 130
+
+
+@pytest.mark.soak
+def test_a_refused_start_changes_nothing(tmp_path: Path) -> None:
+    with running(tmp_path) as cluster:
+        count_to_115(cluster)
+        before = files(tmp_path)
+        changes: list[tuple[dict[str, Any], str]] = [
+            ({"directory": tmp_path / "b"}, "belongs to me='b'"),
+            ({"shards": 2}, "belongs to shards=1"),
+            ({"consensus": "paxos"}, "belongs to consensus='raft'"),
+            ({"members": {"a": cluster.addresses["d"]}}, "the cluster knows a at"),
+        ]
+        for arguments, error in changes:
+            with pytest.raises(RingleaderError, match=error):
+                cluster.start("a", secret=new_secret(), **arguments)
+            assert files(tmp_path) == before
+
+
+@pytest.mark.soak
+def test_the_only_replica_is_never_refetched(tmp_path: Path) -> None:
+    with running(tmp_path, "a") as cluster:
+        count_to_115(cluster)
+        for arguments in ({}, {"members": None}):
+            with pytest.raises(RingleaderError, match="no other replicas"):
+                cluster.start("a", refetch="a mistake", **arguments)
+            assert cluster.start("a").get().value() == 115
+
+
+def test_a_directory_in_use_keeps_its_certificates(tmp_path: Path) -> None:
+    with running(tmp_path, "a") as cluster:
+        before, second = files(tmp_path / "a" / "certificates"), Cluster(tmp_path, "a")
+        second.addresses = cluster.addresses
+        with pytest.raises(RingleaderError, match=r"in use|locked|another process"):
+            second.start("a")
+        with pytest.raises(IdentityError, match="belongs to me='a'"):
+            second.start("b", listed="ab", directory=tmp_path / "a")
+        assert files(tmp_path / "a" / "certificates") == before
+
+
+@pytest.mark.soak
+def test_the_last_release_is_neither_a_member_nor_a_peer(tmp_path: Path) -> None:
+    environment = {"PYTHONPATH": str(release(FOURTH, tmp_path / "old")), "RINGLEADER_PURE": "1"}
+    serve = [sys.executable, "-m", "ringleader", "serve"]
+    with running(tmp_path, "ab", secret=None) as cluster:
+        count_to_115(cluster)
+        ports, text = iter(free_ports(4)), 'name = "default"\nshards = 1\nreplicas = 2\n'
+        for name in "ab":
+            text += f'[[nodes]]\nname = "{name}"\nhost = "127.0.0.1"\nport = {next(ports)}\n'
+            text += f"http_port = {next(ports)}\n"
+            text += f"peer_port = {cluster.addresses[name].rpartition(':')[2]}\n"
+        (tmp_path / "cluster.toml").write_text(text, "utf-8")
+        with_file = [*serve, f"--config={tmp_path / 'cluster.toml'}", "--node=b"]
+        before = files(tmp_path / "b")
+        for line in (serve, with_file, [*with_file, "--refetch"]):
+            done = subprocess.run(
+                [*line, f"--dir={tmp_path / 'b'}"],
+                env=environment,
+                capture_output=True,
+                text=True,
+                timeout=TIMEOUT_S,
+            )
+            assert done.returncode == 2
+            assert "level 5" in done.stderr or "objects/default" in done.stderr
+            assert files(tmp_path / "b") == before
+
+        peers = cluster.start("a")._node.runtime.peers
+        with subprocess.Popen([*with_file, f"--dir={tmp_path / 'store'}"], env=environment) as old:
+            try:
+                wait_for(lambda: sum(peers.refused.values()), "the refusal")
+                assert_refuses(cluster, "a", "cannot reach b .*refused")
+            finally:
+                old.kill()
+        assert cluster.start("b").get(timeout=TIMEOUT_S).add(15) == 130
