@@ -56,8 +56,9 @@ def test_status_and_upgrade_need_only_the_peer_port(
         assert "use --finish" in run("cluster", "upgrade", *at, code=1).stdout
         assert "is active on all nodes" in run("cluster", "upgrade", *at, "--finish").stdout
         assert cluster.nodes["b"].runtime.level.active == level.NEWEST
-        for command in (["serve"], ["bench"], ["backup", tmp_path / "file"]):
+        for command in (["serve"], ["bench"]):
             assert "works only with the store" in run(*command, *at, code=2).stderr
+        assert "member.backup(" in run("backup", tmp_path / "file", *at, code=2).stderr
         cluster.nodes["b"].stop()
         assert "b: no answer" in run("status", *at, "--check", code=1).stdout
 
