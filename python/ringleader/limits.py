@@ -190,6 +190,8 @@ MOVE_BURST_BYTES: Final = 2**20
 #: second.
 MOVE_RATE_MIN: Final = 10**6
 PEER_PING_SECONDS: Final = 0.25
+#: How long a message that is not urgent waits for another frame to the same peer.
+PEER_PIGGYBACK_SECONDS: Final = 0.001
 #: After this many pings without any data back, a peer counts as silent.
 PEER_QUIET_TICKS: Final = 3
 #: A connection that receives nothing for this time is closed.

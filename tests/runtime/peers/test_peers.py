@@ -37,6 +37,7 @@ from ringleader.runtime.datadir.disks import Disks
 from ringleader.runtime.datadir.identity import Identity
 from ringleader.runtime.datadir.level import NEWEST, Level
 from ringleader.runtime.datadir.refetch import Refetch
+from ringleader.runtime.groups.factory import PiggybackTransport
 from ringleader.runtime.net.handshake import TlsContext
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers import dial as dial_module
@@ -419,6 +420,32 @@ def test_10_000_frames_in_order(run: Callable[[Test], None]) -> None:
                 (number, number) for number in range(10_000)
             ]
             assert eu.counters("us-1").messages_dropped == 0
+
+    run(test)
+
+
+def test_an_announced_commit_shares_the_next_frame_or_leaves_soon(
+    run: Callable[[Test], None],
+) -> None:
+    async def test() -> None:
+        async with cluster("+eu-1", "+us-1") as made:
+            eu, arrived = made.nodes["eu-1"], made.messages["us-1"]
+            transport, counters = PiggybackTransport(eu, 0), eu.counters("us-1")
+            commit = AppendEntries("eu-1", "us-1", 5, 7, 5, 7, 0, None)
+            heartbeat = AppendEntries("eu-1", "us-1", 5, 7, 5, 7, 3, None)
+            entry = AppendEntries("eu-1", "us-1", 5, 7, 5, 7, 0, Block.pack(8, 5, [b"x"]))
+            for urgent in (heartbeat, entry, reply("eu-1", "us-1")):
+                before = counters.messages_out
+                transport.send([commit])
+                eu.flush()
+                assert counters.messages_out == before
+                transport.send([urgent])
+                eu.flush()
+                assert counters.messages_out == before + 2
+            await until(lambda: len(arrived) == 6)
+            for count in (7, 8):
+                transport.send([commit])
+                await until(lambda count=count: len(arrived) == count)
 
     run(test)
 

@@ -11,8 +11,10 @@ from ringleader.consensus.message import SnapshotChunk
 from ringleader.consensus.pacing import Pacer
 from ringleader.consensus.paxos.config import Config as PaxosConfig
 from ringleader.consensus.paxos.core import MultiPaxos
+from ringleader.consensus.paxos.messages import Accept
 from ringleader.consensus.raft.config import Config as RaftConfig
 from ringleader.consensus.raft.core import Raft
+from ringleader.consensus.raft.messages import AppendEntries
 from ringleader.limits import (
     PAXOS_WINDOW,
     SHARD_INFLIGHT_BYTES_MAX,
@@ -25,6 +27,9 @@ from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.groups.machine import ReplicaMachine
 from ringleader.runtime.peers.peers import Peers
 
+#: The messages with which a leader sends entries and its commit index.
+_APPENDS = (AppendEntries, Accept)
+
 
 class ShardTransport:
     """Sends one group's consensus messages to other nodes, as a `consensus.driver.Transport`."""
@@ -36,6 +41,22 @@ class ShardTransport:
     def send(self, messages: Sequence[Any]) -> None:
         """Queue consensus messages for the nodes that they are addressed to."""
         self.peers.send(self.number, messages)
+
+
+class PiggybackTransport(ShardTransport):
+    """Sends a group's messages, but lets announcements of a commit wait briefly for another frame.
+
+    A caller that sends one command after another then causes one frame to each follower for each
+    command, instead of two. The followers of an idle group still learn of a commit almost at once.
+    """
+
+    def send(self, messages: Sequence[Any]) -> None:
+        """Queue consensus messages. Those without entries that ask for no reply may wait."""
+        for message in messages:
+            if type(message) not in _APPENDS or message.round or message.block is not None:
+                self.peers.send(self.number, messages)
+                return
+        self.peers.send(self.number, messages, piggyback=True)
 
 
 class DivergenceFilter:

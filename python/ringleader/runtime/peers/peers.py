@@ -33,6 +33,7 @@ from ringleader.limits import (
     PEER_BULK_SECONDS,
     PEER_CALLS_MAX,
     PEER_LONG_REPLY_BYTES,
+    PEER_PIGGYBACK_SECONDS,
     PEER_PING_SECONDS,
     PEER_QUEUE_BYTES_MAX,
     PEER_QUIET_TICKS,
@@ -172,6 +173,8 @@ class Peers(Connections):
         self._bulk_ms = 0
         self._bulk_until_s = 0.0
         self._dirty: list[Peer] = []
+        #: The peers whose messages may wait for a frame. A timer runs while there are any.
+        self._piggybacked: set[Peer] = set()
         self._next_request = 1
         self._next_ping = 1
         self._ticking: asyncio.TimerHandle | None = None
@@ -207,11 +210,20 @@ class Peers(Connections):
 
     # --- sending --------------------------------------------------------------------------------
 
-    def send(self, group: int, messages: Sequence[Message], *, may_wait: bool = True) -> None:
+    def send(
+        self,
+        group: int,
+        messages: Sequence[Message],
+        *,
+        may_wait: bool = True,
+        piggyback: bool = False,
+    ) -> None:
         """Queue the consensus messages of one group, each for the node that holds its receiver.
 
         If that node is not connected or its queue is full, the message is dropped and counted. If
         `may_wait` is False, snapshot chunks bypass `defer_chunk`, the hook that limits their rate.
+        With `piggyback`, the messages leave with the next frame that their node gets anyway, or
+        else after `PEER_PIGGYBACK_SECONDS`.
         """
         for message in messages:
             peer = self._peers.get(message.to)
@@ -240,7 +252,11 @@ class Peers(Connections):
                 peer.counters.messages_dropped += 1
                 self._log_refusal(peer.name, "message", str(error), _DROPPED)
                 continue
-            if not peer.is_dirty:
+            if piggyback:
+                if not self._piggybacked:
+                    self.loop.call_later(PEER_PIGGYBACK_SECONDS, self._flush_piggybacked)
+                self._piggybacked.add(peer)
+            elif not peer.is_dirty:
                 peer.is_dirty = True
                 self._dirty.append(peer)
 
@@ -295,6 +311,13 @@ class Peers(Connections):
         for peer in dirty:
             peer.is_dirty = False
             self._flush(peer)
+
+    def _flush_piggybacked(self) -> None:
+        """Write the messages that have waited for another frame to their peer, if none came."""
+        peers, self._piggybacked = self._piggybacked, set()
+        for peer in peers:
+            if peer.writer.count:
+                self._flush(peer)
 
     def _flush(self, peer: Peer) -> None:
         """Write one peer's queued messages, requests and responses."""
