@@ -12,6 +12,7 @@ import pytest
 from support.object_shard import Item, Shard, Shop, Shop2, SoldOut, restored
 
 from ringleader.errors import (
+    ArgumentError,
     LeadershipLost,
     RemoteError,
     SnapshotRefused,
@@ -336,8 +337,14 @@ class Account(Shop):
         raise Overdrawn(amount) if amount > 0 else Misused("nothing")
 
     @command
-    def discount(self) -> None:
-        self.items.append(Discounted("tea"))
+    def discount(self) -> list[Item]:
+        # The ints grow by more bytes when they become floats than the lost field has.
+        self.items += [Discounted("tea", 1), Item("milk", 2), Item("rice", 3)]
+        return self.items
+
+    @command
+    def place(self, count: int, items: dict[Square, Item]) -> dict[Square, Item]:
+        return items
 
 
 def test_an_int_in_a_float_field_does_not_split_a_restored_replica_from_the_others() -> None:
@@ -358,8 +365,19 @@ def test_frozen_exceptions_and_those_that_hide_their_args_reach_the_caller() -> 
         shard.call("withdraw", 0)
 
 
-def test_a_snapshot_that_would_lose_the_fields_of_a_subclass_is_refused() -> None:
+@pytest.mark.parametrize("count", [1, 20])
+def test_an_argument_that_would_lose_fields_is_refused(count: int) -> None:
     shard = Shard(Account)
-    shard.call("discount")
+    items = {Square(0, column): Item("tea", 1) for column in range(count)}
+    assert shard.call("place", 1, items) == items
+    for item in (Discounted("tea", 1), {"name": "tea", "cost": 1}):
+        with pytest.raises(ArgumentError, match=r"`items` of Account\.place would lose data"):
+            shard.call("place", 1, {**items, Square(1, 1): item})
+
+
+def test_a_result_or_snapshot_that_would_lose_the_fields_of_a_subclass_is_refused() -> None:
+    shard = Shard(Account)
+    with pytest.raises(RemoteError, match=r"Account\.discount ran.*subclass"):
+        shard.call("discount")
     with pytest.raises(SnapshotRefused, match=r"Account\.items.*subclass"):
         shard.leader.snapshot()

@@ -38,6 +38,8 @@ from ringleader.services.objects.values import DECODE_ERRORS, encode
 #: The field number of an object's first piece, which holds all of its fields.
 WHOLE: Final = -1
 
+_LOSS: Final = "would lose data, such as the fields of a subclass of the annotated type"
+
 
 class Piece(NamedTuple):
     """A part of an encoded object: all fields (`WHOLE`), or more items of one large field."""
@@ -123,7 +125,9 @@ class Method:
         self._has_records = "{" in described
         self._decode = values.decoder(tuple.__class_getitem__(tuple(self._types.values())))
         self.arguments = self._decode_exactly if self._has_records else self._decode
+        self._returns_records = "{" in result
         self._decode_result = values.decoder(hints["return"])
+        self._unpack = self._decode_whole_result if self._returns_records else self._decode_result
         self.encode_result: Callable[[Any], bytes] = encode
         if self.is_command and "float" in result:
             self.encode_result = self._encode_with_floats
@@ -162,7 +166,16 @@ class Method:
     def _encode_with_floats(self, value: Any) -> bytes:
         """Encode a result so that the checksum is the same for `0` and `0.0` as a `float`."""
         data = encode(value)
-        return data if type(value) is float else values.with_floats(data, self._decode_result)
+        if type(value) is float:
+            return data
+        return values.with_floats(data, self._decode_result, self._returns_records)
+
+    def _decode_whole_result(self, data: bytes) -> Any:
+        """Decode a result that contains records, and refuse to drop a part of it."""
+        value = self._decode_result(data)
+        if values.loses_data(data, encode(value)):
+            raise TypeError(f"decoding it {_LOSS}")
+        return value
 
     def _decode_exactly(self, data: bytes) -> Any:
         """Decode arguments that contain records, and refuse any but their own encoding.
@@ -178,7 +191,10 @@ class Method:
     def _misfit(self, name: str, value: Any) -> str | None:
         """Return why a value is not valid for the parameter `name`, or None if it is."""
         try:
-            msgspec.msgpack.decode(encode(value), type=self._types[name])
+            data = encode(value)
+            decoded = msgspec.msgpack.decode(data, type=self._types[name])
+            if self._has_records and values.loses_data(data, encode(decoded)):
+                return f"the argument `{name}` of {self._where} {_LOSS}"
         except DECODE_ERRORS as error:
             return f"the argument `{name}` of {self._where} is invalid ({error})"
         return None
@@ -201,7 +217,9 @@ class Method:
             data = encode(args)
             decoded = self._decode(data)
             if self._has_records:
-                data = encode(decoded)
+                given, data = data, encode(decoded)
+                if values.loses_data(given, data):
+                    raise TypeError(f"the arguments of {self._where} {_LOSS}")
         except DECODE_ERRORS as error:
             why = next(filter(None, map(self._misfit, self._types, args)), str(error))
             raise ArgumentError(f"{why}: pass a value of the annotated type") from None
@@ -215,7 +233,7 @@ class Method:
     def unpack(self, result: bytes) -> Any:
         """Return the value in a result of this method, or raise the exception in it."""
         try:
-            return self._decode_result(result)
+            return self._unpack(result)
         except DECODE_ERRORS as error:
             problem = str(error)
         if not result.startswith(results.FAILED):
@@ -424,7 +442,7 @@ class Version:
         if not self._has_floats:
             return piece
         decode = self._decode if piece.field == WHOLE else self._decoders[piece.field]
-        return Piece(piece.field, values.with_floats(piece.data, decode))
+        return Piece(piece.field, values.with_floats(piece.data, decode, self._has_records))
 
     def load(self, state: list[Any], piece: Piece) -> None:
         """Decode a piece into `state`, which is empty before an instance's first piece.
@@ -494,16 +512,13 @@ class Version:
         if self._is_custom:
             self.load(state, piece)
         decoded = state if self._is_custom and piece.field == WHOLE else self.decode(piece)
-        if self._has_records and len(encode(decoded)) < len(piece.data):
+        if self._has_records and values.loses_data(piece.data, encode(decoded)):
             at = piece.field
             if at == WHOLE:
                 stored = msgspec.msgpack.decode(piece.data, type=list[msgspec.Raw])
-                losses = [len(a) - len(encode(b)) for a, b in zip(stored, decoded, strict=True)]
-                at = losses.index(max(losses))
-            why = (
-                "a restore would lose data, such as the fields of a subclass of the annotated type"
-            )
-            raise self._refusal(at, TypeError(why))
+                losses = map(values.loses_data, map(bytes, stored), map(encode, decoded))
+                at = list(losses).index(True)
+            raise self._refusal(at, TypeError(f"a restore {_LOSS}"))
 
     def verify_end(self, state: list[Any]) -> None:
         """Check that the class's own `restore`, if any, accepts the pieces that `verify` read."""

@@ -6,9 +6,11 @@ contain itself, so the depth of every value is bounded by its annotation.
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import datetime
 import enum
+from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NoReturn
 
@@ -23,7 +25,13 @@ encode: Final = msgspec.msgpack.Encoder().encode
 DECODE_ERRORS: Final = (msgspec.DecodeError, ValueError, TypeError, ArithmeticError, RecursionError)
 
 _skip: Final = msgspec.msgpack.Decoder(msgspec.Raw).decode
+_items: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
+
+# The first bytes of MessagePack's types. That of a map tells the length of its header.
 _ARRAY_32: Final = 0xDD
+_ARRAYS: Final = frozenset((*range(0x90, 0xA0), 0xDC, _ARRAY_32))
+_STRINGS: Final = frozenset((*range(0xA0, 0xC0), 0xD9, 0xDA, 0xDB))
+_MAP_HEADER_BYTES: Final = {**dict.fromkeys(range(0x80, 0x90), 1), 0xDE: 3, 0xDF: 5}
 
 _SCALARS: Final[dict[type, str]] = {
     types.NoneType: "None",
@@ -70,17 +78,49 @@ def decoder(annotation: Any) -> Callable[[bytes], Any]:
     return decode
 
 
-def with_floats(data: bytes, decode: Callable[[bytes], Any]) -> bytes:
+def loses_data(data: bytes, restored: bytes) -> bool:
+    """Return whether decoding dropped a part of `data`, such as the fields that a subclass adds.
+
+    `restored` is the encoding of the decoded value. An int that became a float is not a loss.
+    """
+    if data == restored:
+        return False
+    with contextlib.suppress(*DECODE_ERRORS):  # a record as a key cannot be decoded without a type
+        if msgspec.msgpack.decode(data) == msgspec.msgpack.decode(restored):
+            return False
+    return not _count_parts(data) <= _count_parts(restored)
+
+
+def _count_parts(data: bytes) -> Counter[bytes | None]:
+    """Count how often each string is a key in an encoding, and under None all of its values."""
+    counts: Counter[bytes | None] = Counter()
+    pending = [data]
+    while pending:
+        value = pending.pop()
+        counts[None] += 1
+        if value[0] in _ARRAYS:
+            pending += map(bytes, _items(value))
+        elif start := _MAP_HEADER_BYTES.get(value[0]):
+            # With the header of an array, a map is the list of its keys and values in turn.
+            pairs = int.from_bytes(value[1:start]) if start > 1 else value[0] & 0x0F
+            header = bytes([_ARRAY_32]) + (2 * pairs).to_bytes(4)
+            items = [bytes(item) for item in _items(header + value[start:])]
+            counts.update(key for key in items[::2] if key[0] in _STRINGS)
+            pending += items
+    return counts
+
+
+def with_floats(data: bytes, decode: Callable[[bytes], Any], has_records: bool) -> bytes:
     """Return an encoding as it is after `decode`, which turns an int into an annotated float.
 
     Python allows `0` for a `float`, and a replica that was restored has `0.0` there. Bytes that
-    `decode` refuses, or of which it drops a part, are returned as they are.
+    `decode` refuses, or from whose records it drops a part, are returned as they are.
     """
     try:
         restored = encode(decode(data))
     except DECODE_ERRORS:
         return data
-    return restored if len(restored) >= len(data) else data
+    return data if has_records and loses_data(data, restored) else restored
 
 
 def describe(annotation: Any, where: str, *, is_replicated: bool = True) -> str:
