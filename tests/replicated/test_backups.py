@@ -381,16 +381,18 @@ def restore_arguments(folder: Path) -> list[str]:
 def test_the_commands_of_the_store_say_what_to_use(tmp_path: Path) -> None:
     with replicate(Tally, directory=tmp_path / "data") as member:
         member.get().add(1)
+        member.backup(tmp_path / "one")
     saving = ["backup", str(tmp_path / "backup")]
     for arguments, code, text in (
         (["backup", "--verify", str(FROZEN)], 0, "2 objects in 2 shards"),
+        (["backup", "--verify", str(tmp_path / "one")], 0, "1 object in 1 shard,"),
         ([*saving, "--dir", str(tmp_path / "data")], 2, "member.backup("),
         ([*saving, "--from-dir", str(tmp_path / "data")], 2, "member.backup("),
         (restore_arguments(tmp_path), 2, "restore="),
     ):
         result = CliRunner().invoke(app, arguments)
         assert (result.exit_code, text in result.output) == (code, True), result.output
-    assert sorted(each.name for each in tmp_path.iterdir()) == ["cluster.toml", "data"]
+    assert sorted(each.name for each in tmp_path.iterdir()) == ["cluster.toml", "data", "one"]
 
 
 def test_serve_passes_the_file_to_its_member(tmp_path: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -60,7 +61,9 @@ def test_status_and_upgrade_need_only_the_peer_port(
             assert "works only with the store" in run(*command, *at, code=2).stderr
         assert "member.backup(" in run("backup", tmp_path / "file", *at, code=2).stderr
         cluster.nodes["b"].stop()
-        assert "b: no answer" in run("status", *at, "--check", code=1).stdout
+        screen = run("status", *at, "--check", code=1).stdout
+        assert "b: no answer" in screen
+        assert re.search(r"commit\W+objects", screen)
 
 
 @pytest.mark.soak

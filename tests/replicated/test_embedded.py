@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import gc
 import logging
 import shutil
@@ -11,7 +12,7 @@ import socket
 import sys
 import threading
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import structlog
@@ -21,8 +22,10 @@ from support.ports import free_ports
 
 from ringleader.errors import IdentityError, MisuseError, RefusedError, SettingError, StorageError
 from ringleader.replicated.embedded import EmbeddedNode
+from ringleader.runtime.config.wording import for_program
 from ringleader.runtime.membership import standalone
 from ringleader.runtime.monitor.collect import fetch
+from ringleader.runtime.start import listen
 
 BOTH = ["raft", pytest.param("paxos", marks=pytest.mark.soak)]
 
@@ -125,6 +128,20 @@ def test_a_port_in_use_is_reported_by_start(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", port)), pytest.raises(OSError, match="at its address"):
         node.start()
     assert node.ended.done()
+
+
+@pytest.mark.parametrize(
+    ("error", "suggests_bind"),
+    [
+        (OSError(errno.EADDRNOTAVAIL, "Cannot assign requested address"), True),
+        (OSError("could not bind on any address out of []"), True),
+        (OSError(errno.EADDRINUSE, "Address already in use"), False),
+    ],
+)
+def test_an_address_of_another_machine_suggests_bind(error: OSError, suggests_bind: bool) -> None:
+    with pytest.raises(OSError, match="cannot listen") as raised:
+        asyncio.run(listen(Mock(bind=""), "peer_port", AsyncMock(side_effect=error)()))
+    assert ("pass bind=" in for_program(str(raised.value))) == suggests_bind
 
 
 @pytest.mark.parametrize("consensus", BOTH)

@@ -29,7 +29,9 @@ def test_leaders_come_and_go() -> None:
     assert said("b", 1, 1) == ["new leader: it is the first leader since this node started"]
     assert said("a", 2, 2) == ["new leader: a is preferred to b"]
     assert said("a", 3, 3) == ["new leader: it was elected again"]
-    assert said(None, 3, 4) == ["election: a transferred leadership, or its heartbeats were late"]
+    assert said(None, 3, 4) == [
+        "election: the leader a lost contact with other replicas, or transferred its leadership"
+    ]
     assert said("a", 3, 5) == ["new leader: it is reachable again"]
     down.update("ab")
     assert said(None, 3, 10) == ["election: a is down"]

@@ -324,12 +324,16 @@ def _summary(saved: BackupFile) -> dict[str, Any]:
 
 def _describe(saved: BackupFile) -> str:
     """Describe a verified backup file in one line, and add a warning if it may lack writes."""
+    from ringleader.cli.cluster.screens import counted
+
     facts = _summary(saved)
-    locks = "no lock service" if facts["znodes"] is None else f"{facts['znodes']:,} znodes"
-    shards = f"in {facts['shards']} shards"
-    content = f"objects {shards}" if saved.service else f"keys {shards}, {locks}"
+    locks = "no lock service" if facts["znodes"] is None else counted(facts["znodes"], "znode")
+    items = counted(facts["keys"], "object" if saved.service else "key")
+    content = f"{items} in {counted(facts['shards'], 'shard')}"
+    if not saved.service:
+        content += f", {locks}"
     message = (
-        f"{saved.path}: verified: {facts['cluster']} at {facts['began']}, {facts['keys']:,} "
+        f"{saved.path}: verified: {facts['cluster']} at {facts['began']}, "
         f"{content}, {facts['bytes']:,} bytes."
     )
     return (

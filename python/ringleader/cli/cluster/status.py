@@ -86,14 +86,14 @@ def status(
     else:
         from ringleader.cli.tables import console
 
-        show(console(), seen)
+        show(console(), seen, "objects" if config.service else "keys")
     if (check or wait_s) and not is_well:
         click.get_current_context().exit(EXIT_NOT_YET)
 
 
-def show(out: Console, seen: dict[str, Any]) -> None:
+def show(out: Console, seen: dict[str, Any], contents: str = "keys") -> None:
     """Print the combined status of all nodes: first the problems, then tables of
-    nodes and shards.
+    nodes and shards. `contents` is the word for what the shards hold.
     """
     from ringleader.runtime.monitor.collect import problems
 
@@ -106,7 +106,7 @@ def show(out: Console, seen: dict[str, Any]) -> None:
         out.print()
     out.print(nodes_table(seen))
     out.print()
-    out.print(shards_table(seen))
+    out.print(shards_table(seen, contents))
     out.print()
     if seen["locks"]:
         out.print(locks_lines(seen["locks"]))
@@ -193,7 +193,7 @@ def nodes_table(seen: dict[str, Any]) -> RenderableType:
     return table
 
 
-def shards_table(seen: dict[str, Any]) -> RenderableType:
+def shards_table(seen: dict[str, Any], contents: str) -> RenderableType:
     """Return a table with the slots, leader, replicas and log position of each
     shard of a cluster.
     """
@@ -206,7 +206,7 @@ def shards_table(seen: dict[str, Any]) -> RenderableType:
     table.add_column("slots", justify="right")
     table.add_column("leader")
     table.add_column("replicas, preferred first")
-    for header in ("term", "commit", "keys", "behind"):
+    for header in ("term", "commit", contents, "behind"):
         table.add_column(header, justify="right")
     for shard in seen["shards"]:
         first, last = shard["slots"]

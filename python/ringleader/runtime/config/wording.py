@@ -33,6 +33,7 @@ PHRASES: Final = (
     ("--refetch", 'refetch="a new label"'),
     ("its certificate is not accepted", "it has another secret, or a certificate that is refused"),
     ("where the cluster file or map says", "at its address"),
+    ("set bind to", "pass bind= with"),
     ("has a cluster file that puts shards elsewhere",
      "began with other members, shards or replicas"),
     ("Restore the cluster file", "Pass the members that the cluster began with"),

@@ -183,7 +183,7 @@ def _decide(
     """Queue the cluster map edit that an admin request asks for, and respond with the outcome.
 
     If it is unknown whether the edit was committed, call `forget` instead of responding. That drops
-    the record of the request, so that a repetition of it is processed anew.
+    the record of the request, so that a repetition of it is processed again.
     """
     reply = AdminReply("later")
 

@@ -109,9 +109,9 @@ class LeaderChangeLogger:
 
     def _why_replaced(self, old: str) -> str:
         """Return the likely reason why the node `old` no longer leads."""
-        return (
-            f"{old} {self._absence(old) or 'transferred leadership, or its heartbeats were late'}"
-        )
+        if absence := self._absence(old):
+            return f"{old} {absence}"
+        return f"the leader {old} lost contact with other replicas, or transferred its leadership"
 
 
 def group_label(number: int) -> str:
