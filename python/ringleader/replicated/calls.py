@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
-import copy
 from asyncio import _get_running_loop
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -41,16 +40,7 @@ class BoundMethod:
             that for the channel to open.
     """
 
-    __slots__ = (
-        "_claim",
-        "_has_timeout",
-        "_pack",
-        "_timeout_s",
-        "_unpack",
-        "channel",
-        "method",
-        "name",
-    )
+    __slots__ = ("_claim", "_has_timeout", "_timeout_s", "channel", "method", "name")
 
     def __init__(
         self,
@@ -63,8 +53,6 @@ class BoundMethod:
         self.channel = channel
         self.method = method
         self.name = name
-        self._pack: Callable[[tuple[Any, ...], dict[str, Any]], bytes] = method.pack
-        self._unpack: Callable[[bytes], Any] = method.unpack
         self._has_timeout = timeout_s is not None
         self._timeout_s = OBJECT_CALL_TIMEOUT_S if timeout_s is None else timeout_s
         self._claim = claim if method.is_command else None
@@ -81,35 +69,7 @@ class BoundMethod:
 
     async def aio(self, /, *args: Any, **kwargs: Any) -> Any:
         """Call the method from asyncio. A command whose task is cancelled applies at most once."""
-        # This is one coroutine, because awaiting a second one costs several percent of a call.
-        arguments = self._pack(args, kwargs)
-        channel, timeout_s = self.channel, self._timeout_s
-        if not channel.is_open:
-            opened, wait_s, begun_s = self._opening()
-            waiter = asyncio.wrap_future(opened)
-            try:
-                await asyncio.wait([waiter], timeout=wait_s)
-            finally:
-                waiter.cancel()
-            timeout_s = self._timeout_once_open(begun_s)
-        calls = loop_calls()
-        claim = 0 if self._claim is None else self._generation(self._claim)
-        call = Call(self.method, self.name, arguments, monotonic() + timeout_s, calls.done, claim)
-        if calls.free <= 0 and not await calls.wait_for_room(timeout_s):
-            raise self._not_sent(
-                f"it waited {timeout_s:g} s behind {OBJECT_PENDING_CALLS_MAX} pending calls"
-            )
-        finished, is_finished = calls.begin(call), False
-        try:
-            channel.submit(call)
-            is_finished = await finished
-        finally:
-            calls.end(call)
-            if not is_finished:
-                channel.cancel(call)
-        if is_finished and call.error is None and call.reply is not None:
-            return self._unpack(call.reply)
-        raise self._error(call, is_finished)
+        return self.method.unpack(await self.reply_aio(self.method.pack(args, kwargs)))
 
     def refuse_blocking(self, remedy: str) -> None:
         """Raise the MisuseError for a blocking call on an event loop that must not block."""
@@ -151,10 +111,33 @@ class BoundMethod:
 
     async def reply_aio(self, arguments: bytes) -> bytes:
         """Send packed arguments, await the call's outcome, and return its raw result."""
-        raw = copy.copy(self)
-        raw._pack, raw._unpack = lambda args, kwargs: arguments, bytes
-        reply: bytes = await raw.aio()
-        return reply
+        channel, timeout_s = self.channel, self._timeout_s
+        if not channel.is_open:
+            opened, wait_s, begun_s = self._opening()
+            waiter = asyncio.wrap_future(opened)
+            try:
+                await asyncio.wait([waiter], timeout=wait_s)
+            finally:
+                waiter.cancel()
+            timeout_s = self._timeout_once_open(begun_s)
+        calls = loop_calls()
+        claim = 0 if self._claim is None else self._generation(self._claim)
+        call = Call(self.method, self.name, arguments, monotonic() + timeout_s, calls.done, claim)
+        if calls.free <= 0 and not await calls.wait_for_room(timeout_s):
+            raise self._not_sent(
+                f"it waited {timeout_s:g} s behind {OBJECT_PENDING_CALLS_MAX} pending calls"
+            )
+        finished, is_finished = calls.begin(call), False
+        try:
+            channel.submit(call)
+            is_finished = await finished
+        finally:
+            calls.end(call)
+            if not is_finished:
+                channel.cancel(call)
+        if is_finished and call.error is None and call.reply is not None:
+            return call.reply
+        raise self._error(call, is_finished)
 
     def _opening(self) -> tuple[concurrent.futures.Future[None], float, float]:
         """Return the future of the channel's opening, how long to wait for it, and the time."""

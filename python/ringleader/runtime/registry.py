@@ -21,12 +21,7 @@ from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.datadir.level import MAPPED
 from ringleader.runtime.datadir.replica_ids import member
 from ringleader.runtime.groups.election_grace import ElectionGrace
-from ringleader.runtime.groups.factory import (
-    DivergenceFilter,
-    ShardTransport,
-    WriteFirstPacer,
-    make_driver,
-)
+from ringleader.runtime.groups.factory import DivergenceFilter, ShardTransport, make_driver
 from ringleader.runtime.groups.interfaces import CommandMeter
 from ringleader.runtime.groups.quiescence import NodeQuiescence
 from ringleader.runtime.groups.replica import Replica
@@ -136,7 +131,7 @@ class ReplicaRegistry:
             storage,
             transport,
             machine,
-            WriteFirstPacer(self._pacer, self.wal) if owner and owner.writes_first else self._pacer,
+            self._pacer,
             owner.prepared_log(number) if owner else None,
             eager_commit=owner is not None and owner.eager_commit,
         )

@@ -440,8 +440,8 @@ class Runtime:
         if not self.clock.is_set:
             return  # a message could make this node a leader, whose time enters the log
         self.clock.catch_up()
-        self.wake()  # first, so that the turn precedes any work that the replicas put off
         self.registry.receive(messages)
+        self.wake()
 
     def _on_requests(self, peer: str, requests: Sequence[PeerRequest], respond: Responder) -> None:
         """Execute the commands that a peer has forwarded, and its requests to rejoin a group."""

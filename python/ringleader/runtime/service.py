@@ -179,7 +179,6 @@ class Service:
             shards must set it. The names in `rejoin.REQUESTS` are taken by the runtime.
         eager_commit: whether a leader announces each commit at once. Otherwise followers learn of
             it from the next batch or heartbeat, which saves a message but delays their reads.
-        writes_first: whether a follower begins to write new entries before it applies older ones.
         prefix: the first byte of the data that this service sends with `peers.send_data`, or b"" if
             it sends none. It must be unique, and must not begin a MessagePack array.
         poll_period_s: the seconds between two calls of `poll`.
@@ -190,7 +189,6 @@ class Service:
     name = ""
     commands: CommandTable | None = None
     eager_commit = False
-    writes_first = False
     prefix = b""
     poll_period_s: float = POLL_PERIOD_S
     reserved_group: ReservedGroup | None = None

@@ -235,11 +235,6 @@ class Wal:
         return not (self._busy or self._waiting or self._installing)
 
     @property
-    def awaits_flush(self) -> bool:
-        """Whether `flush` would start a batch now."""
-        return bool(self._waiting) and not self._busy
-
-    @property
     def segment_count(self) -> int:
         return len(self._segments)
 

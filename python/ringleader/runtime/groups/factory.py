@@ -26,7 +26,6 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.groups.machine import ReplicaMachine
 from ringleader.runtime.peers.peers import Peers
-from ringleader.storage.wal import Wal
 
 #: The messages with which a leader sends entries and its commit index.
 _APPENDS = (AppendEntries, Accept)
@@ -72,23 +71,6 @@ class DivergenceFilter:
         if self._machine.divergence is not None:
             messages = [each for each in messages if not isinstance(each, SnapshotChunk)]
         self._transport.send(messages)
-
-
-class WriteFirstPacer:
-    """Has a replica apply committed entries only after the log has begun to write the new ones.
-
-    A follower often gets both in one frame. It then applies while its disk works, and so
-    acknowledges the new entries sooner.
-    """
-
-    def __init__(self, pacer: Pacer, wal: Wal) -> None:
-        self._pacer = pacer
-        self._wal = wal
-        self.costly, self.soon, self.read = pacer.costly, pacer.soon, pacer.read
-
-    def has_time(self) -> bool:
-        """Return whether long work may run now. If not, the replica asks to be called `soon`."""
-        return not self._wal.awaits_flush and self._pacer.has_time()
 
 
 def make_driver(

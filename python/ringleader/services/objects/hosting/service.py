@@ -60,7 +60,6 @@ class ObjectService(Service):
     name = "objects"
     commands = entries
     eager_commit = True  # local queries and watches on followers must not wait for a heartbeat
-    writes_first = True
     prefix = messages.PREFIX
     members: MemberTable
 
