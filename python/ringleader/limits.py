@@ -190,8 +190,13 @@ MOVE_BURST_BYTES: Final = 2**20
 #: second.
 MOVE_RATE_MIN: Final = 10**6
 PEER_PING_SECONDS: Final = 0.25
-#: How long a message that is not urgent waits for another frame to the same peer.
-PEER_PIGGYBACK_SECONDS: Final = 0.001
+#: How long the announcement of a commit waits for another frame to the same peer. The timers of
+#: uvloop count whole milliseconds, so they may fire up to one millisecond early.
+PEER_PIGGYBACK_SECONDS: Final = 0.002
+#: How long entries are collected for a follower that was not needed for the last commit.
+PEER_LAGGING_SECONDS: Final = 0.01
+#: Messages that are not urgent stop waiting once this many bytes are queued for their peer.
+PEER_WAITING_BYTES_MAX: Final = 2**14
 #: After this many pings without any data back, a peer counts as silent.
 PEER_QUIET_TICKS: Final = 3
 #: A connection that receives nothing for this time is closed.

@@ -24,6 +24,7 @@ import uvloop
 from support.certificates import Authority
 from support.waiting import until
 
+from ringleader import limits
 from ringleader.consensus.log import Block
 from ringleader.consensus.message import Message, TimeoutNow
 from ringleader.consensus.raft.messages import AppendEntries, AppendReply
@@ -430,7 +431,7 @@ def test_an_announced_commit_shares_the_next_frame_or_leaves_soon(
     async def test() -> None:
         async with cluster("+eu-1", "+us-1") as made:
             eu, arrived = made.nodes["eu-1"], made.messages["us-1"]
-            transport, counters = PiggybackTransport(eu, 0), eu.counters("us-1")
+            transport, counters = PiggybackTransport(eu, 0, lambda: None), eu.counters("us-1")
             commit = AppendEntries("eu-1", "us-1", 5, 7, 5, 7, 0, None)
             heartbeat = AppendEntries("eu-1", "us-1", 5, 7, 5, 7, 3, None)
             entry = AppendEntries("eu-1", "us-1", 5, 7, 5, 7, 0, Block.pack(8, 5, [b"x"]))
@@ -446,6 +447,30 @@ def test_an_announced_commit_shares_the_next_frame_or_leaves_soon(
             for count in (7, 8):
                 transport.send([commit])
                 await until(lambda count=count: len(arrived) == count)
+
+    run(test)
+
+
+def test_delayed_messages_leave_after_the_longest_delay_or_once_they_are_large(
+    run: Callable[[Test], None],
+) -> None:
+    async def test() -> None:
+        async with cluster("+eu-1", "+us-1") as made:
+            eu, arrived = made.nodes["eu-1"], made.messages["us-1"]
+            small, large = (
+                AppendEntries("eu-1", "us-1", 5, 7, 5, 7, 3, Block.pack(8, 5, [bytes(size)]))
+                for size in (1, limits.PEER_WAITING_BYTES_MAX)
+            )
+            for delay_s in (0.002, 60.0, 0.002):
+                eu.send(0, [small], delay_s=delay_s)
+            eu.flush()
+            await asyncio.sleep(0.02)
+            assert eu.counters("us-1").messages_out == 0
+            eu.send(0, [large], delay_s=60.0)
+            eu.flush()
+            await until(lambda: len(arrived) == 4)
+            eu.send(0, [small], delay_s=0.002)
+            await until(lambda: len(arrived) == 5)
 
     run(test)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from ringleader.consensus.driver import Driver, Recovered, StateMachine, Storage, Transport
@@ -17,6 +17,8 @@ from ringleader.consensus.raft.core import Raft
 from ringleader.consensus.raft.messages import AppendEntries
 from ringleader.limits import (
     PAXOS_WINDOW,
+    PEER_LAGGING_SECONDS,
+    PEER_PIGGYBACK_SECONDS,
     SHARD_INFLIGHT_BYTES_MAX,
     SHARD_KEEP_ENTRIES,
     SHARD_SNAPSHOT_BYTES_MIN,
@@ -25,6 +27,7 @@ from ringleader.limits import (
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.groups.machine import ReplicaMachine
+from ringleader.runtime.groups.member import GroupMember
 from ringleader.runtime.peers.peers import Peers
 
 #: The messages with which a leader sends entries and its commit index.
@@ -44,19 +47,35 @@ class ShardTransport:
 
 
 class PiggybackTransport(ShardTransport):
-    """Sends a group's messages, but lets announcements of a commit wait briefly for another frame.
+    """Sends a group's messages, but lets those that no caller waits for share a later frame.
 
-    A caller that sends one command after another then causes one frame to each follower for each
-    command, instead of two. The followers of an idle group still learn of a commit almost at once.
+    The announcement of a commit waits briefly for the next entry. So a caller that sends one
+    command after another causes one frame for each command, instead of two.
+
+    A follower that has yet to acknowledge a committed entry was not needed for the quorum. Its new
+    entries are collected, so that it writes and acknowledges several at once. If a follower of the
+    quorum stops, this delays the next commit by about `PEER_LAGGING_SECONDS`.
+
+    Args:
+        replica: returns the group's replica on this node, or None if it does not run.
     """
 
+    def __init__(
+        self, peers: Peers, number: int, replica: Callable[[], GroupMember | None]
+    ) -> None:
+        super().__init__(peers, number)
+        self._replica = replica
+
     def send(self, messages: Sequence[Any]) -> None:
-        """Queue consensus messages. Those without entries that ask for no reply may wait."""
+        """Queue consensus messages, each with the delay that it can bear."""
         for message in messages:
-            if type(message) not in _APPENDS or message.round or message.block is not None:
-                self.peers.send(self.number, messages)
-                return
-        self.peers.send(self.number, messages, piggyback=True)
+            delay_s = 0.0
+            if type(message) in _APPENDS:
+                if message.block is None:
+                    delay_s = 0.0 if message.round else PEER_PIGGYBACK_SECONDS
+                elif (replica := self._replica()) and replica.has_committed_without(message.to):
+                    delay_s = PEER_LAGGING_SECONDS
+            self.peers.send(self.number, (message,), delay_s=delay_s)
 
 
 class DivergenceFilter:

@@ -140,6 +140,15 @@ class GroupMember:
         """Return, on a leader, the index up to which each other node is known to hold the log."""
         return {node_of(peer.id): peer.held() for peer in self.core.progress.values()}
 
+    def has_committed_without(self, member: NodeId) -> bool:
+        """Return whether this leader has committed an entry that `member` has yet to acknowledge.
+
+        The result is False until the leader has committed an entry of its own term.
+        """
+        core = self.core
+        peer = core.progress.get(member)
+        return peer is not None and peer.held() < core.commit and core.commit >= core.term_start
+
     def best_transferee(self, names: Iterable[str]) -> str | None:
         """Return which of these nodes should take over the leadership, or None if none can."""
         return transferee.best(self.core, names)

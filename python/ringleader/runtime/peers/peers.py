@@ -33,7 +33,6 @@ from ringleader.limits import (
     PEER_BULK_SECONDS,
     PEER_CALLS_MAX,
     PEER_LONG_REPLY_BYTES,
-    PEER_PIGGYBACK_SECONDS,
     PEER_PING_SECONDS,
     PEER_QUEUE_BYTES_MAX,
     PEER_QUIET_TICKS,
@@ -41,6 +40,7 @@ from ringleader.limits import (
     PEER_SILENT_SECONDS,
     PEER_STEP_REQUESTS,
     PEER_UNREAD_BYTES_MAX,
+    PEER_WAITING_BYTES_MAX,
 )
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.scheduler import Scheduler, SerialQueue
@@ -173,8 +173,6 @@ class Peers(Connections):
         self._bulk_ms = 0
         self._bulk_until_s = 0.0
         self._dirty: list[Peer] = []
-        #: The peers whose messages may wait for a frame. A timer runs while there are any.
-        self._piggybacked: set[Peer] = set()
         self._next_request = 1
         self._next_ping = 1
         self._ticking: asyncio.TimerHandle | None = None
@@ -216,14 +214,14 @@ class Peers(Connections):
         messages: Sequence[Message],
         *,
         may_wait: bool = True,
-        piggyback: bool = False,
+        delay_s: float = 0.0,
     ) -> None:
         """Queue the consensus messages of one group, each for the node that holds its receiver.
 
         If that node is not connected or its queue is full, the message is dropped and counted. If
         `may_wait` is False, snapshot chunks bypass `defer_chunk`, the hook that limits their rate.
-        With `piggyback`, the messages leave with the next frame that their node gets anyway, or
-        else after `PEER_PIGGYBACK_SECONDS`.
+        With `delay_s`, small messages leave with the next frame that their node gets anyway, or
+        else after that time. Of several delays for one frame, the longest applies.
         """
         for message in messages:
             peer = self._peers.get(message.to)
@@ -252,10 +250,9 @@ class Peers(Connections):
                 peer.counters.messages_dropped += 1
                 self._log_refusal(peer.name, "message", str(error), _DROPPED)
                 continue
-            if piggyback:
-                if not self._piggybacked:
-                    self.loop.call_later(PEER_PIGGYBACK_SECONDS, self._flush_piggybacked)
-                self._piggybacked.add(peer)
+            if delay_s and writer.bytes < PEER_WAITING_BYTES_MAX:
+                if delay_s > peer.flush_delay_s:
+                    peer.set_flush_timer(delay_s, self.loop.call_later(delay_s, self._flush, peer))
             elif not peer.is_dirty:
                 peer.is_dirty = True
                 self._dirty.append(peer)
@@ -312,15 +309,10 @@ class Peers(Connections):
             peer.is_dirty = False
             self._flush(peer)
 
-    def _flush_piggybacked(self) -> None:
-        """Write the messages that have waited for another frame to their peer, if none came."""
-        peers, self._piggybacked = self._piggybacked, set()
-        for peer in peers:
-            if peer.writer.count:
-                self._flush(peer)
-
     def _flush(self, peer: Peer) -> None:
         """Write one peer's queued messages, requests and responses."""
+        if peer.flush_delay_s:
+            peer.set_flush_timer(0.0, None)
         counters = peer.counters
         link = peer.out
         pieces: list[bytes] = []

@@ -101,8 +101,9 @@ class ObjectService(Service):
         return ObjectMachine(self.schema, timer=time.perf_counter)
 
     def transport(self, group: int) -> Transport:
-        """Return a transport that announces a commit with the next command, if one follows soon."""
-        return PiggybackTransport(self.runtime.peers, group)
+        """Return a transport that collects the messages for which no caller waits."""
+        router = self.runtime.router
+        return PiggybackTransport(self.runtime.peers, group, lambda: router.local_replicas[group])
 
     def replica_started(self, replica: Replica) -> None:
         """Offer a new replica to local queries and watches."""
