@@ -617,6 +617,9 @@ OBJECT_PIECE_ITEMS: Final = 512
 OBJECT_ARGUMENTS_BYTES_MAX: Final = 2**22
 #: A run ends with the call at which its arguments reach this size.
 OBJECT_RUN_BYTES: Final = 2**18
+#: The longest that a thread's command waits to share a log entry with the next commands of other
+#: threads. It is a little longer than a commit and the waking of 32 threads take on a fast disk.
+OBJECT_GATHER_S: Final = 0.004
 #: The results in the reply to one run. The caller asks again for the others.
 OBJECT_REPLY_BYTES_MAX: Final = OBJECT_RESULT_BYTES_MAX
 #: The description of a class's fields, defaults and commands.

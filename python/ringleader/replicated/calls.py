@@ -7,7 +7,6 @@ import concurrent.futures
 from asyncio import _get_running_loop
 from collections.abc import Callable
 from dataclasses import dataclass
-from threading import Lock
 from time import monotonic
 from typing import Any
 
@@ -17,6 +16,7 @@ from ringleader.replicated.channel import Channel
 from ringleader.replicated.loop_calls import loop_calls
 from ringleader.services.objects.caller import Call
 from ringleader.services.objects.context import in_command
+from ringleader.services.objects.hosting.dispatcher import release
 from ringleader.services.objects.schema import Method
 
 
@@ -26,10 +26,6 @@ class Claim:
 
     generation: int
     is_lost: Callable[[], bool]
-
-
-def _release(call: Call) -> None:
-    call.waiter.release()
 
 
 class BoundMethod:
@@ -95,16 +91,8 @@ class BoundMethod:
             concurrent.futures.wait([opened], wait_s)
             timeout_s = self._timeout_once_open(begun_s)
         claim = 0 if self._claim is None else self._generation(self._claim)
-        call = Call(self.method, self.name, arguments, monotonic() + timeout_s, _release, claim)
-        finished = call.waiter = Lock()
-        finished.acquire()
-        is_finished = False
-        channel.submit(call)
-        try:
-            is_finished = finished.acquire(True, timeout_s + OBJECT_CALL_GRACE_S)
-        finally:
-            if not is_finished:
-                channel.cancel(call)
+        call = Call(self.method, self.name, arguments, monotonic() + timeout_s, release, claim)
+        is_finished = channel.wait(call, timeout_s + OBJECT_CALL_GRACE_S)
         if is_finished and call.error is None and call.reply is not None:
             return call.reply
         raise self._error(call, is_finished)

@@ -42,6 +42,10 @@ class Channel(Protocol):
         """Send a call to its shard. `call.done(call)` follows once, unless it is cancelled."""
         ...
 
+    def wait(self, call: Call, timeout_s: float) -> bool:
+        """Submit a call, and block until it has an outcome, or else cancel it and return False."""
+        ...
+
     def cancel(self, call: Call) -> None:
         """Stop retrying a call whose caller no longer waits."""
         ...

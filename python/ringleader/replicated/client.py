@@ -85,7 +85,7 @@ class _SharedChannel:
     def __init__(self, dispatcher: RemoteDispatcher) -> None:
         self._dispatcher = dispatcher
         self.opening, self.trouble = dispatcher.opening, dispatcher.trouble
-        self.submit, self.cancel = dispatcher.submit, dispatcher.cancel
+        self.submit, self.wait, self.cancel = dispatcher.submit, dispatcher.wait, dispatcher.cancel
         self.read_local, self.subscribe = dispatcher.read_local, dispatcher.subscribe
         weakref.finalize(self, dispatcher.shut_down, 0.0).atexit = False
 

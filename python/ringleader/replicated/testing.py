@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import math
 import socket
 import tempfile
 import warnings
@@ -186,8 +187,13 @@ class _SimulatedChannel:
 
     def submit(self, call: Call) -> None:
         """Execute a call on the simulated group, and then report that it is done."""
-        call.reply = self._run.execute(call.method, call.arguments)
+        self.wait(call, math.inf)
         call.done(call)
+
+    def wait(self, call: Call, timeout_s: float) -> bool:
+        """Execute a call on the simulated group, where it never times out."""
+        call.reply = self._run.execute(call.method, call.arguments)
+        return True
 
     def cancel(self, call: Call) -> None:
         """Do nothing, because no call stays pending."""

@@ -5,6 +5,11 @@
 
 Callers wake the loop only if the inbox was idle, and all commands that the loop finds there travel
 as one request for each shard. So the cost of a call falls as the load rises.
+
+Threads that call in a loop would form two groups, each of which waits for the other's log entry.
+So while several threads wait for commands that were sent together, the commands of other threads
+stay in the inbox. The last of those threads to resume wakes the loop, and one entry carries all.
+A timer ends this wait after `OBJECT_GATHER_S`.
 """
 
 from __future__ import annotations
@@ -19,11 +24,18 @@ from collections import deque
 from collections.abc import Callable, Collection
 from concurrent.futures import Future
 from functools import partial
+from threading import Lock
 from time import monotonic
 
+from ringleader.limits import OBJECT_GATHER_S
 from ringleader.services.objects.caller import Call, ClientSession, Request
 
 Notify = Callable[[], None]
+
+
+def release(call: Call) -> None:
+    """Let the thread go on that is in `Dispatcher.wait` for this call."""
+    call.waiter.release()
 
 
 class Dispatcher(ABC):
@@ -57,6 +69,9 @@ class Dispatcher(ABC):
         self._opened.set_running_or_notify_cancel()  # so that no waiter can cancel it
         self._inbox: deque[Call] = deque()
         self._is_awake = False
+        #: The commands that were sent together, and whose threads have not resumed yet.
+        self._blocked: set[Call] = set()
+        self._gather_timer: asyncio.TimerHandle | None = None
         self._pid = os.getpid()
 
     # --- any thread -----------------------------------------------------------------------------
@@ -71,7 +86,9 @@ class Dispatcher(ABC):
         """Send a call to its shard. `call.done(call)` follows once, unless it is cancelled."""
         try:
             self._inbox.append(call)
-            if not self._is_awake:
+            if not self._is_awake and not (
+                self._blocked and call.done is release and call.method.is_command
+            ):
                 self._is_awake = True
                 self.loop.call_soon_threadsafe(self._drain)
         except RuntimeError:  # the loop has ended
@@ -82,6 +99,26 @@ class Dispatcher(ABC):
             raise
         if self.is_closed:
             self._fail_inbox()
+
+    def wait(self, call: Call, timeout_s: float) -> bool:
+        """Submit a call whose `done` is `release`, and block until it has an outcome.
+
+        Returns False, and cancels the call, if it has none after `timeout_s`.
+        """
+        finished = call.waiter = Lock()
+        finished.acquire()
+        is_finished = False
+        self.submit(call)
+        try:
+            is_finished = finished.acquire(True, timeout_s)
+        finally:
+            if not is_finished:
+                self.cancel(call)
+        if blocked := self._blocked:
+            blocked.discard(call)
+            if not blocked and self._inbox:
+                self._post(self._drain)
+        return is_finished
 
     def cancel(self, call: Call) -> None:
         """Stop retrying a call whose caller no longer waits. It may still apply, once."""
@@ -178,6 +215,7 @@ class Dispatcher(ABC):
         """Fail the calls of all sessions, and tell the shards that can be reached to drop them."""
         sessions, self.sessions = self.sessions, {}
         self.due.clear()
+        self._blocked = set()
         for shard, session in sessions.items():
             request = session.close(reason)
             if request is not None and self.can_send(shard):
@@ -189,8 +227,10 @@ class Dispatcher(ABC):
         if self.is_closed:
             return
         inbox, name, session = self._inbox, None, None
-        for _ in range(len(inbox)):
-            call = inbox.popleft()
+        calls = [inbox.popleft() for _ in range(len(inbox))]
+        if len(calls) > 1 and not self._blocked:
+            self._gather(calls)
+        for call in calls:
             if session is None or call.name != name:
                 name = call.name
                 shard = self.shard_of(name)
@@ -200,6 +240,19 @@ class Dispatcher(ABC):
                 self.due.add(shard)
             session.submit(call)
         self.flush()
+
+    def _gather(self, calls: list[Call]) -> None:
+        """Keep further commands of threads in the inbox until the threads of these have resumed."""
+        blocked = {call for call in calls if call.done is release and call.method.is_command}
+        if len(blocked) > 1:
+            if self._gather_timer is not None:
+                self._gather_timer.cancel()
+            self._gather_timer = self.loop.call_later(OBJECT_GATHER_S, self._end_gathering)
+            self._blocked = blocked
+
+    def _end_gathering(self) -> None:
+        self._blocked = set()
+        self._drain()
 
     def flush(self) -> None:
         """Send what the sessions have to send. Call this again soon while `due` is not empty."""
