@@ -65,7 +65,9 @@ class BoundMethod:
 
     async def aio(self, /, *args: Any, **kwargs: Any) -> Any:
         """Call the method from asyncio. A command whose task is cancelled applies at most once."""
-        return self.method.unpack(await self.reply_aio(self.method.pack(args, kwargs)))
+        arguments = self.method.pack(args, kwargs)
+        del args, kwargs  # the garbage collector would visit them while the call is pending
+        return self.method.unpack(await self.reply_aio(arguments))
 
     def refuse_blocking(self, remedy: str) -> None:
         """Raise the MisuseError for a blocking call on an event loop that must not block."""

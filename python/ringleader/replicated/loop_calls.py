@@ -24,6 +24,7 @@ class LoopCalls:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
         self.free = OBJECT_PENDING_CALLS_MAX
+        self.done = self._done  # all calls share one bound method
         self._pending: set[Call] = set()
         self._finished: deque[Call] = deque()
         self._queue: deque[asyncio.Future[bool]] = deque()
@@ -35,7 +36,8 @@ class LoopCalls:
 
         Its result is False if the other thread has let the deadline pass. `end` must follow.
         """
-        future = call.waiter = self.loop.create_future()
+        future: asyncio.Future[bool] = asyncio.Future(loop=self.loop)
+        call.waiter = future
         self.free -= 1
         self._pending.add(call)
         if not self._has_timer:
@@ -74,7 +76,7 @@ class LoopCalls:
         self.free += has_room
         return has_room
 
-    def done(self, call: Call) -> None:
+    def _done(self, call: Call) -> None:
         """Have a finished call's task woken. The thread that completes the call calls this."""
         self._finished.append(call)
         if not self._is_awake:

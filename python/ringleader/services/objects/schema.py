@@ -82,6 +82,9 @@ def _hints(target: Any, cls: type, where: str) -> dict[str, Any]:
         ) from None
 
 
+_NO_ARGUMENTS: Final = encode(())
+
+
 class Method:
     """Encodes and decodes the arguments and the result of one command or query.
 
@@ -213,6 +216,8 @@ class Method:
                 raise ArgumentError(f"{self._where}{self._signature}: {error}") from None
             bound.apply_defaults()
             args = tuple(bound.arguments.values())
+        elif not args:
+            return _NO_ARGUMENTS
         try:
             data = encode(args)
             decoded = self._decode(data)

@@ -12,6 +12,7 @@ import datetime
 import enum
 from collections import Counter
 from collections.abc import Callable, Iterable
+from types import GenericAlias
 from typing import Any, Final, NoReturn
 
 import msgspec
@@ -68,6 +69,8 @@ _SUPPORTED: Final = (
 def decoder(annotation: Any) -> Callable[[bytes], Any]:
     """Return a function that decodes untrusted bytes as this type, or raises `DECODE_ERRORS`."""
     typed = msgspec.msgpack.Decoder(annotation).decode
+    if _has_fixed_shape(annotation):
+        return typed
 
     def decode(data: bytes) -> Any:
         # Older versions of msgspec allocate a list of the announced length before they read it.
@@ -76,6 +79,13 @@ def decoder(annotation: Any) -> Callable[[bytes], Any]:
         return typed(data)
 
     return decode
+
+
+def _has_fixed_shape(annotation: Any) -> bool:
+    """Return whether a type is a plain scalar, or a tuple of a fixed number of those."""
+    is_tuple = isinstance(annotation, GenericAlias) and annotation.__origin__ is tuple
+    items = annotation.__args__ if is_tuple else (annotation,)
+    return all(item in (type(None), bool, int, float, str, bytes) for item in items)
 
 
 def loses_data(data: bytes, restored: bytes) -> bool:
