@@ -178,7 +178,8 @@ def test_the_extras_include_each_other_as_the_advice_assumes() -> None:
         installed = [installed_or_skip(extra) for extra in chain.split()]
         assert all(small < large for small, large in pairwise(installed))
     added = installed_by("node", indirectly=False) - installed_by("cli")
-    assert added == set(extras.NODE_PACKAGES)
+    # `replicated.testing.check` needs cloudpickle, but a node starts without it.
+    assert added == {*extras.NODE_PACKAGES, "cloudpickle"}
 
 
 def test_every_kind_of_table_has_its_extra() -> None:
