@@ -290,7 +290,10 @@ def _check_length(text: str, row_characters: int, row: int) -> None:
 
 
 def _iso_date(text: str, format: str) -> Cell:
-    """Convert an ISO 8601 date, as strict workbooks store it, to a cell with its day's number."""
+    """Convert an ISO 8601 date to a numeric cell that holds Excel's serial number of that date.
+
+    Workbooks in the format "Strict Open XML" store dates as such text.
+    """
     from openpyxl.utils.datetime import from_ISO8601, to_excel
 
     days = to_excel(from_ISO8601(text))

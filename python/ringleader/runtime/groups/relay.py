@@ -376,7 +376,11 @@ class StreamRelay:
             stream.pulls.append(self.ask(stream.peer, _NEXT, stream.id))
 
     def ask(self, peer: str, *args: bytes) -> DeferredReply:
-        """Ask a peer about a long reply that it holds, and return a future for its response."""
+        """Send a request about a streamed Redis reply to the peer that is streaming it.
+
+        `args` is the request: STREAM.COUNT for the number of items, STREAM.NEXT for the next bytes,
+        or STREAM.KEEP to prevent expiry, followed by stream ids. Returns a future of the response.
+        """
         deferred = DeferredReply()
 
         def done(response: PeerResponse) -> None:

@@ -32,7 +32,7 @@ def find_or_draft(
 def waits_for(job: AdminJob, group: GroupDescriptor) -> bool:
     """Return whether an admin job, such as adding a node, still waits for a group's replica moves.
 
-    A job may still wait for them after a later job has changed the group's planned nodes.
+    A job may still wait for them after a later job has changed the group's target nodes.
     """
     if not group.goal and not group.move:
         return False
@@ -44,10 +44,12 @@ def waits_for(job: AdminJob, group: GroupDescriptor) -> bool:
 def assign_goals(
     map: ClusterMap, goals: Goals, job: AdminJob | None, observed: Observations
 ) -> Steps[ClusterMap]:
-    """Return the cluster map with new planned nodes for groups, and new totals in its admin jobs.
+    """Return the cluster map with a new target placement for the replicas of some groups.
 
-    A group whose set of planned nodes changes is assigned to `job`, if one is given. That job
-    enters the map only if it gets a move to make.
+    `goals` maps each group's number to the nodes that should hold its replicas. A group whose set
+    of target nodes changes is assigned to the admin job `job`, if one is given. That job enters the
+    map only if it gets a replica to move. The number of moves and bytes that each running job shows
+    as its total is updated.
     """
     groups = []
     for at, (number, names) in enumerate(goals.items()):
