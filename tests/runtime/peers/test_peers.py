@@ -475,6 +475,18 @@ def test_delayed_messages_leave_after_the_longest_delay_or_once_they_are_large(
     run(test)
 
 
+def test_a_node_that_stops_sends_its_delayed_messages(run: Callable[[Test], None]) -> None:
+    async def test() -> None:
+        async with cluster("+eu-1", "+us-1") as made:
+            eu = made.nodes["eu-1"]
+            eu.send(0, [AppendEntries("eu-1", "us-1", 5, 7, 5, 7, 0, None)], delay_s=60.0)
+            await eu.stop()
+            assert eu.counters("us-1").messages_out == 1
+            await until(lambda: made.messages["us-1"])
+
+    run(test)
+
+
 def test_one_frame_for_one_turn(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1") as made:

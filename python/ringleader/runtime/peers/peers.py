@@ -190,6 +190,9 @@ class Peers(Connections):
         if self._is_stopping:
             return
         self._requests.finish()
+        for peer in self._peers.values():
+            if peer.flush_delay_s:
+                self._mark(peer)
         self.flush()
         if self._ticking is not None:
             self._ticking.cancel()
