@@ -44,7 +44,7 @@ WITHOUT_TABLE = {
     "cell rm", "cell set", "completion", "join", "lock", "plot", "ring plot", "serve",
 }  # fmt: skip
 #: `serve` logs its steps instead, and the others wait for nothing.
-WITHOUT_BAR = {"completion", "readdress", "secret", "serve"}
+WITHOUT_BAR = {"completion", "readdress", "secret", "serve", "token"}
 RING = (
     '[[node]]\nname = "alpha"\ndc = "europe"\n[[node]]\nname = "beta"\ndc = "europe"\nweight = 0\n'
 )

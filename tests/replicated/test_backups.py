@@ -396,7 +396,7 @@ def test_the_commands_of_the_store_say_what_to_use(tmp_path: Path) -> None:
 
 
 def test_serve_passes_the_file_to_its_member(tmp_path: Path) -> None:
-    serving = ["serve", f"--class={__name__}:Tally", f"--dir={tmp_path / 'data'}"]
+    serving = ["serve", "--class=replicated.test_backups:Tally", f"--dir={tmp_path / 'data'}"]
     program = [sys.executable, "-m", "ringleader", *serving, f"--restore={FROZEN}"]
     result = subprocess.run(
         program, cwd=VECTORS.parent, capture_output=True, text=True, check=False, timeout=60

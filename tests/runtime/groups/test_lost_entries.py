@@ -87,7 +87,7 @@ def test_the_target_of_a_move_reports_its_repair(family: Any) -> None:
 
 def test_the_target_of_a_move_reports_a_snapshot_only_once_it_votes(family: Any) -> None:
     def loading(core: Any) -> Any:
-        return SimpleNamespace(core=core, failed=None, restoring=True)
+        return SimpleNamespace(core=core, machine=None, failed=None, restoring=True)
 
     voter = Group(family)["c"]
     assert faults_of_target(loading(voter)) == {0: state.Fault(state.LOADING)}

@@ -16,7 +16,7 @@ from ringleader.services.store.machine.store import Store
 
 
 def transferee_of(progress: dict[str, Any], commit: int = 10, **peers: str) -> str | None:
-    """The transferee of "a" among replicas a, b, c, d, by what ttransferee leader knows of them."""
+    """The transferee of "a" among replicas a, b, c, d, by what their leader knows of them."""
     core = SimpleNamespace(
         progress=progress, commit=commit, membership=Membership(["a", *progress])
     )
@@ -27,6 +27,7 @@ def transferee_of(progress: dict[str, Any], commit: int = 10, **peers: str) -> s
         0, driver, Store(), clock, on_dirty=ignore, on_refused=ignore, on_unknown=ignore
     )
     groups: Any = ReplicaRegistry.__new__(ReplicaRegistry)
+    groups.diverged = dict
     groups.spec = lambda number: SimpleNamespace(replicas=("a", "b", "c", "d"))
     groups.peers = SimpleNamespace(
         connected=lambda name: peers.get(name) != "gone",
