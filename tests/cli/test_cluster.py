@@ -165,7 +165,7 @@ def test_up_runs_shows_and_stops(
     start: Callable[..., Any], base_port: int, tmp_path: Path, run: Run, fakes: None
 ) -> None:
     # Wide enough for a table whose figures take more room on a slow machine.
-    path = f"{FAKE}:{Path(local.__file__).parents[3]}"
+    path = f"{FAKE}:{Path(local.__file__).parents[2]}"
     env = {**os.environ, "PYTHONPATH": path, "COLUMNS": "160"}
     process = start("-m", "ringleader", "up", "--dir", "c", "--base-port", str(base_port), env=env)
     lines = []
@@ -216,7 +216,7 @@ def test_up_runs_shows_and_stops(
 
 
 def test_up_prints_one_line_of_json(start: Callable[..., Any], base_port: int, fakes: None) -> None:
-    env = {**os.environ, "PYTHONPATH": f"{FAKE}:{Path(local.__file__).parents[3]}"}
+    env = {**os.environ, "PYTHONPATH": f"{FAKE}:{Path(local.__file__).parents[2]}"}
     args = ("up", "--json", "--dcs", "eu", "--replicas", "1", "--base-port", str(base_port))
     process = start("-m", "ringleader", *args, env=env)
     (node,) = json.loads(process.stdout.readline())["nodes"]
@@ -237,7 +237,7 @@ def greeting(process: subprocess.Popen[bytes]) -> list[str]:
 @pytest.mark.soak
 def test_up_prints_a_line_that_takes_a_lock(start: Callable[..., Any], base_port: int) -> None:
     """With real nodes, and a window that is narrower than the line."""
-    env = {**os.environ, "PYTHONPATH": str(Path(local.__file__).parents[3]), "COLUMNS": "60"}
+    env = {**os.environ, "PYTHONPATH": str(Path(local.__file__).parents[2]), "COLUMNS": "60"}
     process = start("-m", "ringleader", "up", "--dir", "c", "--base-port", str(base_port), env=env)
     (line,) = (each for each in greeting(process) if "KazooClient" in each)
     assert f"127.0.0.1:{base_port + 300}" in line
@@ -253,7 +253,7 @@ def test_the_directory_of_an_earlier_up_gets_no_lock_service(
     lines = local.cluster_file_text(local.Options(base_port=base_port)).splitlines(keepends=True)
     earlier = "".join(line for line in lines if "locks" not in line)
     (tmp_path / "cluster.toml").write_text(earlier, encoding="utf-8")
-    env = {**os.environ, "PYTHONPATH": f"{FAKE}:{Path(local.__file__).parents[3]}"}
+    env = {**os.environ, "PYTHONPATH": f"{FAKE}:{Path(local.__file__).parents[2]}"}
     process = start("-m", "ringleader", "up", "--dir", ".", env=env)
     assert "kazoo" not in "".join(greeting(process))
     result = run("status", "--dir", ".", "--check", "--json", "--timeout", "60")
@@ -268,7 +268,7 @@ def test_a_node_that_fails_at_the_start_ends_up(
 ) -> None:
     env = {
         **os.environ,
-        "PYTHONPATH": f"{FAKE}:{Path(local.__file__).parents[3]}",
+        "PYTHONPATH": f"{FAKE}:{Path(local.__file__).parents[2]}",
         "FAKE_NODE_FAILS": "us-1",
     }
     process = start("-m", "ringleader", "up", "--dir", "c", "--base-port", str(base_port), env=env)
@@ -294,7 +294,7 @@ def test_nodes_end_when_up_is_killed(
     start: Callable[..., Any], base_port: int, tmp_path: Path, fakes: None
 ) -> None:
     # Wide enough for a table whose figures take more room on a slow machine.
-    path = f"{FAKE}:{Path(local.__file__).parents[3]}"
+    path = f"{FAKE}:{Path(local.__file__).parents[2]}"
     env = {**os.environ, "PYTHONPATH": path, "COLUMNS": "160"}
     process = start("-m", "ringleader", "up", "--dir", "c", "--base-port", str(base_port), env=env)
     for line in process.stdout:

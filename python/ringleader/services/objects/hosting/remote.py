@@ -219,7 +219,10 @@ class RemoteDispatcher(Dispatcher):
         for connection in self.connections:
             # The member must see a connection end with the parent. The descriptor stays taken,
             # because the inherited socket object still owns its number.
-            with contextlib.suppress(OSError, ValueError, AttributeError), open(os.devnull) as null:
+            with (
+                contextlib.suppress(OSError, ValueError, AttributeError),
+                open(os.devnull, "rb") as null,
+            ):
                 descriptor = connection.transport.get_extra_info("socket").fileno()
                 os.dup2(null.fileno(), descriptor, inheritable=False)
         watchers, posted, is_closing = self.watchers, self._posted, self._is_closing
