@@ -399,7 +399,7 @@ def test_serve_passes_the_file_to_its_member(tmp_path: Path) -> None:
     serving = ["serve", "--class=replicated.test_backups:Tally", f"--dir={tmp_path / 'data'}"]
     program = [sys.executable, "-m", "ringleader", *serving, f"--restore={FROZEN}"]
     result = subprocess.run(
-        program, cwd=VECTORS.parent, capture_output=True, text=True, check=False, timeout=60
+        program, cwd=VECTORS.parent, capture_output=True, encoding="utf-8", check=False, timeout=60
     )
     assert result.returncode == 2
     assert "number of shards from 2 to 1" in result.stderr
@@ -409,7 +409,9 @@ def test_serve_passes_the_file_to_its_member(tmp_path: Path) -> None:
 def test_the_last_release_does_not_restore_objects_as_a_store(tmp_path: Path) -> None:
     environment = {"PYTHONPATH": str(release(FOURTH, tmp_path / "old")), "RINGLEADER_PURE": "1"}
     program = [sys.executable, "-m", "ringleader", *restore_arguments(tmp_path)]
-    result = subprocess.run(program, env=environment, capture_output=True, text=True, check=False)
+    result = subprocess.run(
+        program, env=environment, capture_output=True, encoding="utf-8", check=False
+    )
     assert result.returncode == 2
     assert "has version 3, and this release reads 2" in " ".join(result.stderr.split())
     assert not (tmp_path / "store").exists()

@@ -355,7 +355,10 @@ check(Board, lambda board, random: board.pin(Tag("a", Color.RED)), seeds=[3], st
 def test_a_class_of_a_script_is_sent_to_other_processes(tmp_path: Path) -> None:
     (tmp_path / "script.py").write_text(SCRIPT, "utf-8")
     done = subprocess.run(
-        [sys.executable, str(tmp_path / "script.py")], capture_output=True, text=True, check=False
+        [sys.executable, str(tmp_path / "script.py")],
+        capture_output=True,
+        encoding="utf-8",
+        check=False,
     )
     assert done.stdout == "the script runs\n"
     assert "seed 3: two processes disagree on the result of Board.pin(" in done.stderr
@@ -395,7 +398,7 @@ def test_the_fixture_starts_three_members_and_cleans_up(tmp_path: Path) -> None:
         cwd=tmp_path,
         env={**os.environ, "TMPDIR": str(temporary), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
         capture_output=True,
-        text=True,
+        encoding="utf-8",
         check=False,
     )
     assert "2 passed" in done.stdout, done.stdout + done.stderr

@@ -152,7 +152,7 @@ def test_the_last_release_is_neither_a_member_nor_a_peer(tmp_path: Path) -> None
                 [*line, f"--dir={tmp_path / 'b'}"],
                 env=environment,
                 capture_output=True,
-                text=True,
+                encoding="utf-8",
                 timeout=TIMEOUT_S,
             )
             assert done.returncode == 2

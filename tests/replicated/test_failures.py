@@ -332,7 +332,7 @@ def test_three_processes_survive_a_kill_and_end_on_ctrl_c(tmp_path: Path, consen
                 [sys.executable, "-c", text, name],
                 cwd=tmp_path,
                 stdout=subprocess.PIPE,
-                text=True,
+                encoding="utf-8",
                 preexec_fn=lambda: signal.signal(signal.SIGINT, signal.default_int_handler),
             )
             for name in "abc"
