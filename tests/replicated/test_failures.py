@@ -404,7 +404,7 @@ def test_another_member_leads_while_an_application_holds_the_gil(tmp_path: Path)
     text = GIL_PROGRAM.format(members=members, secret=cluster.common["secret"], consensus="raft")
 
     def lines() -> list[tuple[str, int, int]]:
-        rows = map(str.split, output.read_text().splitlines())
+        rows = map(str.split, output.read_text("utf-8").splitlines())
         return [(name, int(generation), int(total)) for name, generation, total in rows]
 
     with output.open("ab") as file:
