@@ -22,7 +22,6 @@ from support.ports import free_ports
 
 from ringleader.errors import IdentityError, MisuseError, RefusedError, SettingError, StorageError
 from ringleader.replicated.embedded import EmbeddedNode
-from ringleader.runtime.config.wording import for_program
 from ringleader.runtime.membership import standalone
 from ringleader.runtime.monitor.collect import fetch
 from ringleader.runtime.start import listen
@@ -141,7 +140,7 @@ def test_a_port_in_use_is_reported_by_start(tmp_path: Path) -> None:
 def test_an_address_of_another_machine_suggests_bind(error: OSError, suggests_bind: bool) -> None:
     with pytest.raises(OSError, match="cannot listen") as raised:
         asyncio.run(listen(Mock(bind=""), "peer_port", AsyncMock(side_effect=error)()))
-    assert ("pass bind=" in for_program(str(raised.value))) == suggests_bind
+    assert ("set bind to" in str(raised.value)) == suggests_bind
 
 
 @pytest.mark.parametrize("consensus", BOTH)

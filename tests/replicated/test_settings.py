@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import sys
 from pathlib import Path
 from typing import Any
@@ -10,12 +9,11 @@ from typing import Any
 import pytest
 from replicated.counter_nodes import node_of
 
-import ringleader
 from ringleader import _extras
 from ringleader.errors import ClusterFileError, IdentityError, MissingExtra, SettingError
 from ringleader.replicated.secret import new_secret
 from ringleader.replicated.settings import TlsFiles, resolve
-from ringleader.runtime.config import wording
+from ringleader.runtime.config.names import is_loopback
 from ringleader.runtime.datadir.identity import Identity
 
 SECRET = new_secret()
@@ -135,18 +133,15 @@ def test_a_directory_that_does_not_fit_stays_as_it_is(
     assert {path: path.read_bytes() for path in tmp_path.iterdir()} == before
 
 
-def test_every_reworded_phrase_is_one_of_the_runtime() -> None:
-    """Otherwise a message was edited, and names a flag of `serve` to a program again."""
-    paths = (Path(ringleader.__file__).parent / "runtime").rglob("*.py")
-    sources = (it.read_text("utf-8") for it in paths if it.name != "wording.py")
-    texts = "\n".join(
-        node.value
-        for source in sources
-        if "cluster file" in source or "certificate" in source or "--" in source.replace("---", "")
-        for node in ast.walk(ast.parse(source))
-        if isinstance(node, ast.Constant) and isinstance(node.value, str)
-    )
-    assert not [phrase for phrase, _ in wording.PHRASES if phrase not in texts]
+@pytest.mark.parametrize(
+    ("host", "expected"),
+    [
+        *((host, True) for host in ("localhost", "127.0.0.1", "127.8.9.10", "::1")),
+        *((host, False) for host in ("127.example.com", "127.0.0.1.example", "0.0.0.0", "::", "")),
+    ],
+)
+def test_only_addresses_of_this_machine_are_loopback(host: str, expected: bool) -> None:
+    assert is_loopback(host) == expected
 
 
 @pytest.mark.parametrize("package", _extras.PACKAGES["replicated"])

@@ -21,12 +21,13 @@ from functools import partial
 from threading import Lock, RLock, Thread, current_thread
 from typing import Any, TypeVar, cast
 
+from ringleader._threads import start_thread
 from ringleader.errors import SessionLost
 from ringleader.locks import wire
 from ringleader.locks.options import Host, Options
 from ringleader.locks.protocol.session import ANSWER_S_MIN, CLEANUP_S, Session, log
 from ringleader.locks.protocol.steps import Steps
-from ringleader.locks.wire import Attempt, Servers, in_thread
+from ringleader.locks.wire import Attempt, Servers
 
 _T = TypeVar("_T")
 _NOT_NOW = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
@@ -182,7 +183,7 @@ class _Connector:
             self._wait(*lookup)
         self.session.require_alive()
         address, tls = servers.address(attempt), self.session.options.tls
-        dialing = in_thread(partial(_connect, address, attempt, tls))
+        dialing = start_thread(partial(_connect, address, attempt, tls), "ringleader.locks dialing")
         self._wait(dialing, math.inf)
         if self.session.ended:
             dialing.add_done_callback(_close_unused)

@@ -11,13 +11,11 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
-from threading import Thread
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
+from ringleader._threads import start_thread
 from ringleader.locks.options import Host
 from ringleader.locks.protocol.session import ANSWER_S_MIN, PING, SAFE, Session
-
-_T = TypeVar("_T")
 
 #: Seconds on a steady clock that goes on while the machine sleeps, as the cell's timeouts do.
 now: Callable[[], float]
@@ -32,24 +30,6 @@ else:
 SLEEP_S_MAX = 1.0
 #: How long a lookup may take before the addresses that the name had earlier are used.
 _LOOKUP_S = 0.25
-
-
-def in_thread(work: Callable[[], _T]) -> Future[_T]:
-    """Run a call that blocks.  Unlike an executor's thread, this one does not delay the exit."""
-    future: Future[_T] = Future()
-    future.set_running_or_notify_cancel()
-
-    def run() -> None:
-        try:
-            future.set_result(work())
-        except Exception as error:
-            future.set_exception(error)
-
-    try:
-        Thread(target=run, name="ringleader.locks dialing", daemon=True).start()
-    except RuntimeError as error:  # too many threads: this attempt fails, and the session goes on
-        future.set_exception(OSError(error))
-    return future
 
 
 class Attempt(NamedTuple):
@@ -98,7 +78,9 @@ class Servers:
             self._addresses[host] = [host]
             return None
         if host not in self._lookups or self._lookups[host].done():
-            self._lookups[host] = in_thread(partial(self._resolve, host))
+            self._lookups[host] = start_thread(
+                partial(self._resolve, host), "ringleader.locks lookup"
+            )
         return self._lookups[host], _LOOKUP_S if host in self._addresses else attempt.wait_s
 
     def address(self, attempt: Attempt) -> Host:

@@ -9,23 +9,16 @@ import asyncio
 import gc
 import os
 import signal
-import sys
 from collections.abc import Callable
 from pathlib import Path
 
 from ringleader.node.node import Node, replicated_services
 from ringleader.node.reload import Reloader
+from ringleader.runtime.base.loop import new_loop
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.monitor import logs
 from ringleader.runtime.runner import Runner
 from ringleader.runtime.runtime import Runtime
-
-if sys.platform != "win32":
-    import uvloop
-
-    _new_loop = uvloop.new_event_loop
-else:
-    _new_loop = asyncio.new_event_loop
 
 #: The number of new objects after which Python collects the youngest generation. A node makes many
 #: objects but few cycles, so frequent collections would be wasted.
@@ -67,7 +60,7 @@ def run(
         runner.as_written, runner.reload = as_written or config, reload
         return 0 if await runner.run(stop) else 1
 
-    with asyncio.Runner(loop_factory=_new_loop) as loop:
+    with asyncio.Runner(loop_factory=new_loop) as loop:
         return loop.run(serve())
 
 

@@ -494,7 +494,7 @@ class Movement:
         bytes_per_share: float | Mapping[str, float] | None = None,
         link_bytes_per_s: Mapping[tuple[str, str], float] | None = None,
         max_bytes_per_transfer: float | None = None,
-    ) -> Plan:
+    ) -> Plan[Movement]:
         """Split the movement into steps that never reduce the number of replicas.
 
         See `ringleader.placement.Plan`, and `make_plan` there, for arguments and errors.

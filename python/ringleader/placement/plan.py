@@ -22,7 +22,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from itertools import pairwise
-from typing import Any, Protocol
+from typing import Any, Generic, Protocol, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -31,7 +31,8 @@ from ringleader import kernels, limits
 from ringleader.errors import SettingError, SettingTypeError
 from ringleader.forks import cached_property
 from ringleader.placement.node import Node
-from ringleader.placement.ranges import CIRCLE, exact_sums, joined, lengths_of
+from ringleader.placement.ranges import CIRCLE, Space, exact_sums, joined, lengths_of
+from ringleader.placement.topology import Replicas
 from ringleader.placement.values import checked_int, decimal_as_float
 
 FORMAT = "ringleader movement plan"
@@ -39,10 +40,13 @@ VERSION = 1
 
 
 class MovedPieces(Protocol):
-    """The attributes of a `Movement` that the planner reads. `Movement` describes each."""
+    """The attributes of a `Movement` that a plan reads. `Movement` describes each."""
 
     nodes: tuple[Node, ...]
     names: tuple[str, ...]
+    space: Space
+    policy: Replicas | None
+    down: frozenset[str]
     piece_starts: NDArray[np.uint64]
     piece_ends: NDArray[np.uint64]
     add_pieces: NDArray[np.uint32]
@@ -54,7 +58,27 @@ class MovedPieces(Protocol):
     @property
     def before(self) -> tuple[int, ...]: ...
     @property
+    def after(self) -> tuple[int, ...]: ...
+    @property
+    def incoming(self) -> tuple[int, ...]: ...
+    @property
     def outgoing(self) -> tuple[int, ...]: ...
+    @property
+    def share(self) -> float: ...
+    @property
+    def needed_share(self) -> float: ...
+    @property
+    def ideal_share(self) -> float: ...
+    @property
+    def between_kept(self) -> int: ...
+    @property
+    def lost(self) -> tuple[NDArray[np.uint64], NDArray[np.uint64]]: ...
+    @property
+    def datacenters(self) -> dict[tuple[str, str], int]: ...
+
+
+#: `Movement` in every public use. Its module imports this one.
+MovementT = TypeVar("MovementT", bound=MovedPieces)
 
 
 @dataclass(frozen=True, eq=False)
@@ -125,7 +149,7 @@ class Step:
 
 
 @dataclass(frozen=True, eq=False, repr=False)
-class Plan:
+class Plan(Generic[MovementT]):
     """A movement in steps; made by `Movement.plan`.
 
     A node copies only what it holds at that time. A range is dropped only after all its new nodes
@@ -143,7 +167,7 @@ class Plan:
         settings: the arguments of `Movement.plan`.
     """
 
-    movement: Any  # a `Movement`, whose module imports this one
+    movement: MovementT
     steps: tuple[Step, ...]
     bytes: int | None
     seconds: float | None
@@ -329,14 +353,14 @@ def _links(movement: MovedPieces, given: object) -> dict[tuple[str, str], float]
 
 
 def make_plan(
-    movement: MovedPieces,
+    movement: MovementT,
     *,
     max_concurrent_per_node: int = 1,
     max_bytes_per_s: float | None = None,
     bytes_per_share: float | Mapping[str, float] | None = None,
     link_bytes_per_s: Mapping[tuple[str, str], float] | None = None,
     max_bytes_per_transfer: float | None = None,
-) -> Plan:
+) -> Plan[MovementT]:
     """Split a movement into steps.
 
     Args:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import threading
 from collections.abc import Callable
-from concurrent.futures import Future
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
+
+from ringleader._threads import start_thread
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -18,17 +18,7 @@ async def in_thread(function: Callable[[], R]) -> R:
 
     Unlike `asyncio.to_thread`, this lets the event loop and the process end meanwhile.
     """
-    result: Future[R] = Future()
-    result.set_running_or_notify_cancel()
-
-    def run() -> None:
-        try:
-            result.set_result(function())
-        except BaseException as error:
-            result.set_exception(error)
-
-    threading.Thread(target=run, name="ringleader wait", daemon=True).start()
-    return await asyncio.wrap_future(result)
+    return await asyncio.wrap_future(start_thread(function, "ringleader wait"))
 
 
 class BoundBlocking(Generic[P, R]):

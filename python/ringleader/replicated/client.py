@@ -14,7 +14,8 @@ from ringleader.limits import OBJECT_CLIENT_CLOSE_S
 from ringleader.replicated.blocking import in_thread
 from ringleader.replicated.channel import Channel
 from ringleader.replicated.handles import Handle
-from ringleader.replicated.settings import TlsFiles, is_loopback, own_tls, parse_address
+from ringleader.replicated.settings import TlsFiles, own_tls, parse_address
+from ringleader.runtime.config.names import is_loopback
 from ringleader.services.objects.hosting import client_tls
 from ringleader.services.objects.hosting.remote import RemoteDispatcher
 from ringleader.services.objects.schema import Schema

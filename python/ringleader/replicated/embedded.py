@@ -31,9 +31,9 @@ from ringleader.errors import (
 from ringleader.replicated.joining import join
 from ringleader.replicated.secret import write_certificates
 from ringleader.replicated.settings import Settings, for_directory, stored_identity
+from ringleader.runtime.base.loop import new_loop
 from ringleader.runtime.config import node_file
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.config.wording import for_program
 from ringleader.runtime.datadir import addresses, identity
 from ringleader.runtime.membership import agent
 from ringleader.runtime.membership.map.effective import config_at_start, stored_map
@@ -54,15 +54,6 @@ LOGGER: Final = logging.getLogger("ringleader.replicated")
 #: The pause before a new member asks again for more replicas.
 _ASK_AGAIN_S: Final = 0.5
 _T = TypeVar("_T")
-
-
-def _new_loop() -> asyncio.AbstractEventLoop:
-    """Return a new event loop: that of uvloop, which is faster, if it is installed."""
-    try:
-        import uvloop
-    except ImportError:
-        return asyncio.SelectorEventLoop()
-    return uvloop.new_event_loop()
 
 
 class EmbeddedNode:
@@ -204,7 +195,7 @@ class EmbeddedNode:
         end_s = time.monotonic() + timeout
         reply = self.ask(Remove(name), timeout)
         if reply.outcome == "refused":
-            raise RefusedError(f"{name} cannot be removed: {for_program(reply.reason)}")
+            raise RefusedError(f"{name} cannot be removed: {reply.reason}")
         while reply.outcome == "done" and time.monotonic() < end_s:
             has_ended, map = self.ended.done(), self.runtime.agent_host.agent.map
             if map is not None and map.epoch >= reply.epoch and name not in map.nodes:
@@ -241,7 +232,7 @@ class EmbeddedNode:
 
     def _main(self) -> None:
         """Run the node until it stops, and put the outcome into `ended`."""
-        logger = logs.use_standard_logger(LOGGER, for_program, self.name)
+        logger = logs.use_standard_logger(LOGGER, self.name)
         try:
             with contextlib.ExitStack() as stack:
                 if self.settings.directory is None:
@@ -250,10 +241,9 @@ class EmbeddedNode:
                 else:
                     self.directory = self.settings.directory
                 runner = self._runner = self._prepare(logger)
-                with asyncio.Runner(loop_factory=_new_loop) as loop:
+                with asyncio.Runner(loop_factory=new_loop) as loop:
                     loop.run(self._run(runner))
         except BaseException as error:
-            _reword(error)
             if self._serving.done():
                 logger.error("this member has failed", why=str(error))
             self.ended.set_exception(error)
@@ -378,11 +368,3 @@ def _override_ports(settings: Settings, current: ClusterConfig, directory: Path)
         pairs = overrides.get(name, {}) | changes
         differing = {key: (old, new) for key, (old, new) in pairs.items() if old != new}
         addresses.update(directory, overrides=overrides | {name: differing})
-
-
-def _reword(error: BaseException) -> None:
-    """Make the remedy in an error of the runtime name the arguments of `replicate`."""
-    if isinstance(error, OSError) and error.strerror:
-        error.strerror = for_program(error.strerror)
-    elif isinstance(error, RingleaderError):
-        error.args = tuple(for_program(it) if isinstance(it, str) else it for it in error.args)

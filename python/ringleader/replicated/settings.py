@@ -6,7 +6,6 @@ stored. Neither of them writes anything.
 
 from __future__ import annotations
 
-import ipaddress
 import os
 import re
 import ssl
@@ -20,7 +19,7 @@ from ringleader.errors import ClusterFileError, IdentityError, SettingError, nea
 from ringleader.replicated.secret import tls_in
 from ringleader.runtime.config import node_file
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig, Tls
-from ringleader.runtime.config.names import HOST, NAME, NAME_RULE, is_host
+from ringleader.runtime.config.names import HOST, NAME, NAME_RULE, is_host, is_loopback
 from ringleader.runtime.config.parse import CONSENSUS, parse_config, read_toml
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.datadir import identity
@@ -345,14 +344,6 @@ def _client_port_tls(
             "authority that signs those of the clients. Pass its PEM file as client_ca="
         )
     return client_tls.port_of_secrets(name, secrets) if port and secrets else None
-
-
-def is_loopback(host: str) -> bool:
-    """Return whether only this machine can reach a host."""
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 def _check_loopback(nodes: Sequence[NodeConfig]) -> None:

@@ -182,12 +182,16 @@ class Admission:
     def waiting(self) -> str | None:
         """The reason why this node does not vote in all its groups, with the remedy, or None."""
         if self._evidence and not (self.disks.state == disks.LOST and self.config.epoch):
-            return prior_cluster.explain(self.name, self._evidence)
+            return prior_cluster.explain(
+                self.name, self._evidence, is_embedded=self.written.is_embedded
+            )
         if self.disks.state == disks.MEMBER:
             return None
         if self.disks.state == disks.NEW and not self._shares_a_group:
             return "its directory is new, so it waits briefly for nodes of an earlier cluster"
-        why = self.disks.explain(self._vote_blockers(), self.remedy())
+        why = self.disks.explain(
+            self._vote_blockers(), self.remedy(), is_embedded=self.written.is_embedded
+        )
         if self._is_paused:
             return f"{why}; run `ringleader cluster resume`, because moves are paused"
         fetched = [self._registry.spec(number) for number in self.refetch.shards]
@@ -205,7 +209,8 @@ class Admission:
         """Return what the operator should do if this node's log is damaged or lost."""
         if self.unreplicated_group() is not None:
             return "Restore the cluster from a backup: no other node has this node's data"
-        return "Start this node with --refetch: it fetches all data from the other replicas"
+        option = self.written.refetch_option
+        return f"Start this node with {option}: it fetches all data from the other replicas"
 
     @property
     def _shares_a_group(self) -> bool:
@@ -280,7 +285,8 @@ class Admission:
             self.log_once(
                 "a peer lost its disk",
                 peer,
-                "mount its old disk, or start it with --refetch: until then its votes do not count",
+                f"mount its old disk, or start it with {self.written.refetch_option}: until then "
+                "its votes do not count",
             )
 
     def _may_be_admitted(self) -> bool:
@@ -342,10 +348,15 @@ class Admission:
         later whether it must be fetched.
         """
         if (group := self.unreplicated_group()) is not None:
+            remedy = (
+                "start a member with a new name, join=True and replaces="
+                if self.written.is_embedded
+                else "use `ringleader cluster replace`"
+            )
             raise SettingError(
                 f"{self.name} cannot fetch {group}, which has no other replicas: restore the "
-                "cluster from a backup. If replicas were added after the cluster file was written, "
-                "use `ringleader cluster replace` instead"
+                "cluster from a backup. If replicas were added after the cluster began, "
+                f"{remedy} instead"
             )
         numbers = [number for number in self.specs if self.services.is_bootstrapped(number)]
         self.refetch.begin(numbers + [MAP_GROUP] * (self.level.active >= level.MAPPED))

@@ -75,7 +75,7 @@ class AgentHost:
         self.name = admission.name
         self.now_s, self.wall_ms = registry.clock.now_s, registry.clock.wall_ms
         self.start_replica, self.drop_replica = registry.start_driver, registry.drop
-        self.is_up = registry.is_up
+        self.is_up = registry.peers.is_up
         self.removed = asyncio.Event()
         self._admission = admission
         self._disk = admission.disks.id.hex()
@@ -185,9 +185,8 @@ class AgentHost:
     def warn_of_ignored_settings(self, written: ClusterConfig) -> None:
         """Log a warning for each setting of a cluster file that the cluster map overrides."""
         for advice in ignored_settings(written, self.agent.map) if self.agent.map else ():
-            self._admission.logger.warning(
-                "the cluster map overrides the cluster file", advice=advice
-            )
+            source = "the configuration" if written.is_embedded else "the cluster file"
+            self._admission.logger.warning(f"the cluster map overrides {source}", advice=advice)
 
     @property
     def _is_admitted(self) -> bool:

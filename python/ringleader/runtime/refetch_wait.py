@@ -22,7 +22,6 @@ import msgspec
 from ringleader import __version__
 from ringleader.runtime.admission import QUIET_WAIT_S
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.config.wording import for_program
 from ringleader.runtime.datadir import disks, identity, level
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.refetch import Refetch
@@ -164,11 +163,12 @@ class RefetchWaiter:
         why = rejoin.describe(lacking)
         if full:
             why += f"; disk full or failed: {', '.join(sorted(full))}"
+        option = "refetch=" if self.config.is_embedded else "--refetch"
         if self._has_begun:
-            return f"{why}. To continue the unfinished earlier refetch, start without --refetch"
+            return f"{why}. To continue the unfinished earlier refetch, start without {option}"
         return (
-            f"--refetch has changed nothing yet: {why}. To go back, start it on its old "
-            "directory without --refetch"
+            f"{option} has changed nothing yet: {why}. To go back, start it on its old "
+            f"directory without {option}"
         )
 
     def status(self) -> LocalNodeStatus:
@@ -188,7 +188,7 @@ class RefetchWaiter:
             started=self.started_s,
             ready=False,
             failed=None,
-            waiting=for_program(waiting) if self.config.is_embedded else waiting,
+            waiting=waiting,
             consensus=self.config.consensus,
             shards=[],
             peers={peer["name"]: peer for peer in self.peers.status()},

@@ -227,11 +227,6 @@ class ReplicaRegistry:
         for replica, batch in by_replica.items():
             replica.receive(batch)
 
-    def is_up(self, node: str) -> bool:
-        """Return whether another node is connected, answers, and is not stopping."""
-        peers = self.peers
-        return peers.connected(node) and not peers.silent(node) and not peers.draining(node)
-
     async def hand_over(self, wake: Callable[[], None]) -> None:
         """Transfer the leadership of each group that this node leads, if another node can lead it.
 
@@ -262,4 +257,6 @@ class ReplicaRegistry:
         """
         names = (*self.spec(replica.number).replicas, *replica.match_indexes())
         diverged = self.diverged().get(replica.number, ())
-        return replica.best_transferee(n for n in names if self.is_up(n) and n not in diverged)
+        return replica.best_transferee(
+            n for n in names if self.peers.is_up(n) and n not in diverged
+        )

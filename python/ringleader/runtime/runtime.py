@@ -42,7 +42,6 @@ from ringleader.runtime.base.pacer import LoopPacer
 from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.config.wording import for_program
 from ringleader.runtime.datadir import disks, identity, level
 from ringleader.runtime.groups import quiescence, rejoin
 from ringleader.runtime.groups.claims import decode_claims, encode_claims
@@ -292,8 +291,7 @@ class Runtime:
     @property
     def waiting(self) -> str | None:
         """The reason why this node does not vote in all its groups, with the remedy, or None."""
-        why = self.admission.waiting
-        return for_program(why) if why and self.loaded.is_embedded else why
+        return self.admission.waiting
 
     @property
     def has_new_directory(self) -> bool:

@@ -59,7 +59,7 @@ async def listen(own: NodeConfig, key: str, opening: Awaitable[None]) -> None:
         number = error.errno or 0
         why = os.strerror(number).lower() if number > 0 else error.strerror or str(error)
         keys = f"{'bind' if own.bind else 'host'} = {own.listen!r}, {key} = {getattr(own, key)}"
-        text = f"{own.name} cannot listen where the cluster file or map says ({keys}): {why}"
+        text = f"{own.name} cannot listen at its address ({keys}): {why}"
         # Newer versions of asyncio report an address of another machine without an error number.
         if number == errno.EADDRNOTAVAIL or "could not bind on any address" in why:
             text += ". Correct the address. Behind NAT, set bind to an address of this machine"

@@ -30,6 +30,7 @@ import numpy as np
 from ringleader.cli.cluster.histogram import Histogram
 from ringleader.cli.cluster.pipelines import Address, Owners, Pipeline, key_of, pipelines
 from ringleader.cli.cluster.resp import Command, RespError, describe_error, packed, tls
+from ringleader.runtime.base.loop import new_loop
 from ringleader.runtime.config.slots import SLOTS
 
 #: The kinds of commands: a write, a linearizable read, and a read that may be stale.
@@ -564,12 +565,6 @@ async def fill(plan: BenchPlan, value: bytes) -> None:
 
 def main() -> None:
     """Run one client process of a benchmark, whose settings arrive on standard input."""
-    try:
-        import uvloop
-
-        loop_factory: Any = uvloop.new_event_loop
-    except ImportError:  # Windows
-        loop_factory = None
 
     def tell(what: dict[str, Any]) -> None:
         sys.stdout.write(json.dumps(what) + "\n")
@@ -592,7 +587,7 @@ def main() -> None:
         result = await load.run(tell)
         tell({"result": result.to_json()})
 
-    with asyncio.Runner(loop_factory=loop_factory) as runner:
+    with asyncio.Runner(loop_factory=new_loop) as runner:
         runner.run(work())
 
 

@@ -142,7 +142,7 @@ class _Amounts:
     a share.
     """
 
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, plan: Plan[Movement]) -> None:
         self.density = plan.settings["bytes_per_share"]
 
     def __call__(self, length: int) -> str:
@@ -153,7 +153,7 @@ class _Amounts:
         return format_bytes(length * self.density / CIRCLE)
 
 
-def _print(plan: Plan, old: str, new: str) -> None:
+def _print(plan: Plan[Movement], old: str, new: str) -> None:
     """Print a plan for moving data between two rings: its summary, the data per node and per
     datacenter, and its steps."""
     from ringleader.cli.tables import ascii_only, console
@@ -173,7 +173,7 @@ def _print(plan: Plan, old: str, new: str) -> None:
     _print_steps(out, plan)
 
 
-def _summary(plan: Plan) -> str:
+def _summary(plan: Plan[Movement]) -> str:
     """Return the lines that compare the share of data that moves with the necessary minimum."""
     movement = plan.movement
     if not movement:
@@ -281,7 +281,7 @@ def _dc_table(movement: Movement, amount: _Amounts) -> Any:
     return table
 
 
-def _print_steps(out: Console, plan: Plan) -> None:
+def _print_steps(out: Console, plan: Plan[Movement]) -> None:
     """Print the table of the steps in which data moves between two rings, and a line with their
     total duration."""
     from rich.table import Table

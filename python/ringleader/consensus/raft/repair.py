@@ -5,15 +5,28 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Protocol
 
-from ringleader.consensus.membership import NodeId
+from ringleader.consensus.log import Log
+from ringleader.consensus.membership import Membership, NodeId
 from ringleader.consensus.message import Message
 from ringleader.consensus.raft.messages import RequestVote, VoteReply
 from ringleader.consensus.repair import Abstention
 
 
-def answer_candidate(core: Any, request: RequestVote) -> Message:
+class RaftCore(Protocol):
+    """The attributes of `Raft` that these rules read. Its module imports this one."""
+
+    id: NodeId
+    term: int
+    commit: int
+    log: Log
+    membership: Membership
+    membership_index: int
+    memberships: list[tuple[int, Membership]]
+
+
+def answer_candidate(core: RaftCore, request: RequestVote) -> Message:
     """The answer of a member under repair: an abstention, or a refusal."""
     log, commit = core.log, core.commit
     # What is left of its log still rules out a candidate that lacks a committed entry.
@@ -26,7 +39,7 @@ def answer_candidate(core: Any, request: RequestVote) -> Message:
     return Abstention(core.id, request.sender, request.term, request.pre)
 
 
-def departing(core: Any) -> tuple[NodeId, ...]:
+def departing(core: RaftCore) -> tuple[NodeId, ...]:
     """The other voters that the latest change removes, unless it is known to be committed. One of
     them may lead with a vote that a member under repair has forgotten."""
     if core.membership_index <= core.commit or len(core.memberships) < 2:
@@ -35,13 +48,13 @@ def departing(core: Any) -> tuple[NodeId, ...]:
     return tuple(node for node in before if node != core.id and not core.membership.is_voter(node))
 
 
-def is_departing_vote(core: Any, message: Message) -> bool:
+def is_departing_vote(core: RaftCore, message: Message) -> bool:
     """Whether `message` is a departing voter's answer to a candidate."""
     return isinstance(message, (VoteReply, Abstention)) and message.sender in departing(core)
 
 
 def ask_departing(
-    core: Any, abstentions: dict[NodeId, tuple[int, bool]], pre: bool
+    core: RaftCore, abstentions: dict[NodeId, tuple[int, bool]], pre: bool
 ) -> list[RequestVote]:
     """A candidate's requests to the departing voters, which it needs to win through abstentions."""
     term, log = core.term + pre, core.log

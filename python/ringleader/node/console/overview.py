@@ -192,7 +192,7 @@ class Overview:
             for name, answer in answers.items()
             if not isinstance(answer, str)
         }
-        heard = {name for name in peers.names if peers.connected(name) and not peers.silent(name)}
+        heard = {name for name in peers.names if peers.answers(name)}
         steps = summary(
             config, answers, traffics, heard, None if isinstance(changes, str) else changes
         )

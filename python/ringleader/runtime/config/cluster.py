@@ -13,6 +13,7 @@ from ringleader.errors import ClusterFileError, nearest
 from ringleader.limits import CELL_GROUP
 from ringleader.placement import Node
 from ringleader.runtime.config.layout import Layout, ShardLayout
+from ringleader.runtime.config.names import is_loopback
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.config.timing import (
     ELECTION_MS,
@@ -298,6 +299,11 @@ class ClusterConfig:
         second = ("second_port",) if any(node.second_port for node in self.nodes) else ()
         return ("port", "peer_port", "http_port", *(("locks_port",) if self.locks else ()), *second)
 
+    @property
+    def refetch_option(self) -> str:
+        """The flag or argument that makes a node fetch its data again, as messages name it."""
+        return 'refetch="a new label"' if self.is_embedded else "--refetch"
+
     def directory(self, name: str) -> Path:
         """Return the path of a node's data directory."""
         return Path(self.data_dir) / name
@@ -322,7 +328,7 @@ class ClusterConfig:
             IdentityError: the directory belongs to another node, or to a cluster with other
                 settings.
         """
-        self.identity().claim(directory, self.node(name).name)
+        self.identity().claim(directory, self.node(name).name, is_embedded=self.is_embedded)
 
     # --- timing ---------------------------------------------------------------------------------
 
@@ -428,7 +434,7 @@ class ClusterConfig:
         expected = self.round_trips or self.wan
         if expected and (warning := self._timing_warning(self._expected_ms(), "there are")):
             found.append(warning)
-        open_hosts = [n.name for n in self.nodes if not _is_loopback(n.listen)]
+        open_hosts = [n.name for n in self.nodes if not is_loopback(n.listen)]
         if open_hosts and not self.password and self.protected_mode and not self.service:
             found.append(
                 "password: none: set password_file. Without it, a new cluster serves only clients "
@@ -497,7 +503,3 @@ def _others_may_read(path: Path) -> bool:
         return os.name == "posix" and bool(path.stat().st_mode & 0o044)
     except OSError:
         return False
-
-
-def _is_loopback(host: str) -> bool:
-    return host in {"localhost", "::1"} or host.startswith("127.")

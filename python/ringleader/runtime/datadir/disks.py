@@ -334,12 +334,15 @@ class Disks:
             return vote_blockers or ["too few of its peers had data when this node first started"]
         return vote_blockers
 
-    def explain(self, vote_blockers: Sequence[str], remedy: str) -> str:
+    def explain(
+        self, vote_blockers: Sequence[str], remedy: str, *, is_embedded: bool = False
+    ) -> str:
         """Return a message for the operator: why this node does not vote, and the remedy.
 
         Args:
             vote_blockers: the result of `vote_blockers()`.
             remedy: what to do if the disk is lost for good.
+            is_embedded: whether the node runs inside a program, which has no --new.
         """
         remedy = remedy[:1].lower() + remedy[1:]
         if self.state == REFETCHING:
@@ -352,11 +355,15 @@ class Disks:
                 f"it lost its data: {who} saw another disk under the name {self.name}. Mount that "
                 f"disk. Only if the disk is lost for good: {remedy}"
             )
+        if_new = (
+            "start those peers"
+            if is_embedded
+            else "and those peers cannot be started: start it with --new"
+        )
         return (
             f"its directory is new, and its peers have not confirmed that {self.name} never held "
             f"data: {', '.join(vote_blockers)}. If it held data, mount its disk. "
-            f"Only if the disk is lost for good: {remedy}. If it never held data, and those peers "
-            "cannot be started: start it with --new"
+            f"Only if the disk is lost for good: {remedy}. If it never held data, {if_new}"
         )
 
     def admit(self) -> None:

@@ -122,10 +122,13 @@ class Identity:
             "sets": [list(names) for names in self.sets],
         }
 
-    def claim(self, directory: str | os.PathLike[str], node: str) -> None:
+    def claim(
+        self, directory: str | os.PathLike[str], node: str, *, is_embedded: bool = False
+    ) -> None:
         """Check that a data directory belongs to this node and cluster, or initialise an empty one.
 
-        A missing directory is created. All writes are durable on return.
+        A missing directory is created. All writes are durable on return. With `is_embedded`, errors
+        name the remedy for a node inside a program.
 
         Raises:
             IdentityError: the directory belongs to another node, or to a cluster with other
@@ -148,9 +151,12 @@ class Identity:
         check_service(folder, stored, service_of(self.cluster))
         if changes := _changes(stored, mine):
             first = "" if MAPPED in stored else ", after `ringleader cluster upgrade --finish`"
+            source, remedy = "the cluster file", "Restore the cluster file"
+            if is_embedded:
+                source, remedy = "the configuration", "Pass the members that the cluster began with"
             raise IdentityError(
-                f"{folder}: the data does not match the cluster file: {'; '.join(changes)}. "
-                "Restore the cluster file, or start this node on its own directory. Nodes, "
+                f"{folder}: the data does not match {source}: {'; '.join(changes)}. "
+                f"{remedy}, or start this node on its own directory. Nodes, "
                 "replicas and shards change by `ringleader cluster add`, `remove`, `set` and "
                 f"`split`{first}"
             )
@@ -321,7 +327,7 @@ def read(directory: Path) -> dict[str, Any]:
     if fields is None:
         raise IdentityError(
             f"{path}: damaged: the checksum is wrong; put a copy of the file back, or start "
-            "this node with an empty directory and --refetch"
+            "this node with an empty directory and --refetch (in a program, refetch=)"
         )
     return fields
 

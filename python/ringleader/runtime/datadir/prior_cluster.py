@@ -65,12 +65,17 @@ def evidence(directory: Path, cluster_id: bytes) -> str:
     return str(fields.get(identity.PRIOR_CLUSTER, ""))
 
 
-def explain(name: str, evidence: str) -> str:
+def explain(name: str, evidence: str, *, is_embedded: bool = False) -> str:
     """Return a message for the operator: why this node refuses to bootstrap, and the remedy."""
+    if is_embedded:
+        replace = "start a member with a new name, join=True and replaces="
+        begin = 'delete their directories and the files beside them that end in ".grown"'
+    else:
+        replace = "run `ringleader cluster replace` on another node"
+        begin = "start this node once with --new"
     return (
         f"{name} began with an empty directory, but its cluster exists already: {evidence}. "
         "Mount its disk. If the disk is lost for good, start the node on an empty directory while "
-        "the others run; if this message appears again, run `ringleader cluster replace` on "
-        "another node. To begin a new cluster instead, stop all nodes of the old one, and start "
-        "this node once with --new"
+        f"the others run; if this message appears again, {replace}. To begin a new cluster "
+        f"instead, stop all nodes of the old one, and {begin}"
     )

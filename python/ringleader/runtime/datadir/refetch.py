@@ -49,7 +49,10 @@ class Refetch:
         if why is None and self.incarnation < begun:
             why = "older than the log"
         if why is not None and not starts_over:
-            raise IdentityError(f"{self.path}: {why}; start the node with --refetch again")
+            raise IdentityError(
+                f"{self.path}: {why}; start the node with --refetch again "
+                "(in a program, with a new label as refetch=)"
+            )
         # Logs of all incarnations up to this one may exist.
         self.incarnation = max(self.incarnation, begun)
 

@@ -12,7 +12,7 @@ import contextlib
 import logging
 import os
 import sys
-from collections.abc import Callable, Mapping, MutableMapping
+from collections.abc import Mapping, MutableMapping
 from contextvars import ContextVar
 from typing import Any, TextIO
 
@@ -46,17 +46,16 @@ def get_logger(name: str) -> Logger:
     return structlog.get_logger(name) if logger is None else logger
 
 
-def use_standard_logger(target: logging.Logger, reword: Callable[[str], str], node: str) -> Logger:
+def use_standard_logger(target: logging.Logger, node: str) -> Logger:
     """Send the log of the node that runs in this thread to a logger of `logging`, and return it.
 
-    This changes no setting of the process. Each line begins with the name of the node, and is
-    passed through `reword`.
+    This changes no setting of the process. Each line begins with the name of the node.
     """
 
     def render(logger: Any, method: str, event: MutableMapping[str, Any]) -> Any:
         text, error = event.pop("event"), event.pop("exc_info", None)
         fields = "".join(f", {key}: {value}" for key, value in event.items() if key != "node")
-        return (reword(f"{node}: {text}{fields}"),), {"exc_info": error}
+        return (f"{node}: {text}{fields}",), {"exc_info": error}
 
     wrapper = structlog.make_filtering_bound_logger(logging.DEBUG)
     logger: Logger = structlog.wrap_logger(target, [_censored, render], wrapper, dict, False).bind()

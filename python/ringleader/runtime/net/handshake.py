@@ -78,14 +78,17 @@ def original_tls_errors() -> Iterator[None]:
         _failures.reset(token)
 
 
-def describe_failure(error: BaseException | None) -> tuple[str, str]:
+def describe_failure(error: BaseException | None, *, is_embedded: bool = False) -> tuple[str, str]:
     """Explain a failed TLS handshake: return a short reason, and a sentence about the other side.
 
     The reason is a label of the metric of refused connections. If the connection ended for a cause
-    other than TLS, both are empty.
+    other than TLS, both are empty. With `is_embedded`, the certificates may come from a secret.
     """
     if isinstance(error, ssl.SSLCertVerificationError):
-        return "certificate", f"its certificate is not accepted: {error.verify_message}"
+        what = "its certificate is not accepted"
+        if is_embedded:
+            what = "it has another secret, or a certificate that is refused"
+        return "certificate", f"{what}: {error.verify_message}"
     if not isinstance(error, ssl.SSLError) or isinstance(
         error, ssl.SSLEOFError | ssl.SSLZeroReturnError | ssl.SSLSyscallError
     ):

@@ -367,10 +367,15 @@ class Connections(Dialer):
         if self.restored is None:
             self.restored = about.restored
         if about.restored not in (None, self.restored):
+            remedy = (
+                "stop any members of the old cluster, and give all new ones an empty directory and "
+                "the same file as restore="
+                if self.config.is_embedded
+                else "restore all nodes from one backup with one token, or start the node that "
+                "differs with --refetch on an empty directory"
+            )
             return "cluster", (
-                f"{peer.name!r} and {self.name!r} are not of the same restore: restore all nodes "
-                "from one backup with one token, or start the node that differs with --refetch "
-                "on an empty directory"
+                f"{peer.name!r} and {self.name!r} are not of the same restore: {remedy}"
             )
         if self._map_label and about.map not in (b"", self._map_label):
             return "disk", f"{peer.name!r} {OF_ANOTHER_CLUSTER}"
@@ -425,6 +430,8 @@ class Connections(Dialer):
         if hello.consensus != config.consensus:
             return "consensus", f"runs {hello.consensus}, not {config.consensus}"
         if hello.cluster_id != config.identity().cluster_id:
+            if config.is_embedded:
+                return "layout", f"{hello.name!r} began with other members, shards or replicas"
             return "layout", f"{hello.name!r} has a cluster file that puts shards elsewhere"
         if hello.name == self.name:
             return "self", f"claims to be {self.name!r}, which is this node"

@@ -363,7 +363,7 @@ class Dialer(ABC):
         """Count and log a TLS error as a refusal. Return its reason and text, or two empty
         strings.
         """
-        reason, text = describe_failure(error)
+        reason, text = describe_failure(error, is_embedded=self.config.is_embedded)
         if reason:
             self.refused["by peer" if reason.startswith("by peer") else reason] += 1
             self._log_refusal(where, reason, text)

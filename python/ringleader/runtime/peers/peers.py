@@ -449,6 +449,14 @@ class Peers(Connections):
         links = [link for link in (peer.out, peer.incoming) if link is not None]
         return all(link.quiet >= PEER_QUIET_TICKS for link in links)
 
+    def answers(self, peer_name: str) -> bool:
+        """Return whether a node is a peer that is connected and not silent."""
+        return self.connected(peer_name) and not self.silent(peer_name)
+
+    def is_up(self, peer_name: str) -> bool:
+        """Return whether a node is a peer that answers, and is not stopping."""
+        return self.answers(peer_name) and not self.draining(peer_name)
+
     def draining(self, peer_name: str) -> bool:
         """Return whether the peer has said that it is stopping, and has not reconnected since."""
         return self._peer(peer_name).is_draining

@@ -26,6 +26,7 @@ from ringleader.limits import (
     OBJECT_RUN_CALLS_MAX,
     OBJECT_SLICE_BYTES,
 )
+from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.groups.machine import ReplicaMachine
 from ringleader.runtime.groups.sessions import SessionId, SessionTable
 from ringleader.services.objects import entries, results, snapshots
@@ -278,7 +279,7 @@ class ObjectMachine(ReplicaMachine):
 
     def apply(self, entries: Entries) -> list[list[bytes]]:
         """Apply committed entries, and return for each the replies of its commands."""
-        return [_finish(self.applying(index, payload)) for index, payload in entries]
+        return [finish(self.applying(index, payload)) for index, payload in entries]
 
     def applying(self, index: int, payload: bytes) -> _Steps[list[bytes]]:
         """Apply one entry in short steps, and return the replies of its commands.
@@ -625,16 +626,6 @@ def _may_be_signal(error: BaseException) -> bool:
     """
     is_main = threading.current_thread() is threading.main_thread()
     return is_main and isinstance(error, KeyboardInterrupt | SystemExit)
-
-
-def _finish(steps: _Steps[T]) -> T:
-    """Do all steps of a job, and return its result."""
-    try:
-        while True:
-            next(steps)
-    except StopIteration as stop:
-        result: T = stop.value
-        return result
 
 
 def _omit_excess(replies: list[bytes]) -> None:

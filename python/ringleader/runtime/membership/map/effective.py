@@ -125,12 +125,17 @@ def config_at_start(
     if map is None:
         return config
     initial = identity.read_cluster(directory) if config.is_local else config.identity()
-    initial.claim(directory, name)
+    initial.claim(directory, name, is_embedded=config.is_embedded)
     fields = identity.read(directory)
     if not map.has(name, fields[identity.DISK]):
+        remedy = (
+            "start it with a new name and join=True"
+            if config.is_embedded
+            else "run `ringleader cluster add` on a node of the cluster"
+        )
         raise IdentityError(
             f"{directory}: {name} was removed from {map.head.name}.  To use this machine again, "
-            "empty the directory, and run `ringleader cluster add` on a node of the cluster"
+            f"empty the directory, and {remedy}"
         )
     has_cell = not config.is_local and identity.CELL in fields
     map = overridden(map, addresses.read(directory).overrides)
@@ -157,10 +162,12 @@ def ignored_settings(config: ClusterConfig, map: ClusterMap) -> Iterator[str]:
         yield "locks: the cluster has a lock service: add [locks], or this node uses the defaults"
     has_grown = total_replicas(map.policy.replicas) > 1 or differs_from_file(config, map)
     if total_replicas(config.replicas) == 1 and has_grown:
-        yield (
-            "replicas: start this node with `ringleader serve --dir` alone, because with this "
-            "file it could bootstrap a new cluster when its disk is missing"
+        remedy = (
+            "pass join=True and another member's address from now on, because with these arguments"
+            if config.is_embedded
+            else "start this node with `ringleader serve --dir` alone, because with this file"
         )
+        yield f"replicas: {remedy} it could bootstrap a new cluster when its disk is missing"
     if cell and config.locks and config.locks.replicas not in (0, len(cell.replicas)):
         command = f"set lock-replicas {config.locks.replicas}"
         yield warning("locks.replicas", len(cell.replicas), command)

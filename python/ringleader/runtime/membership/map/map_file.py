@@ -16,7 +16,10 @@ from ringleader.storage import durable
 FILE_NAME: Final = "map.json"
 #: The remedy for a damaged file. An older copy of the file would not help, because it may name
 #: other replica ids than those that the logs belong to.
-REMEDY: Final = "start this node with --config and --refetch, or use `ringleader cluster replace`"
+REMEDY: Final = (
+    "start this node with --config and --refetch, or use `ringleader cluster replace` (in a "
+    "program, pass a new label as refetch=, or start a new member with join=True and replaces=)"
+)
 
 
 class _File(msgspec.Struct):

@@ -368,7 +368,7 @@ class _Draft:
             unless = ", unless its directory is lost" if old.has_joined else ""
             raise AdminRequestRefused(
                 f"choose another name for the new node, or start {old.name} with `serve "
-                f"--refetch`{unless}"
+                f"--refetch` (in a program, with refetch=){unless}"
             )
         if old.leaving:
             job = self._leaving_job(old.name)

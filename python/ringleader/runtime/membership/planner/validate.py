@@ -167,7 +167,7 @@ def check_address_is_correctable(
     for voters in (group.nodes, goal.planned_nodes(group)):
         if 2 * len(set(voters) - {node.name, *observed.down}) <= len(voters):
             alternative = (
-                "edit the cluster file" if "host" in node.file_fields else f"replace {node.name}"
+                "edit the configuration" if "host" in node.file_fields else f"replace {node.name}"
             )
             raise AdminRequestRefused(
                 f"first start or add nodes, or {alternative}: the cluster map has no majority "

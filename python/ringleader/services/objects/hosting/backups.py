@@ -139,9 +139,7 @@ class BackupService(Service):
             runtime.wake()
 
     def _reaches(self, name: str) -> bool:
-        peers = self.runtime.peers
-        is_up = name in peers.names and peers.connected(name) and not peers.silent(name)
-        return is_up or name == self.runtime.name
+        return self.runtime.peers.answers(name) or name == self.runtime.name
 
     def _handle(self, name: str, message: Message) -> None:
         if isinstance(message, Begin | Next | End):

@@ -89,9 +89,7 @@ class LocalDispatcher(Dispatcher):
         if leader is None:
             return False
         runtime = self.runtime
-        return leader == runtime.name or (
-            runtime.peers.connected(leader) and not runtime.peers.silent(leader)
-        )
+        return leader == runtime.name or (runtime.peers.answers(leader))
 
     def send(self, shard: int, request: Request) -> None:
         """Pass a session's request to the router."""

@@ -57,11 +57,10 @@ class MemberTable:
 
     def is_any_starting(self) -> bool:
         """Return whether a connected peer has yet to make its first calls."""
-        peers = self._runtime.peers
         return any(
             (name not in self.infos or self.infos[name].is_starting)
-            for name in peers.names
-            if peers.connected(name) and not peers.silent(name) and not peers.draining(name)
+            for name in self._runtime.peers.names
+            if self._runtime.peers.is_up(name)
         )
 
     def needs_old_classes(self) -> bool:

@@ -7,7 +7,6 @@ import os
 import re
 from collections.abc import Mapping
 
-from ringleader.runtime.config.wording import for_program
 from ringleader.runtime.monitor.health import MethodStatus, ObjectShardStatus
 from ringleader.runtime.monitor.verdict import describe_groups
 from ringleader.services.objects.hosting.local import LocalDispatcher
@@ -67,7 +66,7 @@ def cause_of_failures(calls: LocalDispatcher) -> str:
         return ""
     missing, troubles = [], []
     for peer in runtime.peers.status():
-        if not peer["connected"] or runtime.peers.silent(peer["name"]):
+        if not runtime.peers.answers(peer["name"]):
             node, trouble = runtime.config.node(peer["name"]), _plain(peer["trouble"])
             why = f" ({trouble})" if trouble else ""
             missing.append(f"{node.name} at {node.host}:{node.peer_port}{why}")
@@ -89,7 +88,7 @@ def _plain(trouble: str) -> str:
     """Return why a peer is not connected, in the same words with every event loop."""
     if match := _ERRNO.match(trouble):
         return os.strerror(int(match[1])).lower()
-    return for_program(trouble)
+    return trouble
 
 
 def _remedy(troubles: list[str], *, had_majority: bool) -> str:
