@@ -96,11 +96,14 @@ def test_each_suite_runs(results: Path, suite: str) -> None:
 def test_peers_are_measured_or_named_with_a_reason(results: Path) -> None:
     run = json.loads(results.read_text("utf-8"))
     cases = [benchmark["extra_info"].get("paired") for benchmark in run["benchmarks"]]
-    (case,) = [case for case in cases if case and case["title"].startswith("get_nodes(key, 3),")]
+    (case,) = [
+        case for case in cases if case and case["title"].startswith("Find 3 replicas of one")
+    ]
     entered = {score["name"] for score in case["scores"]}
     absent = {entry["name"]: entry["reason"] for entry in case["absent"]}
     assert entered | set(absent) == {
-        *("ringleader", "fastring", "uhashring", "uhashring (ketama)", "tooz")
+        *("ringleader", "fastring", "tooz"),
+        *("uhashring", "uhashring with xxhash", "uhashring in Ketama mode"),
     }
     assert all(absent.values())
 

@@ -6,7 +6,7 @@ have 64 bytes.  "Durable" here is a variable that keeps the last state.
 
 essential-paxos sends no message twice, refuses nothing, checks nothing and keeps nothing durable;
 its classes are driven as its README says, by a messenger that queues bound methods.  It is written
-for Python 2; what it takes to run it is in bench/support/peers.py.
+for Python 2; what it takes to run it is in bench/consensus/essential.py.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import Any
 
 import pytest
 
+from bench.consensus.essential import essential_paxos
 from bench.support import peers
 from bench.support.cases import scaled
 from bench.support.harness import Absent, AtMost, Case, Compare, Contestant, Goal
@@ -59,7 +60,7 @@ def ours(nodes: int, group: Group | None) -> Callable[[bytes], Any]:
 
 
 def essential(nodes: int) -> Callable[[bytes], Any]:
-    paxos = peers.essential_paxos()
+    paxos = essential_paxos()
     quorum = nodes // 2 + 1
 
     class Messenger(paxos.Messenger):  # type: ignore[misc, name-defined]
@@ -134,16 +135,16 @@ def each(name: str, decide: Callable[[bytes], Any], kind: Any = "peer") -> Conte
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_one_decree(compare: Compare, nodes: int) -> None:
     reason = peers.missing("essential-paxos")
-    name = "essential-paxos, repaired"
+    name = "essential-paxos"
     peer = Absent(name, reason) if reason is not None else each(name, essential(nodes))
     goals: list[Goal] = [AtMost(GOAL)] if nodes == 3 else []
     compare(
         Case(
-            f"one decision of {nodes} acceptors, both phases",
+            f"Single-decree Paxos: both phases with {nodes} acceptors",
             "decision",
             [
                 each("ringleader", ours(nodes, Group(range(1, nodes + 1), learners=[1])), "ours"),
-                each("ringleader, a group for each", ours(nodes, None)),
+                each("ringleader, a group for each", ours(nodes, None), "ours"),
                 peer,
             ],
             goals,

@@ -5,11 +5,8 @@ The same work as in bench_raft: 64-byte commands, one at a time or in batches, a
 up what it applies.
 
     ringleader              Multi-Paxos, the bare core in a loop
-    ringleader's Raft       the bare core in the same loop
+    our Raft                the bare core in the same loop
     ..., Driver             as a node runs them: stored once more, outcomes reported
-
-paxi's Multi-Paxos (Go, three processes, in memory) is not run here.  Its reported rates are 3,247
-commands a second with one client and 12,375 with 64.
 """
 
 from __future__ import annotations
@@ -23,7 +20,7 @@ from bench.support.harness import Case, Compare, Contestant, Kind, Within
 from ringleader.sim.comparison.algorithms import Algorithm, paxos, raft
 from ringleader.sim.comparison.loop import Columns, Lap, LoopGroup
 
-RAFT = "ringleader's Raft"
+RAFT = "our Raft"
 #: Multi-Paxos takes at most so many times what Raft does.
 TIMES_MAX = 1.2
 #: Proposals in a lap.
@@ -44,20 +41,20 @@ def test_beside_raft(compare: Compare, nodes: int, batch: int) -> None:
         name: str,
         make: type[LoopGroup] | type[DriverGroup],
         algorithm: Algorithm,
-        kind: Kind = "peer",
+        kind: Kind = "ours",
     ) -> Contestant:
         return ours(name, Lap(make(nodes, Columns, algorithm), batch, count), count, kind)
 
     compare(
         Case(
-            f"{nodes} nodes, "
+            f"Multi-Paxos: {nodes} nodes, "
             + ("one proposal at a time" if batch == 1 else f"batches of {batch:,}"),
             "proposal",
             [
-                group("ringleader", LoopGroup, paxos(), "ours"),
-                group(RAFT, LoopGroup, raft()),
+                group("ringleader", LoopGroup, paxos()),
                 group("ringleader, Driver", DriverGroup, paxos()),
-                group(f"{RAFT}, Driver", DriverGroup, raft()),
+                group(f"{RAFT}, Driver", DriverGroup, raft(), "floor"),
+                group(RAFT, LoopGroup, raft(), "floor"),
             ],
             [
                 Within(TIMES_MAX, RAFT),

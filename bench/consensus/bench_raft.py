@@ -4,12 +4,14 @@ Commands have 64 bytes, and are proposed singly or in batches. Each batch waits 
 applied the previous one. Every node's CRC32C of the applied bytes must match the input.
 
     ringleader                          the bare core; the state machine reads columns
-    ..., each command a bytes object    the state machine takes commands one by one
-    ..., Driver                         as in a node: with a storage, and outcomes reported
+    ..., as a bytes object              the state machine takes commands one by one
+    ..., with Driver                    as in a node: with a storage, and outcomes reported
     ..., commit with the next entries   eager_commit=False: followers apply one proposal later
     ..., plain Python                   RINGLEADER_PURE=1, in a process of its own
 
-libraft also sends the commit index with the next entries. etcd sends it at once.
+All contestants keep their storage and their messages in memory. libraft also sends the commit index
+with the next entries, and etcd sends it at once. PySyncObj works only over TCP, so bench/objects
+compares it with our replicated objects.
 """
 
 from __future__ import annotations
@@ -24,14 +26,17 @@ import pytest
 from bench.consensus import raft_peers
 from bench.consensus.raft_loop import DriverGroup
 from bench.consensus.raft_peers import ENV, Built, Program
-from bench.page import ONLY_BYTES
 from bench.support.cases import ONLY_PAGE, scaled
-from bench.support.harness import Absent, AtMost, Case, Compare, Contestant, Goal, Kind
+from bench.support.harness import Absent, AtMost, Case, Compare, Contestant, Goal, Kind, Within
 from ringleader.hashing import crc32c
 from ringleader.sim.comparison.algorithms import raft
 from ringleader.sim.comparison.loop import Columns, Commands, Lap, LoopGroup, Machine, payloads
 
-BYTES_OBJECTS = "ringleader, each command a bytes object"
+BYTES_OBJECTS = "ringleader, applying each command as a `bytes` object"
+ONLY_BYTES = "only making a `bytes` object of each command"
+LIBRAFT = "libraft"
+#: One proposal takes at most so many times the time of libraft.
+LIBRAFT_TIMES_MAX = 3.5
 #: Proposals in a lap.
 COUNT = {1: scaled(1_000, 20), 10: scaled(5_000, 40), 100: scaled(20_000, 200), 1024: 20 * 1024}
 if scaled(0, 1):
@@ -58,7 +63,7 @@ def ours(
     name: str,
     lap: Lap,
     count: int,
-    kind: Kind = "peer",
+    kind: Kind = "ours",
     settle: bool = False,
 ) -> Contestant:
     wanted = (count, crc32c(b"".join(payloads(count))))
@@ -98,7 +103,7 @@ def test_propose_to_applied(
         name: str,
         make: type[LoopGroup] | type[DriverGroup],
         machine: type[Machine],
-        kind: Kind = "peer",
+        kind: Kind = "ours",
         eager: bool = True,
     ) -> Contestant:
         lap = Lap(make(nodes, machine, raft(), eager_commit=eager), batch, count)
@@ -113,14 +118,14 @@ def test_propose_to_applied(
         contestant = program.contestant(name, nodes, batch, count)
         assert contestant.answers is not None
         assert contestant.answers() == (count, crc32c(b"".join(payloads(count)))), name
-        return contestant
+        return replace(contestant, kind="ours") if name.startswith("ringleader") else contestant
 
     contestants: list[Contestant | Absent] = [
-        group("ringleader", LoopGroup, Columns, "ours"),
+        group("ringleader", LoopGroup, Columns),
         group(BYTES_OBJECTS, LoopGroup, Commands),
         *([only_bytes(nodes, batch, count)] if batch > 1 else []),
-        group("ringleader, Driver", DriverGroup, Columns),
-        group("ringleader, Driver, each command a bytes object", DriverGroup, Commands),
+        group("ringleader, with `Driver`", DriverGroup, Columns),
+        group("ringleader, with `Driver` and `bytes` objects", DriverGroup, Commands),
         group(
             "ringleader, commit with the next entries",
             LoopGroup,
@@ -133,16 +138,18 @@ def test_propose_to_applied(
             max(batch, count // 20),
             {**ENV, "RINGLEADER_PURE": "1"},
         ),
-        peer("libraft (C)", raft_peers.libraft(), count),
-        peer("etcd raft (Go)", raft_peers.etcd(), count),
+        peer(LIBRAFT, raft_peers.libraft(), count),
+        peer("etcd raft", raft_peers.etcd(), count),
         *raft_peers.UNBUILT,
     ]
     goals: list[Goal] = []
     if batch in GOALS and nodes == 3:
         goals = [AtMost(GOALS[batch]), AtMost(GOALS[batch], BYTES_OBJECTS)]
+    if (nodes, batch) == (3, 1):
+        goals.insert(0, Within(LIBRAFT_TIMES_MAX, LIBRAFT))
     compare(
         Case(
-            f"{nodes} nodes, "
+            f"Raft: {nodes} nodes, "
             + ("one proposal at a time" if batch == 1 else f"batches of {batch:,}"),
             "proposal",
             contestants,
@@ -157,47 +164,8 @@ def test_many_voters(compare: Compare) -> None:
 
     def group(nodes: int, kind: Kind) -> Contestant:
         lap = Lap(LoopGroup(nodes, Columns, raft()), 1, count)
-        return replace(ours(f"ringleader, {nodes} voters", lap, count, kind), ops=count * nodes)
+        name = "ringleader" if kind == "ours" else f"the same with {nodes} voters"
+        return replace(ours(name, lap, count, kind), ops=count * nodes)
 
     contestants = [group(127, "ours"), group(5, "floor"), group(25, "floor")]
-    compare(Case("127 voters, one proposal, per voter", "proposal and voter", contestants))
-
-
-@pytest.mark.parametrize("batch", [1, 10_000])
-def test_beside_pysyncobj(
-    compare: Compare, start: Callable[[list[str], dict[str, str]], Program], batch: int
-) -> None:
-    """Compare with PySyncObj, the other Raft on PyPI, which runs over local sockets."""
-    if ONLY_PAGE and batch > 1:
-        pytest.skip("not on the page")
-    ours_count = scaled(1_000, 20) if batch == 1 else batch
-
-    def peer(mode: str, count: int) -> Contestant | Absent:
-        name = f"PySyncObj, {mode}"
-        command = raft_peers.pysyncobj()
-        if isinstance(command, str):
-            return Absent(name, command)
-        program = start([*command, mode], ENV)
-        contestant = program.contestant(name, 3, batch, count)
-        assert contestant.answers is not None
-        assert contestant.answers() == (count, crc32c(b"".join(payloads(count)))), name
-        return contestant
-
-    one = batch == 1
-    title = "one at a time" if one else f"{batch:,} in flight"
-    compare(
-        Case(
-            f"3 nodes, {title}, beside PySyncObj",
-            "proposal",
-            [
-                ours(
-                    "ringleader",
-                    Lap(DriverGroup(3, Commands, raft()), batch, ours_count),
-                    ours_count,
-                    "ours",
-                ),
-                peer("batched", scaled(2, 1) if one else scaled(batch, 100)),
-                peer("unbatched", scaled(100, 5) if one else scaled(batch, 100)),
-            ],
-        )
-    )
+    compare(Case("Raft: 127 voters, one proposal at a time", "voter", contestants))

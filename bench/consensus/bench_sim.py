@@ -40,7 +40,7 @@ def test_messages(compare: Compare, profile: str, faults: str) -> None:
     goals: list[Goal] = [AtMost(MESSAGE_NS_MAX)]
     compare(
         Case(
-            f"{profile}, faults: {faults}, {messages:,} messages",
+            f"The simulator: profile `{profile}`, {'no' if faults == 'none' else faults} faults",
             "message",
             [Contestant("ringleader", lap, messages, "ours")],
             goals,

@@ -4,9 +4,9 @@ A lap makes some batches of 100-byte entries durable, one after the other: each 
 `Log`, taken out of it as a block, written through the `Wal`, flushed, and waited for, so that the
 time of a batch is what a lone client waits for.  The log has run for a while: its segments are
 made of older ones, as those of any node are whose snapshots follow its log.  "two at a time" has
-the next batch ready while one is at the disk, as a node under load has.  The floor writes as many
-bytes as the log does, into a file of zeros, and flushes it: in this thread, with nothing to encode
-or to wait for.  SQLite commits the entries of a batch in one transaction (write-ahead log,
+the next batch ready while one is at the disk, as a node under load has.  The baseline writes as
+many bytes as the log does, into a file of zeros, and flushes it: in this thread, with nothing to
+encode or to wait for.  SQLite commits the entries of a batch in one transaction (write-ahead log,
 synchronous = FULL).
 
 The disk is shared with whatever else runs there, and its flushes differ by a factor of two from one
@@ -36,6 +36,7 @@ from ringleader.storage.wal import Wal
 
 IDENTITY = LogIdentity("bench", "n1", layout="raft, 1 shard")
 PAYLOAD_BYTES = 100
+SYNC = "a write and an `fdatasync`"
 #: A record's header and a block's.
 FRAME_BYTES = 64
 SEGMENT_BYTES = 2**20 if SMALL else WAL_SEGMENT_BYTES
@@ -150,10 +151,11 @@ def committed(base: sqlite3.Connection, batch: int, count: int) -> Callable[[], 
 @pytest.mark.parametrize(
     ("batch", "count", "goals"),
     [
-        (1, 200, [Within(1.2, "write + fdatasync")]),
+        (1, 200, [Within(1.2, SYNC)]),
         (100, 100, [AtMost(2_000, "ringleader, two at a time")]),
         (1000, 50, [AtMost(250, "ringleader, two at a time")]),
     ],
+    ids=["1", "100", "1000"],
 )
 def test_durable(
     compare: Compare, tmp_path: Path, batch: int, count: int, goals: list[Goal]
@@ -173,13 +175,13 @@ def test_durable(
     try:
         compare(
             Case(
-                f"{PAYLOAD_BYTES}-byte entries made durable, {batch} in a batch",
+                f"The log: make entries of {PAYLOAD_BYTES} bytes durable, {batch:,} at a time",
                 "entry",
                 [
                     Contestant("ringleader", one.laps(batch, count, 0), ops, "ours"),
-                    Contestant("ringleader, two at a time", two.laps(batch, count, 2), ops),
-                    Contestant("write + fdatasync", floor(fd, batch, count), ops, "floor"),
-                    Contestant("SQLite, a transaction", committed(base, batch, count), ops),
+                    Contestant("ringleader, two at a time", two.laps(batch, count, 2), ops, "ours"),
+                    Contestant(SYNC, floor(fd, batch, count), ops, "floor"),
+                    Contestant("SQLite", committed(base, batch, count), ops),
                 ],
                 goals,
             )
@@ -221,11 +223,11 @@ def test_restart(compare: Compare, tmp_path: Path, batch: int) -> None:
     assert load() == count
     compare(
         Case(
-            f"restart with {count:,} entries, {batch} in a batch ({size / 1e6:.0f} MB)",
+            f"The log: recover {count:,} entries ({size / 1e6:.0f} MB) in batches of {batch:,}",
             "entry",
             [
                 Contestant("ringleader", load, count, "ours"),
-                Contestant("reading the files", read, count, "floor"),
+                Contestant("only reading the files", read, count, "floor"),
             ],
             [AtMost(1_000)] if not SMALL else (),
         )

@@ -17,13 +17,10 @@ from pathlib import Path
 
 from bench.support import yardstick
 from bench.support.harness import Absent, Contestant
-from bench.support.peers import missing
 from bench.support.programs import GO_PATH, Built, compiled
 from bench.support.report import ROOT
 
 HERE = Path(__file__).resolve().parent
-#: A lap that breaks off is retried this many times: PySyncObj may lose entries under load.
-TRIES_MAX = 3
 
 
 class Program:
@@ -38,31 +35,28 @@ class Program:
         """Seconds, and (entries, checksum) as each node has seen them.
 
         Raises:
-            RuntimeError: the program breaks off each time.
+            RuntimeError: the program breaks off.
         """
-        for _ in range(TRIES_MAX):
-            if self._process is None or self._process.poll() is not None:
-                self._process = subprocess.Popen(
-                    self.command,
-                    stdin=subprocess.PIPE,
-                    stdout=subprocess.PIPE,
-                    encoding="utf-8",
-                    env=self.environment,
-                )
-            assert self._process.stdin is not None
-            assert self._process.stdout is not None
-            print(nodes, batch, count, file=self._process.stdin, flush=True)
-            if line := self._process.stdout.readline():
-                took, entries, crc = map(int, line.split())
-                return took / 1e9, (entries, crc)
-            self._process.wait()
-        raise RuntimeError(f"{self.command[0]} breaks off")
+        if self._process is None:
+            self._process = subprocess.Popen(
+                self.command,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                encoding="utf-8",
+                env=self.environment,
+            )
+        assert self._process.stdin is not None
+        assert self._process.stdout is not None
+        print(nodes, batch, count, file=self._process.stdin, flush=True)
+        line = self._process.stdout.readline()
+        if not line:
+            raise RuntimeError(f"{self.command[0]} breaks off")
+        took, entries, crc = map(int, line.split())
+        return took / 1e9, (entries, crc)
 
     def close(self) -> None:
         if self._process is not None:
-            assert self._process.stdin is not None
-            self._process.stdin.close()
-            self._process.wait()
+            self._process.communicate()
             self._process = None
 
     def contestant(self, name: str, nodes: int, batch: int, count: int) -> Contestant:
@@ -126,12 +120,6 @@ def etcd() -> Built:
     return compiled(
         "peer-etcd", [source], lambda target: [go, "build", "-o", str(target), str(source)]
     )
-
-
-@cache
-def pysyncobj() -> Built:
-    reason = missing("pysyncobj")
-    return reason if reason is not None else [sys.executable, str(HERE / "peer_pysyncobj.py")]
 
 
 #: Libraries without a program here.

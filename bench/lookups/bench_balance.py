@@ -12,6 +12,7 @@ from ringleader import HashRing
 
 NODES = scaled(1_000, 20)
 JOINS = "node-that-joins"
+HASHED = "our ring with hashed points"
 
 
 def balanced(vnodes: int = VNODES) -> HashRing:
@@ -24,7 +25,7 @@ def test_build(compare: Compare, vnodes: int) -> None:
     assert balanced(vnodes).stats().peak_to_mean < most
     compare(
         Case(
-            f"build {NODES:,} balanced nodes x {vnodes}",
+            f"Build a balanced ring of {NODES:,} nodes with {vnodes} points each",
             "ring",
             [
                 Contestant(
@@ -35,7 +36,7 @@ def test_build(compare: Compare, vnodes: int) -> None:
                     answers=lambda: balanced(vnodes).stats().arcs,
                 ),
                 Contestant(
-                    "ringleader, hashed",
+                    HASHED,
                     lambda: HashRing(names(NODES), vnodes=vnodes),
                     1,
                     "floor",
@@ -68,13 +69,14 @@ def test_change_one_node(compare: Compare, adds: bool) -> None:
 
         return Contestant(name, run, 1, kind, prepare=prepare, answers=lambda: list(fresh.names))
 
+    change = "Add a node to" if adds else "Remove a node from"
     compare(
         Case(
-            f"{'add' if adds else 'remove'} one node of {NODES:,} x {VNODES}, balanced",
+            f"{change} a balanced ring of {NODES:,} nodes",
             "change",
             [
                 contestant("ringleader", own, "ours"),
-                contestant("ringleader, hashed", floor, "floor"),
+                contestant(HASHED, floor, "floor"),
             ],
             [AtMost(5e6)],
         )

@@ -8,8 +8,9 @@ import numpy as np
 import pytest
 from numpy.typing import NDArray
 
-from bench.support.cases import VNODES, ring, scaled, user_keys, words
-from bench.support.harness import AtMost, Case, Compare, Contestant
+from bench.lookups import columns
+from bench.support.cases import ring, scaled, user_keys, words
+from bench.support.harness import Absent, AtMost, Case, Compare, Contestant
 from ringleader.placement import BoundedKeys, BoundedLoads, assign_bounded
 from ringleader.placement.bounded import capacities
 
@@ -30,27 +31,22 @@ def verified(keys: NDArray[np.uint64], c: float) -> None:
     assert (found != owners).sum() == fewest
 
 
-def in_order(keys: NDArray[np.uint64], c: float) -> Any:
-    """What one writes with NumPy and a loop: owners by search, then first come, first served."""
+def in_order(keys: NDArray[np.uint64], c: float) -> Contestant | Absent:
+    """The peer finds each key's point by a search, and then serves the keys in their order."""
     on = ring(NODES)
-    tokens, owner_of = on.tokens, on.token_owners.tolist()
-    room = capacities(on.nodes, len(keys), c)
+    owners, room = on.token_owners, np.array(capacities(on.nodes, len(keys), c))
+    search = columns.NUMBA.enter(on.tokens, np.arange(on.point_count, dtype=np.uint32), keys)
+    if isinstance(search, Absent):
+        return search
+    from bench.lookups.jitted import first_with_room
 
-    def run() -> NDArray[np.uint32]:
-        left = list(room)
-        at = (keys * np.uint64(0x9E3779B97F4A7C15) ^ keys >> np.uint64(29)).tolist()
-        found = np.searchsorted(tokens, np.array(at, np.uint64)).tolist()
-        out = np.empty(len(keys), np.uint32)
-        points = len(owner_of)
-        for i, point in enumerate(found):
-            while not left[owner_of[point % points]]:
-                point += 1
-            owner = owner_of[point % points]
-            left[owner] -= 1
-            out[i] = owner
-        return out
+    def run() -> Any:
+        found = search.run()
+        first_with_room(found, owners, room.copy())
+        return found
 
-    return run
+    assert (np.bincount(run(), minlength=NODES) <= room).all()
+    return Contestant(search.name, run, len(keys))
 
 
 @pytest.mark.parametrize("c", [1.25, 1.05, 1.01])
@@ -60,12 +56,14 @@ def test_assign_bounded(compare: Compare, c: float) -> None:
     out = np.empty(KEYS, np.uint32)
     compare(
         Case(
-            f"assign_bounded, c = {c}, {KEYS:,} uint64 keys, {NODES * VNODES:,} points",
+            f"`assign_bounded`: {KEYS:,} integers, {NODES:,} nodes, loads up to {c} times the mean",
             "key",
             [
                 Contestant("ringleader", lambda: assign_bounded(on, keys, c, out), KEYS, "ours"),
-                Contestant("lookup, without a bound", lambda: on.lookup(keys, out), KEYS, "floor"),
-                Contestant("NumPy and a loop, in order", in_order(keys, c), KEYS),
+                Contestant(
+                    "our lookup without a bound", lambda: on.lookup(keys, out), KEYS, "floor"
+                ),
+                in_order(keys, c),
             ],
             [AtMost(30)],
         )

@@ -5,11 +5,11 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from bench.support import peers, yardstick
+from bench.lookups import columns
+from bench.support import yardstick
 from bench.support.cases import (
     LEVELS,
     ONLY_PAGE,
-    VNODES,
     at_level,
     ring,
     scaled,
@@ -20,17 +20,24 @@ from bench.support.harness import Absent, Case, Compare, Contestant, Faster, Goa
 from ringleader import HashRing
 
 KEYS = scaled(10_000_000, 2_000)
-FORCED = {"avx2": "ringleader, AVX2 forced", "scalar": "ringleader, plain C forced"}
+FORCED = {"avx2": "ringleader, with AVX2", "scalar": "ringleader, without SIMD"}
 
-#: Beside a floor at the level in force: `RINGLEADER_SIMD=avx2` holds AVX2 against its own.
-GOALS: dict[int, list[Goal]] = {
-    scaled(100, 10): [
-        Faster(60, peers.NUMPY.name),
-        Within(1.15, yardstick.WORKS["load"]),
-        Within(1.5, yardstick.WORKS["load"], FORCED["scalar"]),
-    ],
-    scaled(1_000, 20): [Within(1.35, yardstick.WORKS["load"])],
-    scaled(10_000, 30): [Within(2.2, yardstick.WORKS["load"])],
+#: The peers take 20 to 400 ns a key, so they get the first keys only.
+PEER_KEYS = scaled(1_000_000, 2_000)
+
+#: The nodes and the goals of each ring. A baseline uses the instructions that are in force:
+#: `RINGLEADER_SIMD=avx2` holds AVX2 against its own.
+RINGS: dict[str, tuple[int, list[Goal]]] = {
+    "small": (
+        scaled(100, 10),
+        [
+            Faster(60, columns.NUMPY.name),
+            Within(1.15, yardstick.WORKS["load"]),
+            Within(1.5, yardstick.WORKS["load"], FORCED["scalar"]),
+        ],
+    ),
+    "medium": (scaled(1_000, 20), [Within(1.35, yardstick.WORKS["load"])]),
+    "large": (scaled(10_000, 30), [Within(2.2, yardstick.WORKS["load"])]),
 }
 
 #: Where what a call costs shows, not what a key costs.
@@ -48,41 +55,46 @@ def ours(name: str, on: HashRing, keys: np.ndarray, level: str) -> Contestant | 
     return Contestant(name, lambda: on.lookup(keys, out), len(keys), "ours", turn=turn)
 
 
-@pytest.mark.parametrize("node_count", GOALS, ids=lambda count: f"{count * VNODES}-points")
-def test_bulk_u64(compare: Compare, node_count: int) -> None:
+@pytest.mark.parametrize("size", RINGS)
+def test_bulk_u64(compare: Compare, size: str) -> None:
+    node_count, goals = RINGS[size]
     keys = words(KEYS)
     on = ring(node_count)
     tokens, owners = on.tokens, on.token_owners
-    rivals = [peers.NUMPY, peers.NUMBA] + ([] if ONLY_PAGE else [peers.POLARS, peers.DUCKDB])
+    # Polars and DuckDB are far behind numba, and need all keys to keep their threads busy.
+    threaded = [] if ONLY_PAGE else [columns.POLARS, columns.DUCKDB]
     compare(
         Case(
-            f"{KEYS:,} uint64 keys, {node_count * VNODES:,} points",
+            f"Look up an array of {KEYS:,} integers, {node_count:,} nodes",
             "key",
             [
                 ours("ringleader", on, keys, LEVELS[-1]),
                 *(ours(FORCED[level], on, keys, level) for level in reversed(LEVELS[:-1])),
                 *yardstick.floors(keys),
                 yardstick.ring_sized(keys, on.point_count),
-                *(peer.enter(tokens, owners, keys) for peer in rivals),
+                columns.NUMPY.enter(tokens, owners, keys[:PEER_KEYS]),
+                columns.NUMBA.enter(tokens, owners, keys[:PEER_KEYS]),
+                *(peer.enter(tokens, owners, keys) for peer in threaded),
             ],
-            GOALS[node_count],
+            goals,
         )
     )
 
 
 @pytest.mark.parametrize("count", SMALL_COLUMNS)
 def test_small_column(compare: Compare, count: int) -> None:
-    node_count = min(GOALS)
+    node_count, _ = RINGS["small"]
     keys = words(KEYS)[:count]
     on = ring(node_count)
     compare(
         Case(
-            f"{count:,} uint64 keys, {node_count * VNODES:,} points",
+            f"Look up an array of {count:,} integers, {node_count:,} nodes",
             "key",
             [
                 ours("ringleader", on, keys, LEVELS[-1]),
-                peers.NUMPY.enter(on.tokens, on.token_owners, keys),
+                columns.NUMPY.enter(on.tokens, on.token_owners, keys),
+                columns.NUMBA.enter(on.tokens, on.token_owners, keys),
             ],
-            [Faster(15, peers.NUMPY.name)],
+            [Faster(15, columns.NUMPY.name)],
         )
     )

@@ -8,8 +8,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from bench.support import peers
-from bench.support.cases import VNODES, names, ring, scaled, user_keys
+from bench.lookups import rings
+from bench.support.cases import names, ring, scaled, user_keys
 from bench.support.harness import Absent, AtMost, Case, Compare, Contestant
 from ringleader import HashRing
 
@@ -25,7 +25,7 @@ def owners(lookup: Callable[[Any], Any], keys: list[Any]) -> list[str]:
 def test_build(compare: Compare) -> None:
     nodes = names(NODES)
 
-    def rival(peer: peers.ChangingPeer) -> Contestant | Absent:
+    def rival(peer: rings.ChangingPeer) -> Contestant | Absent:
         if reason := peer.missing():
             return Absent(peer.name, reason)
         keys = peer.keys(PROBES)
@@ -42,7 +42,7 @@ def test_build(compare: Compare) -> None:
     assert owners(built.get_node, PROBES) == owners(backwards.get_node, PROBES)
     compare(
         Case(
-            f"build {NODES:,} nodes x {VNODES}",
+            f"Build a ring of {NODES:,} nodes",
             "ring",
             [
                 Contestant(
@@ -52,7 +52,7 @@ def test_build(compare: Compare) -> None:
                     "ours",
                     answers=lambda: owners(HashRing(nodes).get_node, PROBES),
                 ),
-                *(rival(peer) for peer in peers.RINGS),
+                *(rival(peer) for peer in rings.RINGS),
             ],
             [AtMost(4e6)],
         )
@@ -87,7 +87,7 @@ def changing(
 
 @pytest.mark.parametrize("adds", [True, False], ids=["add", "remove"])
 def test_change_one_node(compare: Compare, adds: bool) -> None:
-    def rival(peer: peers.ChangingPeer) -> Contestant | Absent:
+    def rival(peer: rings.ChangingPeer) -> Contestant | Absent:
         if reason := peer.missing():
             return Absent(peer.name, reason)
         on = peer.build(names(NODES))
@@ -102,11 +102,11 @@ def test_change_one_node(compare: Compare, adds: bool) -> None:
         own.add_node(JOINS)
     compare(
         Case(
-            f"{'add' if adds else 'remove'} one node of {NODES:,} x {VNODES}",
+            f"{'Add a node to' if adds else 'Remove a node from'} a ring of {NODES:,} nodes",
             "change",
             [
                 changing("ringleader", own, own.get_node, PROBES, do, undo, "ours"),
-                *(rival(peer) for peer in peers.RINGS),
+                *(rival(peer) for peer in rings.RINGS),
             ],
             [AtMost(0.15e6)],
         )

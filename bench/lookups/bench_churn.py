@@ -15,7 +15,7 @@ from dataclasses import asdict, dataclass, field
 from time import perf_counter, sleep
 from typing import Any
 
-from bench.support import peers
+from bench.lookups import rings
 from bench.support.cases import names, ring, scaled, user_keys
 from bench.support.harness import Absent
 from ringleader import HashRing
@@ -87,7 +87,7 @@ def ours() -> Subject:
     )
 
 
-def rival(peer: peers.ChangingPeer) -> Subject:
+def rival(peer: rings.ChangingPeer) -> Subject:
     on = peer.build(names(NODES))
     return Subject.of(
         peer.name,
@@ -137,8 +137,8 @@ def read(subject: Subject, tally: Tally, seconds: float) -> None:
 
 
 def test_churn(benchmark: Any) -> None:
-    present = [peer for peer in peers.RINGS if peer.missing() is None]
-    absent = [Absent(peer.name, peer.missing() or "") for peer in peers.RINGS if peer.missing()]
+    present = [peer for peer in rings.RINGS if peer.missing() is None]
+    absent = [Absent(peer.name, peer.missing() or "") for peer in rings.RINGS if peer.missing()]
     subjects = [ours(), *(rival(peer) for peer in present)]
     tallies = [Tally(subject.name) for subject in subjects]
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from bench.lookups import columns
 from bench.lookups.bench_bulk_u64 import ours
-from bench.support import peers
 from bench.support.cases import LEVELS, VNODES, ring, scaled, words
 from bench.support.harness import Case, Compare
 
@@ -13,6 +13,7 @@ NODES = [1, 10, 30] if scaled(0, 1) else [1, 3, 10, 30, 100, 300, 1_000, 3_000, 
 KEYS = scaled(1_000_000, 1_000)
 #: A Python loop needs no million of keys to show its pace.
 LOOP_KEYS = scaled(20_000, 500)
+PEER_KEYS = scaled(200_000, 1_000)
 
 
 @pytest.mark.parametrize("node_count", NODES, ids=lambda count: f"{count * VNODES}-points")
@@ -27,8 +28,9 @@ def test_curve(compare: Compare, node_count: int) -> None:
             "key",
             [
                 *(ours(f"ringleader, {level}", on, keys, level) for level in levels),
-                peers.NUMPY.enter(tokens, owners, keys),
-                peers.BISECT.enter(tokens, owners, keys[:LOOP_KEYS]),
+                columns.NUMBA.enter(tokens, owners, keys[:PEER_KEYS]),
+                columns.NUMPY.enter(tokens, owners, keys[:PEER_KEYS]),
+                columns.BISECT.enter(tokens, owners, keys[:LOOP_KEYS]),
             ],
         )
     )

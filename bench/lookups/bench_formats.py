@@ -1,14 +1,21 @@
-"""The formats of other systems: ketama, Redis Cluster's slots, Cassandra's tokens."""
+"""The formats of other systems: ketama, Redis Cluster's slots, Cassandra's tokens.
+
+No peer here takes a whole column. Each format is therefore compared twice: call for call, and with
+our one call beside the peer's many, which the peer's name then says.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import cache
 from typing import Any
 
 import numpy as np
 import pytest
 
+from bench.lookups import rings
+from bench.lookups.loops import FOR_EACH_KEY
 from bench.support import peers
 from bench.support.cases import names, scaled, texts, user_keys
 from bench.support.harness import Absent, AtMost, Case, Compare, Contestant
@@ -23,6 +30,11 @@ NODES = scaled(1_000, 20)
 @cache
 def ketama() -> KetamaRing:
     return KetamaRing(names(NODES))
+
+
+@cache
+def their_ketama() -> Any:
+    return rings.UhashringKetama().build(names(NODES))
 
 
 @cache
@@ -50,11 +62,16 @@ def peer(name: str, needs: str, make: Callable[[], Contestant]) -> Contestant | 
     return make()
 
 
+def for_each_key(entry: Contestant | Absent) -> Contestant | Absent:
+    """Name a peer that has no call for many keys, in a case where ours has one."""
+    return replace(entry, name=f"{entry.name}, {FOR_EACH_KEY}")
+
+
 def uhashring(keys: list[str]) -> Contestant | Absent:
-    rival = peers.UhashringKetama()
+    rival = rings.UhashringKetama()
 
     def make() -> Contestant:
-        ring = rival.build(names(NODES))
+        ring = their_ketama()
         some = keys[:1000]
         assert list(map(ring.get_node, some)) == [ketama()[key] for key in some]
         return one_by_one(rival.name, ring.get_node, keys)
@@ -67,11 +84,11 @@ def test_ketama_bulk(compare: Compare) -> None:
     out = np.empty(KEYS, np.uint32)
     compare(
         Case(
-            f"KetamaRing, {KEYS:,} list[str], {NODES:,} nodes",
+            f"`KetamaRing`: look up a list of {KEYS:,} strings, {NODES:,} nodes",
             "key",
             [
                 Contestant("ringleader", lambda: ring.lookup(keys, out), KEYS, "ours"),
-                uhashring(keys[:CALLS]),
+                for_each_key(uhashring(keys[:CALLS])),
             ],
             [AtMost(90)],
         )
@@ -82,7 +99,7 @@ def test_ketama_scalar(compare: Compare) -> None:
     keys = user_keys(CALLS)
     compare(
         Case(
-            f"KetamaRing.get_node, str, {NODES:,} nodes",
+            f"`KetamaRing`: look up one key, {NODES:,} nodes",
             "call",
             [one_by_one("ringleader", ketama().get_node, keys), uhashring(keys), bare_calls(keys)],
             [AtMost(200)],
@@ -95,9 +112,9 @@ def redis_py(keys: list[bytes]) -> Contestant | Absent:
         from redis.crc import key_slot
 
         assert list(map(key_slot, keys[:1000])) == RedisSlots.slots(keys[:1000]).tolist()
-        return one_by_one("redis-py key_slot", key_slot, keys)
+        return one_by_one("redis-py", key_slot, keys)
 
-    return peer("redis-py key_slot", "redis", make)
+    return peer("redis-py", "redis-py", make)
 
 
 def test_slots_bulk(compare: Compare) -> None:
@@ -105,11 +122,11 @@ def test_slots_bulk(compare: Compare) -> None:
     out = np.empty(KEYS, np.uint16)
     compare(
         Case(
-            f"RedisSlots.slots, {KEYS:,} list[str]",
+            f"`RedisSlots`: find the slots of a list of {KEYS:,} strings",
             "key",
             [
                 Contestant("ringleader", lambda: RedisSlots.slots(keys, out=out), KEYS, "ours"),
-                redis_py(encoded(KEYS)[:CALLS]),
+                for_each_key(redis_py(encoded(KEYS)[:CALLS])),
             ],
             [AtMost(12)],
         )
@@ -120,7 +137,7 @@ def test_slots_scalar(compare: Compare) -> None:
     keys = user_keys(CALLS)
     compare(
         Case(
-            "RedisSlots.slot, str",
+            "`RedisSlots`: find the slot of one key",
             "call",
             [
                 one_by_one("ringleader", RedisSlots.slot, keys),
@@ -144,9 +161,9 @@ def cmurmur3(keys: list[bytes]) -> Contestant | Absent:
         from cassandra.cmurmur3 import murmur3
 
         assert list(map(murmur3, keys[:1000])) == cassandra_token_column(keys[:1000]).tolist()
-        return one_by_one("cassandra-driver cmurmur3", murmur3, keys)
+        return one_by_one("cassandra-driver", murmur3, keys)
 
-    return peer("cassandra-driver cmurmur3", "cassandra-driver", make)
+    return peer("cassandra-driver", "cassandra-driver", make)
 
 
 def test_tokens_bulk(compare: Compare) -> None:
@@ -154,13 +171,13 @@ def test_tokens_bulk(compare: Compare) -> None:
     out = np.empty(KEYS, np.int64)
     compare(
         Case(
-            f"TokenRing.token_column, {KEYS:,} list[bytes]",
+            f"`TokenRing`: find the tokens of a list of {KEYS:,} keys",
             "key",
             [
                 Contestant(
                     "ringleader", lambda: TokenRing.token_column(keys, out=out), KEYS, "ours"
                 ),
-                cmurmur3(keys[:CALLS]),
+                for_each_key(cmurmur3(keys[:CALLS])),
             ],
             [AtMost(15)],
         )
@@ -171,7 +188,7 @@ def test_tokens_scalar(compare: Compare) -> None:
     keys = [key.encode() for key in user_keys(CALLS)]
     compare(
         Case(
-            "TokenRing.token, bytes",
+            "`TokenRing`: find the token of one key",
             "call",
             [one_by_one("ringleader", TokenRing.token, keys), cmurmur3(keys), bare_calls(keys)],
             [AtMost(60)],

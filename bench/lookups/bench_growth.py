@@ -22,7 +22,9 @@ def growth(title: str, nodes: int, work: Callable[[int], Callable[[], int]]) -> 
     """The work for `nodes`, beside the same for a tenth of them."""
     few = nodes // 10
     large = Contestant("ringleader", work(nodes), nodes, "ours")
-    return Case(title, "node", [large, Contestant(f"{few:,} nodes", work(few), few, "floor")])
+    return Case(
+        title, "node", [large, Contestant(f"the same with {few:,} nodes", work(few), few, "floor")]
+    )
 
 
 def grown(nodes: int) -> tuple[HashRing, HashRing]:
@@ -37,7 +39,7 @@ def test_memory_of_diff(benchmark: Any) -> None:
     command = [sys.executable, "-m", "bench.lookups.bench_growth"]
     said = benchmark.pedantic(lambda: subprocess.check_output(command, cwd=ROOT), rounds=1)
     before, after = map(int, said.split())
-    title = f"peak memory with a diff of {DIFF_NODES:,} nodes +10%"
+    title = f"Peak memory of a diff, when {DIFF_NODES:,} nodes grow by a tenth"
     benchmark.extra_info["memory"] = {"title": title, "before": before, "after": after}
 
 
@@ -45,7 +47,7 @@ def test_balanced_build(compare: Compare) -> None:
     def work(nodes: int) -> Callable[[], int]:
         return lambda: HashRing(names(nodes), placement="balanced").point_count
 
-    compare(growth(f"build {NODES:,} balanced nodes, per node", NODES, work))
+    compare(growth(f"Build a balanced ring of {NODES:,} nodes", NODES, work))
 
 
 def test_plan(compare: Compare) -> None:
@@ -53,7 +55,7 @@ def test_plan(compare: Compare) -> None:
         movement = HashRing.diff(*grown(nodes))
         return lambda: movement.plan().transfer_count
 
-    compare(growth(f"plan for {NODES:,} nodes +10%, per node", NODES, work))
+    compare(growth(f"Plan the transfers when {NODES:,} nodes grow by a tenth", NODES, work))
 
 
 def test_diff(compare: Compare) -> None:
@@ -61,7 +63,11 @@ def test_diff(compare: Compare) -> None:
         old, new = grown(nodes)
         return lambda: len(old.diff(new))
 
-    compare(growth(f"diff of {DIFF_NODES:,} nodes +10%, per node", DIFF_NODES, work))
+    compare(
+        growth(
+            f"Find the ranges that move when {DIFF_NODES:,} nodes grow by a tenth", DIFF_NODES, work
+        )
+    )
 
 
 def print_peak() -> None:

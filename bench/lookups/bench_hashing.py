@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import binascii
 import hashlib
-import zlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from importlib import import_module
+from itertools import repeat
 from typing import Any
 
 import numpy as np
 import pytest
 
+from bench.lookups.loops import FOR_EACH_KEY
+from bench.lookups.splitmix import splitmix_column
 from bench.support import peers, yardstick
 from bench.support.cases import SEED, arrow_texts, scaled, texts, words
 from bench.support.harness import Absent, Case, Compare, Contestant
@@ -22,31 +25,21 @@ LONG_CALLS = scaled(2_000, 20)
 TEXTS = scaled(500_000, 500)
 WORDS = scaled(10_000_000, 2_000)
 
-
-def md5_digest(data: bytes) -> bytes:
-    return hashlib.md5(data, usedforsecurity=False).digest()
+Digests = Callable[[Sequence[bytes]], list[Any]]
 
 
-def crc_hqx(data: bytes) -> int:
-    return binascii.crc_hqx(data, 0)
+def md5_digests(keys: Sequence[bytes]) -> list[bytes]:
+    md5 = hashlib.md5
+    return [md5(key).digest() for key in keys]
 
 
-def xxhash(name: str) -> Callable[[], Callable[[bytes], Any]]:
-    def get() -> Callable[[bytes], Any]:
-        import xxhash
-
-        return getattr(xxhash, name)  # type: ignore[no-any-return]
-
-    return get
+def crc_hqx(keys: Sequence[bytes]) -> list[int]:
+    return list(map(binascii.crc_hqx, keys, repeat(0)))
 
 
-def mmh3(name: str) -> Callable[[], Callable[[bytes], Any]]:
-    def get() -> Callable[[bytes], Any]:
-        import mmh3
-
-        return getattr(mmh3, name)  # type: ignore[no-any-return]
-
-    return get
+def mapped(module: str, name: str) -> Digests:
+    """Call a peer's function for each key, with no Python code between the calls."""
+    return lambda keys: list(map(getattr(import_module(module), name), keys))
 
 
 @dataclass(frozen=True)
@@ -57,7 +50,7 @@ class Function:
     column: Callable[..., np.ndarray]
     peer: str
     needs: tuple[str, ...]
-    get: Callable[[], Callable[[bytes], Any]]
+    digests: Digests
 
 
 FUNCTIONS = {
@@ -66,51 +59,41 @@ FUNCTIONS = {
         hashing.xxh3_64_column,
         "xxhash.xxh3_64_intdigest",
         ("xxhash",),
-        xxhash("xxh3_64_intdigest"),
+        mapped("xxhash", "xxh3_64_intdigest"),
     ),
     "xxh64": Function(
         hashing.xxh64,
         hashing.xxh64_column,
         "xxhash.xxh64_intdigest",
         ("xxhash",),
-        xxhash("xxh64_intdigest"),
+        mapped("xxhash", "xxh64_intdigest"),
     ),
     "murmur3_x86_32": Function(
         hashing.murmur3_x86_32,
         hashing.murmur3_x86_32_column,
         "mmh3.mmh3_32_uintdigest",
         ("mmh3",),
-        mmh3("mmh3_32_uintdigest"),
+        mapped("mmh3", "mmh3_32_uintdigest"),
     ),
     "murmur3_x64_128": Function(
         hashing.murmur3_x64_128,
         hashing.murmur3_x64_128_column,
         "mmh3.mmh3_x64_128_uintdigest",
         ("mmh3",),
-        mmh3("mmh3_x64_128_uintdigest"),
+        mapped("mmh3", "mmh3_x64_128_uintdigest"),
     ),
-    "md5": Function(hashing.md5, hashing.md5_column, "hashlib.md5", (), lambda: md5_digest),
-    "crc32": Function(hashing.crc32, hashing.crc32_column, "zlib.crc32", (), lambda: zlib.crc32),
+    "md5": Function(hashing.md5, hashing.md5_column, "hashlib.md5", (), md5_digests),
+    "crc32": Function(
+        hashing.crc32, hashing.crc32_column, "zlib.crc32", (), mapped("zlib", "crc32")
+    ),
     "crc16_xmodem": Function(
         hashing.crc16_xmodem,
         hashing.crc16_xmodem_column,
         "binascii.crc_hqx",
         (),
-        lambda: crc_hqx,
+        crc_hqx,
     ),
 }
-
-
-def loop(
-    name: str, function: Callable[[bytes], Any], keys: Sequence[bytes], kind: Any
-) -> Contestant:
-    return Contestant(
-        name,
-        peers.call_loop(function, keys),
-        len(keys),
-        kind,
-        answers=lambda: [function(key) for key in keys],
-    )
 
 
 @pytest.mark.parametrize("length", [16, 4_096])
@@ -124,34 +107,34 @@ def test_one_call(compare: Compare, name: str, length: int) -> None:
     if reason := peers.missing(*function.needs):
         rival = Absent(function.peer, reason)
     else:
-        theirs = function.get()
-        assert [function.ours(key) for key in keys[:50]] == [theirs(key) for key in keys[:50]]
-        rival = loop(function.peer, theirs, keys, "peer")
+        assert list(map(function.ours, keys[:50])) == function.digests(keys[:50])
+        rival = Contestant(function.peer, lambda: function.digests(keys), calls)
     compare(
         Case(
             f"{name} of {length:,} bytes, one call",
             "call",
-            [loop("ringleader", function.ours, keys, "ours"), rival],
+            [
+                Contestant("ringleader", lambda: list(map(function.ours, keys)), calls, "ours"),
+                rival,
+            ],
         )
     )
 
 
 @pytest.mark.parametrize("name", FUNCTIONS)
 def test_column_of_texts(compare: Compare, name: str) -> None:
-    """A whole Arrow column against a comprehension over the same texts as bytes."""
+    """A whole Arrow column against a call for each of the same texts, as bytes."""
     function = FUNCTIONS[name]
     column = arrow_texts(TEXTS)
     keys = [text.encode() for text in texts(TEXTS)]
     out = function.column(column)
     rival: Contestant | Absent
     if reason := peers.missing(*function.needs):
-        rival = Absent(f"[{function.peer}(key) ...]", reason)
+        rival = Absent(f"{function.peer}, {FOR_EACH_KEY}", reason)
     else:
-        theirs = function.get()
-        for row, key in zip(out[:50], keys, strict=False):
-            assert plain(row) == plain(theirs(key)), name
+        assert list(map(plain, out[:50])) == list(map(plain, function.digests(keys[:50]))), name
         rival = Contestant(
-            f"[{function.peer}(key) ...]", lambda: [theirs(key) for key in keys], len(keys)
+            f"{function.peer}, {FOR_EACH_KEY}", lambda: function.digests(keys), len(keys)
         )
     compare(
         Case(
@@ -203,7 +186,7 @@ def test_column_of_words(compare: Compare) -> None:
     theirs = np.empty(WORDS, np.uint64)
 
     def numpy_splitmix() -> np.ndarray:
-        theirs[:] = peers.splitmix_column(keys)
+        theirs[:] = splitmix_column(keys)
         return theirs
 
     compare(

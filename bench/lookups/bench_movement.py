@@ -25,13 +25,18 @@ def rings() -> tuple[HashRing, HashRing]:
 
 
 def merged(old: HashRing, new: HashRing) -> tuple[NDArray[Any], ...]:
-    """NumPy's way: all tokens of both, searched in each; neighbours are not joined."""
-    ends = np.union1d(old.tokens, new.tokens)
+    """NumPy's way: merge the tokens of both, and count those of each. Neighbours are not joined."""
+    numbers = {name: at for at, name in enumerate(dict.fromkeys((*old.names, *new.names)))}
+    both = np.concatenate([old.tokens, new.tokens])
+    order = both.argsort(kind="stable")  # It merges two sorted runs in linear time.
+    tokens, is_old = both[order], order < old.point_count
+    firsts = np.flatnonzero(np.append(True, tokens[1:] != tokens[:-1]))
+    olds_below = (np.cumsum(is_old) - is_old)[firsts]
     owners = [
-        np.array(on.names)[on.token_owners[np.searchsorted(on.tokens, ends) % on.point_count]]
-        for on in (old, new)
+        np.array([numbers[name] for name in on.names])[on.token_owners.take(below, mode="wrap")]
+        for on, below in ((old, olds_below), (new, firsts - olds_below))
     ]
-    moved = np.flatnonzero(owners[0] != owners[1])
+    ends, moved = tokens[firsts], np.flatnonzero(owners[0] != owners[1])
     return ends[moved - 1], ends[moved], owners[0][moved], owners[1][moved]
 
 
@@ -42,8 +47,8 @@ def test_diff(compare: Compare) -> None:
     assert int((ends - starts).sum(dtype=np.uint64)) == movement.length
     compare(
         Case(
-            f"diff of two rings of {NODES:,} x {VNODES}",
-            "movement",
+            f"Find the ranges that move when {JOINING} nodes join {NODES:,}",
+            "diff",
             [
                 Contestant(
                     "ringleader",
@@ -53,7 +58,7 @@ def test_diff(compare: Compare) -> None:
                     answers=lambda: [old.diff(new).length],
                 ),
                 Contestant(
-                    "NumPy, searchsorted in both",
+                    "NumPy",
                     lambda: merged(old, new),
                     1,
                     answers=lambda: [merged(old, new)[1].tolist()],

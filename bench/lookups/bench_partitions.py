@@ -22,7 +22,7 @@ DEVICES = scaled(100, 10)
 ZONES = 5
 PER_SERVER = 4
 KEYS = scaled(10_000_000, 2_000)
-SWIFT = "swift's ring builder"
+SWIFT = "Swift"
 HOUR = 3600
 
 
@@ -82,7 +82,7 @@ def test_build(compare: Compare) -> None:
 
     compare(
         Case(
-            f"build 2^{POWER} x {REPLICAS} on {DEVICES} devices",
+            f"`Partitions`: place {2**POWER:,} partitions {REPLICAS} times on {DEVICES} devices",
             "table",
             [
                 Contestant("ringleader", ours, 1, "ours", answers=lambda: ours().cells),
@@ -175,13 +175,13 @@ def test_lookup(compare: Compare) -> None:
     assert np.array_equal(table.lookup_replicas(few, REPLICAS, rows), cells[:, parts[: len(few)]].T)
     compare(
         Case(
-            f"{KEYS:,} uint64 keys, 2^{POWER} partitions",
+            f"`Partitions`: look up an array of {KEYS:,} integers, {2**POWER:,} partitions",
             "key",
             [
                 Contestant("ringleader", lambda: table.lookup(keys, out), len(keys), "ours"),
                 *yardstick.floors(keys),
                 Contestant(
-                    f"{REPLICAS} replicas",
+                    f"ringleader, {REPLICAS} replicas",
                     lambda: table.lookup_replicas(few, REPLICAS, rows),
                     len(few),
                     "ours",

@@ -1,27 +1,28 @@
 """Rendezvous, AnchorHash and MementoHash: columns of 64-bit integers, and one key at a time.
 
-No package known to us answers columns by these algorithms.  What is beside them: pymemcache's
-rendezvous hashing, one key at a time; and, in the goals, the times of a C++ loop over the papers'
-pseudocode (Rendezvous 99 ns at 100 nodes, AnchorHash 14 ns and MementoHash 52 ns at 1000).
+No package known to us answers columns by these algorithms, so the columns have only a baseline.
+Single keys are compared with pymemcache's rendezvous hashing.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import numpy as np
 import pytest
 
+from bench.lookups import loops
 from bench.support import peers, yardstick
 from bench.support.cases import LEVELS, at_level, names, sample, scaled, user_keys, words
-from bench.support.harness import Absent, AtMost, Case, Compare, Contestant, Faster
+from bench.support.harness import Absent, AtMost, Case, Compare, Contestant, Faster, Goal
 from ringleader import kernels
 from ringleader.placement import AnchorHash, MementoHash, Rendezvous
 
 KEYS = scaled(1_000_000, 2_000)
 CALLS = scaled(20_000, 100)
-#: pymemcache takes half a millisecond a call.
+#: With its own hash, pymemcache takes half a millisecond a call.
 SLOW_CALLS = scaled(300, 50)
 
 
@@ -36,24 +37,34 @@ def weighted(count: int) -> dict[str, float]:
     return {name: 1.0 + at % 4 for at, name in enumerate(names(count))}
 
 
-#: Title -> how it is made, and what is asked of it on the widest instructions.
-COLUMNS: dict[str, tuple[Callable[[], Any], list[Any]]] = {
-    "Rendezvous, 10 nodes": (lambda: Rendezvous(names(10)), []),
-    "Rendezvous, 100 nodes": (lambda: Rendezvous(names(100)), [AtMost(25)]),
-    "Rendezvous, 100 nodes, weighted": (lambda: Rendezvous(weighted(100)), []),
-    "Rendezvous, 1000 nodes": (lambda: Rendezvous(names(1_000)), []),
-    "Rendezvous, 1000 nodes, skeleton": (
+#: The title of each case, how its nodes are placed, and the goals on the widest instructions.
+COLUMNS: dict[str, tuple[str, Callable[[], Any], list[Goal]]] = {
+    "rendezvous-10": ("10 nodes", lambda: Rendezvous(names(10)), []),
+    "rendezvous-100": ("100 nodes", lambda: Rendezvous(names(100)), [AtMost(25)]),
+    "rendezvous-weighted": ("100 weighted nodes", lambda: Rendezvous(weighted(100)), []),
+    "rendezvous-1000": ("1,000 nodes", lambda: Rendezvous(names(1_000)), []),
+    "rendezvous-skeleton": (
+        "1,000 nodes in a tree",
         lambda: Rendezvous(names(1_000), skeleton=True, fanout=8),
         [],
     ),
-    "AnchorHash, 1000 nodes of 2000": (lambda: AnchorHash(names(1_000)), [AtMost(8)]),
-    "AnchorHash, 1000 nodes of 1100": (
+    "anchor": ("1,000 nodes, capacity 2,000", lambda: AnchorHash(names(1_000)), [AtMost(8)]),
+    "anchor-tight": (
+        "1,000 nodes, capacity 1,100",
         lambda: AnchorHash(names(1_000), capacity=1_100),
         [AtMost(8)],
     ),
-    "AnchorHash, 667 nodes of 2000": (lambda: removed_third(AnchorHash(names(1_000))), []),
-    "MementoHash, 1000 nodes": (lambda: MementoHash(names(1_000)), [AtMost(20)]),
-    "MementoHash, 667 nodes of 1000": (lambda: removed_third(MementoHash(names(1_000))), []),
+    "anchor-shrunk": (
+        "666 nodes, capacity 2,000",
+        lambda: removed_third(AnchorHash(names(1_000))),
+        [],
+    ),
+    "memento": ("1,000 nodes", lambda: MementoHash(names(1_000)), [AtMost(20)]),
+    "memento-shrunk": (
+        "666 nodes left of 1,000",
+        lambda: removed_third(MementoHash(names(1_000))),
+        [],
+    ),
 }
 
 
@@ -78,18 +89,18 @@ def ours(name: str, on: Any, keys: np.ndarray, level: str) -> Contestant | Absen
     return Contestant(name, lambda: on.lookup(keys, out), len(keys), "ours", turn=turn)
 
 
-@pytest.mark.parametrize("title", COLUMNS)
-def test_column(compare: Compare, title: str) -> None:
-    make, goals = COLUMNS[title]
+@pytest.mark.parametrize("which", COLUMNS)
+def test_column(compare: Compare, which: str) -> None:
+    nodes, make, goals = COLUMNS[which]
     on, keys = make(), words(KEYS)
     compare(
         Case(
-            f"{KEYS:,} uint64 keys, {title}",
+            f"`{type(on).__name__}`: look up an array of {KEYS:,} integers, {nodes}",
             "key",
             [
                 ours("ringleader", on, keys, LEVELS[-1]),
-                ours("ringleader, AVX2 forced", on, keys, "avx2"),
-                ours("ringleader, plain C forced", on, keys, "scalar"),
+                ours("ringleader, with AVX2", on, keys, "avx2"),
+                ours("ringleader, without SIMD", on, keys, "scalar"),
                 *yardstick.floors(keys),
             ],
             goals,
@@ -97,29 +108,33 @@ def test_column(compare: Compare, title: str) -> None:
     )
 
 
-def loop(get: Callable[[Any], Any], keys: list[Any]) -> Callable[[], Any]:
-    def run() -> Any:
-        for key in keys:
-            answer = get(key)
-        return answer
-
-    return run
-
-
 def contestant(name: str, get: Callable[[Any], Any], keys: list[Any], kind: Any) -> Contestant:
     return Contestant(
-        name, loop(get, keys), len(keys), kind, answers=lambda: [get(key) for key in keys]
+        name,
+        loops.call_loop(get, keys),
+        len(keys),
+        kind,
+        answers=lambda: [get(key) for key in keys],
     )
 
 
-def pymemcache(nodes: list[str], keys: list[str], on: Rendezvous) -> Contestant | Absent:
-    name = "pymemcache"
-    if reason := peers.missing(name):
+def pymemcache(
+    nodes: list[str], keys: list[str], on: Rendezvous, *, with_mmh3: bool
+) -> Contestant | Absent:
+    """Its own Murmur3 is written in Python. mmh3 gives the same hashes, in C."""
+    needs = ("pymemcache", "mmh3") if with_mmh3 else ("pymemcache",)
+    name = " with ".join(needs)
+    if reason := peers.missing(*needs):
         return Absent(name, reason)
     from pymemcache.client.rendezvous import RendezvousHash
 
     theirs = RendezvousHash(list(nodes))
-    some = keys[:SLOW_CALLS]
+    if with_mmh3:
+        import mmh3
+
+        # Its constructor would wrap the function in another one, for the seed, which is 0.
+        theirs.hash_function = partial(mmh3.hash, signed=False)
+    some = keys[: CALLS // 10 if with_mmh3 else SLOW_CALLS]
     assert [on[key] for key in some] == [theirs.get_node(key) for key in some]
     return contestant(name, theirs.get_node, some, "peer")
 
@@ -128,18 +143,18 @@ def test_single_keys(compare: Compare) -> None:
     """100 nodes, as pymemcache places them; and our own three beside it."""
     nodes, keys = [f"10.0.0.{at}:11211" for at in range(100)], user_keys(CALLS)
     on = Rendezvous(nodes, flavor="pymemcache")
-    goals = [] if peers.missing("pymemcache") else [Faster(100, "pymemcache")]
     compare(
         Case(
-            f"{CALLS:,} str keys, one at a time, 100 nodes",
-            "key",
+            "`Rendezvous` in pymemcache's format: look up one key, 100 nodes",
+            "call",
             [
                 contestant("ringleader", on.get_node, keys, "ours"),
                 contestant("ringleader, own format", Rendezvous(nodes).get_node, keys, "ours"),
                 contestant("ringleader, AnchorHash", AnchorHash(nodes).get_node, keys, "ours"),
                 contestant("ringleader, MementoHash", MementoHash(nodes).get_node, keys, "ours"),
-                pymemcache(nodes, keys, on),
+                pymemcache(nodes, keys, on, with_mmh3=True),
+                pymemcache(nodes, keys, on, with_mmh3=False),
             ],
-            goals,
+            [Faster(100, "pymemcache")],
         )
     )

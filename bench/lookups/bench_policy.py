@@ -11,7 +11,6 @@ from bench.support import peers
 from bench.support.cases import SAMPLE_KEYS, VNODES, names, scaled, user_keys, words
 from bench.support.harness import Absent, AtMost, Case, Compare, Contestant
 from ringleader import HashRing, Node, Replicas
-from ringleader.placement import topology
 
 NODES = scaled(1_000, 30)
 KEYS = scaled(10_000_000, 2_000)
@@ -107,7 +106,7 @@ def test_get_nodes(compare: Compare) -> None:
     coded = [key.encode() for key in keys]
     compare(
         Case(
-            f"get_nodes(key, 3 datacenters x 2), {NODES:,} nodes",
+            f"Find 2 replicas of one key in each of 3 datacenters, {NODES:,} nodes",
             "call",
             [
                 Contestant(
@@ -165,4 +164,3 @@ def test_table(compare: Compare) -> None:
             [AtMost(15_000_000)],
         )
     )
-    assert topology.SPREADS

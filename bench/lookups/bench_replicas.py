@@ -8,8 +8,9 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from bench.support import peers
-from bench.support.cases import SAMPLE_KEYS, VNODES, names, ring, scaled, user_keys, words
+from bench.lookups import columns, rings
+from bench.lookups.splitmix import splitmix_column
+from bench.support.cases import SAMPLE_KEYS, names, ring, scaled, user_keys, words
 from bench.support.harness import Absent, AtMost, Case, Compare, Contestant
 from ringleader._reference import hashing as reference
 
@@ -19,6 +20,7 @@ CALLS = scaled(20_000, 100)
 #: A peer that copies half its ring for every call gets fewer of them.
 SLOW_CALLS = scaled(1_000, 100)
 KEYS = scaled(10_000_000, 2_000)
+PEER_KEYS = scaled(1_000_000, 2_000)
 
 
 def call_loop(get: Callable[[Any, int], Any], keys: list[Any]) -> Callable[[], Any]:
@@ -46,10 +48,10 @@ def contestant(
     )
 
 
-def rival(peer: peers.ChangingPeer, keys: list[str]) -> Contestant | Absent:
+def rival(peer: rings.ChangingPeer, keys: list[str]) -> Contestant | Absent:
     if reason := peer.missing():
         return Absent(peer.name, reason)
-    calls = SLOW_CALLS if isinstance(peer, peers.Uhashring) else CALLS
+    calls = SLOW_CALLS if isinstance(peer, rings.Uhashring) else CALLS
     return contestant(peer.name, peer.replicas(peer.build(names(NODES))), peer.keys(keys[:calls]))
 
 
@@ -65,29 +67,27 @@ def walked(tokens: NDArray[np.uint64], owners: NDArray[np.uint32], hashed: int) 
     return found
 
 
-def numpy_precomputed(keys: NDArray[np.uint64]) -> Contestant:
-    """NumPy's way: the three nodes of every point beforehand, then search and take rows."""
+def precomputed(keys: NDArray[np.uint64]) -> list[Contestant | Absent]:
+    """The peers have the three nodes of every point beforehand. They search, and take rows."""
     on = ring(NODES)
     tokens, owners = on.tokens, on.token_owners
     rows = np.array([walked(tokens, owners, int(token)) for token in tokens], np.uint32)
-    table = np.vstack([rows, rows[:1]])
-    out = np.empty((len(keys), REPLICAS), np.uint32)
-    hashes = np.empty(peers.NUMPY_PIECE, np.uint64)
-    scratch = np.empty(peers.NUMPY_PIECE, np.uint64)
+    points = np.arange(len(tokens), dtype=np.uint32)
+    hashes = splitmix_column(keys[:SAMPLE_KEYS]).tolist()
 
-    def run() -> NDArray[np.uint32]:
-        for lo in range(0, len(keys), peers.NUMPY_PIECE):
-            piece = keys[lo : lo + peers.NUMPY_PIECE]
-            part = hashes[: len(piece)]
-            peers.splitmix(piece, part, scratch[: len(piece)])
-            at = tokens.searchsorted(part)
-            np.take(table, at, axis=0, out=out[lo : lo + len(piece)], mode="clip")
-        return out
+    def entry(peer: columns.ColumnPeer) -> Contestant | Absent:
+        search = peer.enter(tokens, points, keys)
+        if isinstance(search, Absent):
+            return search
+        out = np.empty((len(keys), REPLICAS), np.uint32)
 
-    for key, found in zip(keys[:SAMPLE_KEYS], run()[:SAMPLE_KEYS].tolist(), strict=True):
-        (hashed,) = peers.splitmix_column(np.array([key])).tolist()
-        assert found == walked(tokens, owners, hashed)
-    return Contestant("NumPy, replicas precomputed", run, len(keys))
+        def run() -> NDArray[np.uint32]:
+            return np.take(rows, search.run(), axis=0, out=out, mode="clip")
+
+        assert run()[:SAMPLE_KEYS].tolist() == [walked(tokens, owners, each) for each in hashes]
+        return Contestant(f"{peer.name} with a table of replicas", run, len(keys))
+
+    return [entry(columns.NUMPY), entry(columns.NUMBA)]
 
 
 def test_get_nodes(compare: Compare) -> None:
@@ -98,11 +98,11 @@ def test_get_nodes(compare: Compare) -> None:
         assert on.get_nodes(key, REPLICAS) == [on.names[at] for at in row]
     compare(
         Case(
-            f"get_nodes(key, {REPLICAS}), {NODES:,} nodes",
+            f"Find {REPLICAS} replicas of one key, {NODES:,} nodes",
             "call",
             [
                 contestant("ringleader", on.get_nodes, keys, "ours"),
-                *(rival(peer, keys) for peer in peers.RINGS),
+                *(rival(peer, keys) for peer in rings.RINGS),
             ],
             [AtMost(150)],
         )
@@ -119,13 +119,13 @@ def test_lookup_replicas(compare: Compare) -> None:
         assert found == walked(tokens, owners, reference.xxh3_64(key))
     compare(
         Case(
-            f"lookup_replicas({KEYS:,} uint64, {REPLICAS}), {NODES * VNODES:,} points",
+            f"Find {REPLICAS} replicas for an array of {KEYS:,} integers, {NODES:,} nodes",
             "key",
             [
                 Contestant(
                     "ringleader", lambda: on.lookup_replicas(keys, REPLICAS, out), KEYS, "ours"
                 ),
-                numpy_precomputed(keys),
+                *precomputed(keys[:PEER_KEYS]),
             ],
             [AtMost(9)],
         )

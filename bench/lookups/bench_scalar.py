@@ -6,20 +6,21 @@ from typing import Any
 
 import pytest
 
-from bench.support import peers
+from bench.lookups import loops, rings
 from bench.support.cases import expected_owners, names, ring, sample, scaled, shuffled, user_keys
 from bench.support.harness import Absent, AtMost, Case, Compare, Contestant, Faster
 
 NODES = scaled(100, 10)
 KEYS = scaled(200_000, 500)
+CACHE = f"a `dict` that holds the answers for all {KEYS:,} keys"
 
 
-def rival(peer: peers.RingPeer, keys: list[str]) -> Contestant | Absent:
+def rival(peer: rings.RingPeer, keys: list[str]) -> Contestant | Absent:
     if reason := peer.missing():
         return Absent(peer.name, reason)
     built = peer.build(names(NODES))
     own_keys = peer.keys(keys)
-    peers.check_ring(peer, built, names(NODES), own_keys[:20_000])
+    rings.check_ring(peer, built, names(NODES), own_keys[:20_000])
     lookup = peer.lookup(built)
     return Contestant(
         peer.name,
@@ -35,9 +36,9 @@ def test_subscript(compare: Compare, arriving: bool) -> None:
     keys = user_keys(KEYS)
     if arriving:
         # A dict holds keys of its own, equal to those that arrive.
-        order, stored = "new str objects", shuffled(user_keys(KEYS))
+        order, stored = "a new string", shuffled(user_keys(KEYS))
     else:
-        order, stored, keys = "old str objects, shuffled", keys, shuffled(keys)
+        order, stored, keys = "an old string", keys, shuffled(keys)
     on = ring(NODES)
     found = {key: on[key] for key in stored}
     _, chosen = sample(keys)
@@ -48,25 +49,26 @@ def test_subscript(compare: Compare, arriving: bool) -> None:
 
     compare(
         Case(
-            f'ring["user:..."], {KEYS:,} distinct keys ({order}), {NODES} nodes',
+            f"Look up one key with `ring[key]`, {order} in each call, {NODES} nodes",
             "call",
             [
                 Contestant(
                     "ringleader",
-                    peers.subscript_loop(on, keys),
+                    loops.subscript_loop(on, keys),
                     KEYS,
                     "ours",
                     answers=lambda: answers(on),
                 ),
-                Contestant("the loop alone", peers.empty_loop(keys), KEYS, "floor"),
+                Contestant("the loop alone", loops.empty_loop(keys), KEYS, "floor"),
                 Contestant(
-                    "dict[key]",
-                    peers.subscript_loop(found, keys),
+                    CACHE,
+                    loops.subscript_loop(found, keys),
                     KEYS,
+                    "floor",
                     answers=lambda: answers(found),
                 ),
-                *(rival(peer, keys) for peer in peers.LOOKUPS),
+                *(rival(peer, keys) for peer in rings.LOOKUPS),
             ],
-            [AtMost(45), Faster(4, "dict[key]")] if arriving else [],
+            [AtMost(45), Faster(4, CACHE)] if arriving else [],
         )
     )

@@ -1,4 +1,7 @@
-"""Columns of text: Arrow, lists of `str`, NumPy's `S16` and `StringDType`."""
+"""Columns of text: Arrow, lists of `str`, NumPy's `S16` and `StringDType`.
+
+The texts have 8 to 40 bytes, and those of `S16` have 16.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +11,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from bench.support import peers
+from bench.lookups import columns, rings
 from bench.support.cases import (
-    TEXT_BYTES_MAX,
-    TEXT_BYTES_MIN,
-    VNODES,
     arrow_texts,
     expected_owners,
     fixed_texts,
@@ -29,7 +29,8 @@ from ringleader.hashing import xxh3_64_column
 
 NODES = scaled(100, 10)
 KEYS = scaled(1_000_000, 2_000)
-POINTS = f"{NODES * VNODES:,} points"
+#: These hash Python objects, and so read a list.
+LIST_PEERS = (columns.XXHASH, columns.XXHASH_NUMBA, columns.POLARS_NUMBA)
 
 
 def ours(keys: Any) -> Contestant:
@@ -42,22 +43,25 @@ def ours(keys: Any) -> Contestant:
 def ours_hash(keys: Any) -> Contestant:
     out = np.empty(len(keys), np.uint64)
     return Contestant(
-        "ringleader, XXH3 alone", lambda: xxh3_64_column(keys, out=out), len(keys), "floor"
+        "our hash of the keys, without a lookup",
+        lambda: xxh3_64_column(keys, out=out),
+        len(keys),
+        "floor",
     )
 
 
 def fastring(keys: list[str]) -> Contestant | Absent:
-    peer = peers.Fastring()
+    peer = rings.Fastring()
     if reason := peer.missing():
         return Absent(peer.name, reason)
     built = peer.build(names(NODES))
-    peers.check_ring(peer, built, names(NODES), keys[:20_000])
+    rings.check_ring(peer, built, names(NODES), keys[:20_000])
     batch: Callable[[list[str]], list[str]] = peer.batch(built)
     assert batch(keys[:100]) == [built[key] for key in keys[:100]]
-    return Contestant(f"{peer.name}.get_node_batch", lambda: batch(keys), len(keys))
+    return Contestant(peer.name, lambda: batch(keys), len(keys))
 
 
-def rivals(keys: Any, *chosen: peers.ColumnPeer) -> list[Contestant | Absent]:
+def rivals(keys: Any, *chosen: columns.ColumnPeer) -> list[Contestant | Absent]:
     on = ring(NODES)
     return [peer.enter(on.tokens, on.token_owners, keys) for peer in chosen]
 
@@ -66,30 +70,32 @@ def test_arrow_strings(compare: Compare) -> None:
     keys = arrow_texts(KEYS)
     compare(
         Case(
-            f"{KEYS:,} Arrow strings of {TEXT_BYTES_MIN}-{TEXT_BYTES_MAX} bytes, {POINTS}",
+            f"Look up an Arrow column of {KEYS:,} strings, {NODES} nodes",
             "key",
             [
                 ours(keys),
                 ours_hash(keys),
-                *rivals(keys, peers.POLARS_HASH, peers.POLARS, peers.DUCKDB),
+                *rivals(
+                    keys, columns.POLARS_HASH, columns.POLARS, columns.POLARS_NUMBA, columns.DUCKDB
+                ),
             ],
-            [AtMost(9), Faster(9, peers.POLARS_HASH.name)],
+            [AtMost(9), Faster(9, columns.POLARS_HASH.name)],
         )
     )
 
 
 @pytest.mark.parametrize(
     ("order", "goal_ns"),
-    [("in allocation order", 8.0), ("shuffled", 22.0)],
+    [("adjacent", 8.0), ("scattered", 22.0)],
     ids=["alloc", "shuffled"],
 )
 def test_list_of_str(compare: Compare, order: str, goal_ns: float) -> None:
-    keys = texts(KEYS) if order != "shuffled" else shuffled(texts(KEYS))
+    keys = texts(KEYS) if order == "adjacent" else shuffled(texts(KEYS))
     compare(
         Case(
-            f"{KEYS:,} list[str] {order}, {POINTS}",
+            f"Look up a list of {KEYS:,} strings, {order} in memory, {NODES} nodes",
             "key",
-            [ours(keys), ours_hash(keys), fastring(keys), *rivals(keys, peers.XXHASH)],
+            [ours(keys), ours_hash(keys), fastring(keys), *rivals(keys, *LIST_PEERS)],
             [AtMost(goal_ns)],
         )
     )
@@ -99,9 +105,9 @@ def test_numpy_s16(compare: Compare) -> None:
     keys = fixed_texts(KEYS)
     compare(
         Case(
-            f"{KEYS:,} NumPy S16, {POINTS}",
+            f"Look up a NumPy `S16` array of {KEYS:,} strings, {NODES} nodes",
             "key",
-            [ours(keys), ours_hash(keys), *rivals(keys, peers.XXHASH)],
+            [ours(keys), ours_hash(keys), *rivals(keys, columns.XXHASH, columns.NUMBA_S16)],
             [AtMost(7)],
         )
     )
@@ -111,9 +117,9 @@ def test_numpy_string_dtype(compare: Compare) -> None:
     keys = np.array(texts(KEYS), dtype=np.dtypes.StringDType())
     compare(
         Case(
-            f"{KEYS:,} NumPy StringDType of {TEXT_BYTES_MIN}-{TEXT_BYTES_MAX} bytes, {POINTS}",
+            f"Look up a NumPy `StringDType` array of {KEYS:,} strings, {NODES} nodes",
             "key",
-            [ours(keys), ours_hash(keys), *rivals(keys, peers.XXHASH)],
+            [ours(keys), ours_hash(keys), *rivals(keys, *LIST_PEERS)],
             [AtMost(7)],
         )
     )

@@ -1,19 +1,20 @@
 """Maglev, jump hash and multi-probe hashing: columns of uint64 keys, and building.
 
-The floors are what the memory and the processor allow: for Maglev a hash and one load from a table
-of 256 KiB.  C++ implementations of the same algorithms, measured elsewhere on such machines, took
-2.2 to 3.0 ns (Maglev), 50 ns (jump hash) and 852 ns (multi-probe) a key.
+The baseline is a loop in C that hashes each key and reads one word of a table.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import repeat
 from typing import Any
 
 import numpy as np
 import pytest
 from numpy.typing import NDArray
 
+from bench.lookups.loops import FOR_EACH_KEY
+from bench.lookups.splitmix import splitmix_column
 from bench.support import peers, yardstick
 from bench.support.cases import LEVELS, at_level, names, sample, scaled, words
 from bench.support.harness import Absent, AtMost, Case, Compare, Contestant, Goal
@@ -25,8 +26,9 @@ KEYS = scaled(4_000_000, 2_000)
 NODES = scaled(1_000, 20)
 #: A peer that is called for each key has fewer of them.
 SCALAR_KEYS = scaled(100_000, 200)
+JUMP_PACKAGE = "jump-consistent-hash"
 
-FORCED = {"avx2": "ringleader, AVX2 forced", "scalar": "ringleader, plain C forced"}
+FORCED = {"avx2": "ringleader, with AVX2", "scalar": "ringleader, without SIMD"}
 
 
 def entry(
@@ -53,7 +55,9 @@ def ours(
     ]
 
 
-@pytest.mark.parametrize("table_size", [Maglev.SMALL, scaled(Maglev.LARGE, 5003)])
+@pytest.mark.parametrize(
+    "table_size", [Maglev.SMALL, scaled(Maglev.LARGE, 5003)], ids=["small", "large"]
+)
 @pytest.mark.parametrize("hash", ["xxh64", "xxh3"])
 def test_maglev(compare: Compare, table_size: int, hash: str) -> None:
     keys = words(KEYS)
@@ -67,12 +71,40 @@ def test_maglev(compare: Compare, table_size: int, hash: str) -> None:
     goals: list[Goal] = [AtMost(1.5)] if table_size == Maglev.SMALL else []
     compare(
         Case(
-            f"Maglev, {hash}: {KEYS:,} uint64 keys, {NODES:,} nodes, {table_size:,} slots",
+            f"`Maglev` with {hash}: look up an array of {KEYS:,} integers, {table_size:,} slots",
             "key",
             [*ours(maglev, keys, owners), *yardstick.floors(keys)],
             goals,
         )
     )
+
+
+def jump_package(name: str, values: list[int]) -> Contestant | Absent:
+    """jump-consistent-hash takes values that are hashes already, one at a time."""
+    if reason := peers.missing(JUMP_PACKAGE):
+        return Absent(name, reason)
+    from jump import hash as bucket
+
+    def run() -> list[int]:
+        return list(map(bucket, values, repeat(NODES)))
+
+    assert run() == JumpHash(NODES).buckets(np.array(values, np.uint64)).tolist()
+    return Contestant(name, run, len(values))
+
+
+def jump_in_numba(keys: NDArray[np.uint64]) -> Contestant | Absent:
+    if reason := peers.missing("numba"):
+        return Absent("numba", reason)
+    from bench.lookups.jitted import jump
+
+    out = np.empty(len(keys), np.uint32)
+
+    def run() -> NDArray[np.uint32]:
+        jump(keys, NODES, out)
+        return out
+
+    assert np.array_equal(run(), JumpHash(NODES).buckets(splitmix_column(keys)))
+    return Contestant("numba", run, len(keys))
 
 
 def test_jump(compare: Compare) -> None:
@@ -87,48 +119,28 @@ def test_jump(compare: Compare) -> None:
 
     compare(
         Case(
-            f"JumpHash: {KEYS:,} uint64 keys, {NODES:,} buckets",
+            f"`JumpHash`: look up an array of {KEYS:,} integers, {NODES:,} nodes",
             "key",
-            [*ours(jump, keys, owners), *yardstick.floors(keys)],
+            [
+                *ours(jump, keys, owners),
+                *yardstick.floors(keys),
+                jump_in_numba(keys[: KEYS // 4]),
+                jump_package(f"{JUMP_PACKAGE}, {FOR_EACH_KEY}", keys[:SCALAR_KEYS].tolist()),
+            ],
             [AtMost(12)],
         )
     )
 
 
 def test_jump_one_by_one(compare: Compare) -> None:
-    """Values that are hashes already, one at a time: what the package for it offers."""
     values = words(SCALAR_KEYS).tolist()
-    jump = JumpHash(NODES)
-    bucket = jump.bucket
-
-    def package() -> Contestant | Absent:
-        reason = peers.missing("jump-consistent-hash")
-        if reason is not None:
-            return Absent("jump-consistent-hash", reason)
-        from jump import hash as other
-
-        assert [other(value, NODES) for value in values] == [bucket(value) for value in values]
-        return Contestant(
-            "jump-consistent-hash", lambda: [other(value, NODES) for value in values], len(values)
-        )
-
-    column = np.array(values, np.uint64)
+    bucket = JumpHash(NODES).bucket
+    own = Contestant("ringleader", lambda: list(map(bucket, values)), len(values), "ours")
     compare(
         Case(
-            f"JumpHash.bucket: {SCALAR_KEYS:,} values, {NODES:,} buckets",
-            "value",
-            [
-                Contestant(
-                    "ringleader", lambda: [bucket(value) for value in values], len(values), "ours"
-                ),
-                Contestant(
-                    "ringleader, buckets(array)",
-                    lambda: jump.buckets(column).tolist(),
-                    len(values),
-                    "ours",
-                ),
-                package(),
-            ],
+            f"`JumpHash`: find the bucket of one hash value, {NODES:,} nodes",
+            "call",
+            [own, jump_package(JUMP_PACKAGE, values)],
         )
     )
 
@@ -163,7 +175,7 @@ def test_multiprobe(compare: Compare) -> None:
 
     compare(
         Case(
-            f"MultiProbe, 21 probes: {len(keys):,} uint64 keys, {NODES:,} nodes",
+            f"`MultiProbe`: look up an array of {len(keys):,} integers, {NODES:,} nodes",
             "key",
             [*ours(multi, keys, owners), *yardstick.floors(keys)],
             [AtMost(60)],

@@ -1,8 +1,8 @@
-/* What this machine can do at best for a column of 64-bit keys, measured beside the lookups:
+/* Baselines for a column of 64-bit keys, measured beside the lookups:
  *
  *   stream   read 8 bytes, write 4
  *   hash     the same, and hash in between
- *   load     the same, and one load from a table in between: the least that any lookup has to do
+ *   load     the same, and one load from a table in between
  *
  * One loop for each level of instructions, as plain as the ring's kernel may ever get: no case
  * distinctions, no tails (the count is a multiple of YARD_STEP), keys prefetched by hardware. */

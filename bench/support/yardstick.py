@@ -1,4 +1,8 @@
-"""The C of yardstick.c, compiled when first asked for: floors to hold the lookups against."""
+"""The C of yardstick.c, compiled when first asked for: baselines beside the lookups.
+
+They are plain loops and no lower bounds: a lookup that reads a smaller table, or prefetches, can
+take less time.
+"""
 
 from __future__ import annotations
 
@@ -30,10 +34,11 @@ FLAGS = ["-O3", "-std=c11", "-shared", "-fPIC"]
 TABLE_BITS = 18
 STEP = 16
 
+READS = "a C loop that hashes and reads a table of {:g} MiB"
 WORKS = {
-    "stream": "C: read 8 bytes, write 4",
-    "hash": "C: hash",
-    "load": "C loop",
+    "stream": "a C loop that only copies",
+    "hash": "a C loop that only hashes",
+    "load": READS.format(4 * 2**TABLE_BITS / 2**20),
 }
 
 
@@ -101,7 +106,7 @@ def floors(keys: NDArray[np.uint64]) -> list[Contestant | Absent]:
 def ring_sized(keys: NDArray[np.uint64], points: int) -> Contestant | Absent:
     """Hash + one load from a table as large as the one that a ring's lookup reads."""
     words = 2 << (points + points // 7 - 1).bit_length()  # see rl_ring_slice_bits
-    name = f"{4 * words / 2**20:g} MiB"
+    name = READS.format(4 * words / 2**20)
     loaded = library()
     if isinstance(loaded, str):
         return Absent(name, loaded)

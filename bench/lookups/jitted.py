@@ -1,0 +1,87 @@
+"""The loops of the numba peers: what a user of numba can write in a few lines.
+
+Import this module only if numba is installed.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numba
+import numpy as np
+
+from bench.lookups.splitmix import GAMMA, MULTIPLIER_1, MULTIPLIER_2
+
+#: Searches that advance together hide one another's cache misses.
+TOGETHER = 16
+#: So many keys are hashed before they are searched.
+PIECE = 1024
+
+jit = numba.njit(nogil=True, error_model="numpy")
+
+
+@jit
+def splitmix(key: Any) -> Any:
+    mixed = key + GAMMA
+    mixed = (mixed ^ (mixed >> np.uint64(30))) * MULTIPLIER_1
+    mixed = (mixed ^ (mixed >> np.uint64(27))) * MULTIPLIER_2
+    return mixed ^ (mixed >> np.uint64(31))
+
+
+@jit
+def hash_pairs(words: Any, out: Any) -> None:
+    """Hash each two words into one."""
+    for at in range(len(out)):
+        out[at] = splitmix(splitmix(words[2 * at]) ^ words[2 * at + 1])
+
+
+@jit
+def search(hashes: Any, tokens: Any, table: Any, out: Any) -> None:
+    """For each hash, write what `table` has at the first token that is not below it."""
+    one = np.uint64(1)
+    lows = np.empty(TOGETHER, np.uint64)  # Unsigned indices need no test for negative values.
+    for base in range(0, len(hashes), TOGETHER):
+        some = hashes[base : base + TOGETHER]
+        lows[:] = 0
+        length = np.uint64(len(tokens))
+        while length > one:
+            half = length >> one
+            for at in range(len(some)):
+                lows[at] += half * np.uint64(tokens[lows[at] + half - one] < some[at])
+            length -= half
+        for at in range(len(some)):
+            out[base + at] = table[lows[at] + np.uint64(tokens[lows[at]] < some[at])]
+
+
+@jit
+def lookup(keys: Any, tokens: Any, table: Any, out: Any) -> None:
+    """Hash the keys, and `search` for them."""
+    hashes = np.empty(min(PIECE, len(keys)), np.uint64)
+    for base in range(0, len(keys), PIECE):
+        count = min(PIECE, len(keys) - base)
+        for at in range(count):
+            hashes[at] = splitmix(keys[base + at])
+        search(hashes[:count], tokens, table, out[base : base + count])
+
+
+@jit
+def jump(keys: Any, buckets: int, out: Any) -> None:
+    """Hash the keys, and find their buckets by the function of Lamping and Veach."""
+    for at in range(len(keys)):
+        state, bucket, following = splitmix(keys[at]), 0, 0
+        while following < buckets:
+            bucket = following
+            state = state * np.uint64(2862933555777941757) + np.uint64(1)
+            following = int((bucket + 1) * (2.0**31 / (np.int64(state >> np.uint64(33)) + 1)))
+        out[at] = bucket
+
+
+@jit
+def first_with_room(points: Any, owners: Any, room: Any) -> None:
+    """Replace each point by the first owner from there on that has room, and use that room up."""
+    for at in range(len(points)):
+        point = np.int64(points[at])
+        while room[owners[point]] == 0:
+            point = point + 1 if point + 1 < len(owners) else 0
+        room[owners[point]] -= 1
+        points[at] = owners[point]
