@@ -1,122 +1,189 @@
-"""Run the suites, a process for each, and gather what they measured into one small file.
+"""Measure ringleader beside its peers. By default, this runs the headline comparisons.
 
-    python -m bench [--only NAME ...] [--page] [--small] [--output DIR]
+    python -m bench --list                       show the names of all cases and peers
+    python -m bench --case scalar --peer tooz    choose among them
+    python -m bench --all                        run every case with every peer
+    python -m bench compare OLD [NEW]            compare two commits in turns
 
-The tables go to the terminal; `python -m bench.page` turns the file into docs/performance.md.
+Options that begin with --benchmark- go to pytest-benchmark. See docs/howto/benchmarks.md.
 """
 
 from __future__ import annotations
 
 import argparse
 import json
-import os
-import subprocess
 import sys
-import tempfile
 from collections.abc import Sequence
 from datetime import UTC, datetime
+from itertools import groupby
 from pathlib import Path
+from time import monotonic
 from typing import Any
 
-from bench import page
-from bench.support import report
-
-ROOT = Path(__file__).resolve().parent.parent
-
-#: In the order of the tables.
-SUITES = (
-    *("bulk_u64", "strings", "scalar", "replicas", "change"),
-    *("policy", "movement", "balance", "growth", "partitions", "bounded"),
-    *("tables", "placers", "formats"),
-    *("churn", "hashing", "curve"),
-    *("quorum", "raft", "paxos", "decree", "sim", "wal"),
-    *("cluster", "locks", "objects", "wan"),
-)
-#: The file of each suite, relative to the repository.
-FILES = {
-    path.stem.removeprefix("bench_"): path.relative_to(ROOT)
-    for path in ROOT.glob("bench/*/bench_*.py")
-}
-
-
-def run_suites(names: Sequence[str], small: bool, only_page: bool) -> dict[str, Any] | None:
-    """What pytest-benchmark says of these suites in one process; None when a test failed."""
-    environment = dict(os.environ)
-    environment["RINGLEADER_BENCH_SMALL"] = "1" if small else ""
-    environment["RINGLEADER_BENCH_PAGE"] = "1" if only_page else ""
-    with tempfile.TemporaryDirectory() as scratch:
-        output = Path(scratch) / "suite.json"
-        command = [
-            *(sys.executable, "-m", "pytest", *(FILES[name] for name in names)),
-            *("-q", "--no-header"),
-            *("-p", "no:warnings", "--benchmark-quiet", f"--benchmark-json={output}"),
-        ]
-        done = subprocess.run(command, cwd=ROOT, env=environment, check=False)
-        if done.returncode != 0:
-            return None
-        return json.loads(output.read_text("utf-8"))  # type: ignore[no-any-return]
-
-
-def slim(benchmark: dict[str, Any]) -> dict[str, Any]:
-    """What a benchmark measured, with the name of its suite."""
-    suite = Path(benchmark["fullname"].partition("::")[0]).stem.removeprefix("bench_")
-    return {"suite": suite, "name": benchmark["name"], "extra_info": benchmark["extra_info"]}
+from bench.support import builds, environment, report, runner, terminal, versus
+from bench.support.journal import POSITION
+from bench.support.runner import Listed, UsageError
 
 
 def commit() -> str:
     """The commit that was measured, marked when the tree had changes; "" outside a repository."""
-    command = ["git", "-C", str(ROOT), "describe", "--always", "--dirty", "--abbrev=12"]
     try:
-        asked = subprocess.run(command, capture_output=True, encoding="utf-8", check=False)
-    except OSError:
+        said = builds.git(report.ROOT, "describe", "--always", "--dirty", "--abbrev=12")
+    except builds.BuildError:
         return ""
-    return asked.stdout.strip() if asked.returncode == 0 else ""
+    return said.decode("utf-8").strip()
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__)
-    parser.add_argument("--only", nargs="+", choices=SUITES, default=SUITES, metavar="NAME")
-    parser.add_argument("--page", action="store_true", help="only the cases of docs/performance.md")
-    parser.add_argument("--small", action="store_true", help="prove that all run; measures nothing")
-    parser.add_argument(
-        "--output", type=Path, default=report.RESULTS, help="folder of the raw results"
+def parse(arguments: Sequence[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog="python -m bench",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    chosen = parser.parse_args()
+    add = parser.add_argument
+    several = {"nargs": "+", "action": "extend", "metavar": "NAME"}
+    add("--list", action="store_true", help="show the cases instead of running them")
+    add("--case", **several, help="these cases; a part of a name is enough")
+    add("--peer", **several, help="only these peers; 'none' measures ringleader alone")
+    add("--only", **several, help="these suites")
+    amount = parser.add_mutually_exclusive_group()
+    amount.add_argument("--all", action="store_true", help="every case")
+    amount.add_argument("--page", action="store_true", help="the cases of docs/performance.md")
+    add("--small", action="store_true", help="prove that all run; measures nothing")
+    add("--output", type=Path, default=report.RESULTS, help="folder of the raw results")
+    passed_on = [word for word in arguments if word.startswith("--benchmark-")]
+    chosen, unknown = parser.parse_known_args([word for word in arguments if word not in passed_on])
+    if unknown:
+        hint = " (write --benchmark-NAME=VALUE, with the sign =)" if passed_on else ""
+        parser.error(f"unrecognized arguments: {' '.join(unknown)}{hint}")
+    chosen.passed_on = passed_on
+    narrowed = chosen.all or chosen.page or chosen.only or chosen.small or chosen.case
+    chosen.headlines = not (narrowed or chosen.list)
+    return chosen
 
-    began = datetime.now(UTC)
+
+def variables_of(chosen: argparse.Namespace) -> dict[str, str]:
+    """What tells the suites of the choices; bench/support/cases.py reads it."""
+    switches = {
+        "SMALL": chosen.small,
+        "PAGE": chosen.page or chosen.headlines,
+        "HEADLINES": chosen.headlines,
+    }
+    variables = {f"RINGLEADER_BENCH_{name}": "1" for name, is_on in switches.items() if is_on}
+    return variables | runner.peers_variable(chosen.peer)
+
+
+def select(chosen: argparse.Namespace, variables: dict[str, str]) -> list[Listed]:
+    cases = runner.catalog(chosen.only or runner.suites_for(chosen.case or ()), variables)
+    if chosen.case:
+        cases = runner.choose(cases, chosen.case)
+    if chosen.page or chosen.headlines:
+        cases = [case for case in cases if ("page" if chosen.page else "headline") in case.marks]
+    if not cases:
+        raise UsageError("docs/performance.md shows none of the chosen cases.")
+    return cases
+
+
+def listing(cases: Sequence[Listed]) -> str:
+    parts = []
+    for suite, own in groupby(cases, lambda case: case.suite):
+        parts.append(f"{suite}: {(report.TITLES | report.SERVICES)[suite]}")
+        for case in own:
+            marks = f" ({', '.join(case.marks)})" if case.marks else ""
+            parts.append(terminal.wrapped(case.name + marks))
+    parts += ["\nPeers:", terminal.wrapped(", ".join(runner.peer_names()))]
+    return "\n".join(parts)
+
+
+def selection(chosen: argparse.Namespace) -> str:
+    if chosen.case or chosen.peer:
+        return "chosen"
+    return "headlines" if chosen.headlines else "page" if chosen.page else "all"
+
+
+def measure(chosen: argparse.Namespace, cases: list[Listed], variables: dict[str, str]) -> int:
+    began, since = datetime.now(UTC), monotonic()
     run: dict[str, Any] = {
         "format": report.FORMAT,
         "began": began.isoformat(timespec="seconds"),
         "commit": commit(),
         "small": chosen.small,
-        "machine": {},
+        "selection": selection(chosen),
+        "machine": environment.describe(),
         "benchmarks": [],
+        "failed": [],
+        "skipped": [],
+        "pending": [case.name for case in cases],
     }
-    chosen.output.mkdir(parents=True, exist_ok=True)
     path = chosen.output / f"raw-{began:%Y%m%dT%H%M%SZ}.json"
-    failed = []
-    suites = [name for name in SUITES if name in chosen.only]
-    if chosen.page:
-        suites = [name for name in suites if name in page.NEEDED]
-    # A process each keeps the threads and caches of one suite's peers out of the next; a small run
-    # measures nothing and saves the imports.
-    for group in [suites] if chosen.small else [[name] for name in suites]:
-        print(f"--- {' '.join(group)}", flush=True)
-        measured = run_suites(group, chosen.small, chosen.page)
-        if measured is None:
-            failed += group
-            continue
-        run["machine"] = run["machine"] or measured["machine_info"]
-        run["benchmarks"] += [slim(benchmark) for benchmark in measured["benchmarks"]]
+    print(terminal.wrapped(environment.sentence(run["machine"]), ""))
+    print("Times are medians over the rounds, with the quartiles in brackets.\n", flush=True)
+    # A process for each suite keeps the threads and caches of its peers out of the next one. A
+    # small run measures nothing, and pytest-benchmark saves and compares one process at a time.
+    is_one_process = chosen.small or chosen.passed_on
+    groups = [list(own) for _, own in groupby(cases, lambda case: is_one_process or case.suite)]
+    status, offered = 0, set()
+    for group in groups:
+        position = {POSITION: f"{cases.index(group[0])}/{len(cases)}"}
+        options = chosen.passed_on or ["--benchmark-quiet"]
+        addresses = [case.address for case in group]
+        done, entries = runner.run_pytest([*addresses, *options], variables | position)
+        status = status or int(done.returncode != 0)
+        for entry in entries:
+            run["pending"].remove(entry["case"])
+            offered.update(entry["offered"])
+            if entry["outcome"] != "passed":
+                run[entry["outcome"]].append(entry["case"])
+            elif entry["extra_info"]:
+                kept = ("suite", "name", "case", "seconds", "extra_info")
+                run["benchmarks"].append({key: entry[key] for key in kept})
+        run["seconds"] = round(monotonic() - since, 1)
         # After each suite, so that an interrupted run keeps what it has.
-        path.write_text(json.dumps(run, indent=1) + "\n", encoding="utf-8")
+        if run["benchmarks"]:
+            path.write_text(json.dumps(run, indent=1) + "\n", encoding="utf-8")
+    if summary := terminal.summary(run["benchmarks"]):
+        print(f"{summary}\n")
+    if chosen.small:
+        print("This small run proves that the suites work. Its times mean nothing.")
+    if chosen.headlines:
+        print("These were the headlines. --list shows all cases, and --all runs them.")
+    print(f"The run took {run['seconds']:.0f} s.")
     if run["benchmarks"]:
-        print(report.as_text(run))
-        print(f"\nwritten: {path}")
-    for suite in failed:
-        print(f"FAILED: {suite}", file=sys.stderr)
-    return 1 if failed else 0
+        print(f"written: {path.relative_to(Path.cwd()) if Path.cwd() in path.parents else path}")
+    for kind, names in (("FAILED", run["failed"]), ("NOT RUN", run["pending"])):
+        for name in names:
+            print(f"{kind}: {name}", file=sys.stderr)
+    if status == 0:
+        runner.check_peers_took_part(chosen.peer, offered)
+    return status
+
+
+def main(arguments: Sequence[str]) -> int:
+    try:
+        if arguments and arguments[0] == "compare":
+            return versus.main(arguments[1:])
+        chosen = parse(arguments)
+        variables = variables_of(chosen)
+        if chosen.list:
+            print(listing(select(chosen, variables)))
+            return 0
+        print("Looking for the cases and their peers.", flush=True)
+        cases = select(chosen, variables)
+        try:
+            chosen.output.mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            raise UsageError(f"{chosen.output} cannot hold results: {error.strerror}.") from None
+        return measure(chosen, cases, variables)
+    except UsageError as error:
+        print(
+            "\n".join(terminal.wrapped(line, "") for line in str(error).split("\n")),
+            file=sys.stderr,
+        )
+        return 2
+    except KeyboardInterrupt:
+        print("\nThe run was interrupted.", file=sys.stderr)
+        return 130
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(sys.argv[1:]))

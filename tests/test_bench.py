@@ -85,7 +85,7 @@ def test_each_suite_runs(results: Path, suite: str) -> None:
         for benchmark in json.loads(results.read_text("utf-8"))["benchmarks"]
         if benchmark["suite"] == suite
     ]
-    assert measured, f"{suite} is missing from SUITES of bench/__main__.py"
+    assert measured, f"{suite} is missing from SUITES of bench/support/report.py"
     for benchmark in measured:
         if "paired" in benchmark["extra_info"]:
             scores = benchmark["extra_info"]["paired"]["scores"]
@@ -193,14 +193,6 @@ def test_a_goal_without_its_contestant_is_not_measured(harness: Any) -> None:
     goals = [harness.AtMost(1, "who"), harness.Faster(2, "who"), harness.Within(2, "who")]
     result = harness.measure(harness.Case("a case", "call", [ours], goals))
     assert [verdict.reached for verdict in result.verdicts] == [None, None, None]
-
-
-def test_a_run_for_the_page_keeps_what_it_shows(harness: Any) -> None:
-    shown = {"ringleader": "ours", "ringleader, Driver": "peer", "rival": "peer", "near": "floor"}
-    kinds = {"ringleader": "ours", "ringleader, plain Python": "peer", "far": "floor"} | shown
-    entries = [harness.Contestant(name, int, 1, kind) for name, kind in kinds.items()]
-    case = importlib.import_module("bench.page").trimmed("raft", harness.Case("", "", entries))
-    assert [entry.name for entry in case.contestants] == list(shown)
 
 
 def test_answers_that_change_are_refused(harness: Any) -> None:

@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -28,8 +27,10 @@ from bench.cluster.services import (
     load_program,
     real_disk,
 )
-from bench.support.cases import SMALL, scaled
-from bench.support.harness import Absent
+from bench.support.cases import SMALL, progress, scaled, wanted
+from bench.support.harness import Absent, Record
+
+pytestmark = pytest.mark.page
 
 FAILOVER_ROUNDS = scaled(3, 1)
 RESTART_KEYS = scaled(1_000_000, 2_000)
@@ -62,12 +63,15 @@ def services() -> Iterator[Field]:
             tempfile.TemporaryDirectory(prefix="ringleader-bench-", dir=real_disk())
         )
         for service in candidates:
+            if service is not ours and not wanted(service.name):
+                continue
             if reason := service.missing():
                 found.absent.append(Absent(service.name, reason))
                 continue
             folder = Path(scratch) / service.name.replace(" ", "-")
             folder.mkdir()
             stack.callback(service.stop)
+            progress(f"Starting {service.name}.")
             service.start(folder)
             found.present.append(service)
         if ours not in found.present:
@@ -85,19 +89,21 @@ SETS: tuple[tuple[str, Work, tuple[Goal, ...]], ...] = (
 )
 
 
-@pytest.mark.parametrize(("title", "work", "goals"), SETS, ids=[title for title, *_ in SETS])
+@pytest.mark.headline("set-32", "set-pipelined", "get-32")
+@pytest.mark.parametrize(
+    ("title", "work", "goals"),
+    SETS,
+    ids=["set-1", "set-32", "set-256", "set-pipelined", "get-32", "readonly-pipelined"],
+)
 def test_load(
-    benchmark: Any, services: Field, title: str, work: Work, goals: tuple[Goal, ...]
+    record: Record, services: Field, title: str, work: Work, goals: tuple[Goal, ...]
 ) -> None:
-    def once() -> loads.Result:
-        return loads.measure(title, work, services.present, goals, services.absent)
-
-    result = benchmark.pedantic(once, rounds=1)
-    benchmark.extra_info["load"] = result.as_json()
+    result = loads.measure(title, work, services.present, goals, services.absent)
+    record("load", result.as_json(), result.seconds())
     assert result.scores[0].failed == 0, "operations failed"
 
 
-def test_leader_killed(benchmark: Any, services: Field) -> None:
+def test_leader_killed(record: Record, services: Field) -> None:
     able = [each for each in services.present if type(each).fail_over is not Service.fail_over]
     entries = [
         (each.name, "", lambda each=each: each.fail_over() or 0.0)  # type: ignore[misc]
@@ -114,7 +120,8 @@ def test_leader_killed(benchmark: Any, services: Field) -> None:
             absent=services.absent,
         )
 
-    benchmark.extra_info["times"] = benchmark.pedantic(once, rounds=1).as_json()
+    result = once()
+    record("times", result.as_json(), result.seconds())
 
 
 @pytest.fixture
@@ -128,7 +135,7 @@ def sharded(services: Field) -> Iterator[Ringleader]:
         ours.stop()
 
 
-def test_restart(benchmark: Any, services: Field, sharded: Ringleader) -> None:
+def test_restart(record: Record, services: Field, sharded: Ringleader) -> None:
     """Every node is killed and started on what it has on disk."""
     ours = sharded
     rivals = [each for each in services.present if isinstance(each, RedisAlone)]
@@ -155,7 +162,8 @@ def test_restart(benchmark: Any, services: Field, sharded: Ringleader) -> None:
             at_most=RESTART_SECONDS_MAX,
         )
 
-    benchmark.extra_info["times"] = benchmark.pedantic(once, rounds=1).as_json()
+    result = once()
+    record("times", result.as_json(), result.seconds())
     used = loads.measure_times(
         f"memory of a member after it, {RESTART_KEYS:,} keys of 112 bytes",
         "x the data",
@@ -163,4 +171,4 @@ def test_restart(benchmark: Any, services: Field, sharded: Ringleader) -> None:
         rounds=1,
         at_most=None if SMALL else MEMORY_FACTOR_MAX,
     )
-    benchmark.extra_info["times of memory"] = used.as_json()
+    record("times of memory", used.as_json())

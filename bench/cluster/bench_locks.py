@@ -28,9 +28,11 @@ from cluster.processes import Cluster, wait_until
 from bench.cluster import loads, services
 from bench.cluster.services import Etcd, Ringleader, Sample, Service, Work, ZooKeeper, run_load
 from bench.support.cases import scaled
-from bench.support.harness import Absent
+from bench.support.harness import Absent, Record
 from ringleader.locks import jute
 from ringleader.runtime.config.parse import load_config
+
+pytestmark = pytest.mark.page
 
 IDLE_SESSIONS = scaled(10_000, 30)
 IDLE_TIMEOUT_MS = 10_000
@@ -163,40 +165,38 @@ def field(folder: Path) -> Iterator[Field]:
         yield found
 
 
-def record(benchmark: Any, title: str, connections: int, entered: Any, absent: Any = ()) -> None:
-    arguments = title, Work("put", connections), entered, (), absent
-    result = benchmark.pedantic(loads.measure, arguments, rounds=1)
-    benchmark.extra_info["load"] = result.as_json()
+def load(record: Record, title: str, connections: int, entered: Any, absent: Any = ()) -> None:
+    result = loads.measure(title, Work("put", connections), entered, (), absent)
+    record("load", result.as_json(), result.seconds())
     assert result.scores[0].failed == 0, "operations failed"
 
 
 @pytest.mark.parametrize("count", scaled([1, 32, 256], [1]))
-def test_set_data(benchmark: Any, field: Field, count: int) -> None:
+def test_set_data(record: Record, field: Field, count: int) -> None:
     title = f"setData, {count} connection{'s' * (count > 1)}"
-    record(benchmark, title, count, [each for each in field.stores if not isinstance(each, Etcd)])
+    load(record, title, count, [each for each in field.stores if not isinstance(each, Etcd)])
 
 
 @pytest.mark.parametrize("count", scaled([1, 32], [1]))
-def test_lock(benchmark: Any, field: Field, count: int) -> None:
+def test_lock(record: Record, field: Field, count: int) -> None:
     title = f"lock and unlock, {count} client{'s' * (count > 1)}"
-    record(benchmark, title, count, field.lockers, field.absent)
+    load(record, title, count, field.lockers, field.absent)
 
 
-def test_leader_killed(benchmark: Any, field: Field) -> None:
+def test_leader_killed(record: Record, field: Field) -> None:
     entries = [(each.name, "", each.fail_over) for each in field.lockers if "," not in each.name]
     arguments = "leader killed: until the next lock", "s", entries
-    named = {"rounds": scaled(3, 1), "at_most": 0.4}
-    result = benchmark.pedantic(loads.measure_times, arguments, named, rounds=1)
-    benchmark.extra_info["times"] = result.as_json()
+    result = loads.measure_times(*arguments, rounds=scaled(3, 1), at_most=0.4)
+    record("times", result.as_json(), result.seconds())
 
 
-def test_redis_beside_an_idle_cell(benchmark: Any, field: Field, folder: Path) -> None:
+def test_redis_beside_an_idle_cell(record: Record, field: Field, folder: Path) -> None:
     beside, alone = Ringleader(), Ringleader()
     beside.cluster, alone.name = field.stores[0].cluster, "without a cell"
     with ExitStack() as stack:
         stack.callback(alone.stop)
         alone.start(folder / "alone")
-        record(benchmark, "SET beside an idle cell, 32 connections", 32, [beside, alone])
+        load(record, "SET beside an idle cell, 32 connections", 32, [beside, alone])
 
 
 def cpu_seconds(pid: int) -> float:
@@ -231,8 +231,8 @@ def idle_share(cell: Cell) -> float:
         return 100 * (cpu_seconds(process.pid) - used_s) / (time.monotonic() - since_s)
 
 
-def test_idle_sessions(benchmark: Any, field: Field) -> None:
+def test_idle_sessions(record: Record, field: Field) -> None:
     entries = [("ringleader", "", lambda: idle_share(field.stores[0]))]
     arguments = f"the leader, with {IDLE_SESSIONS:,} idle sessions", "% of a core", entries
-    result = benchmark.pedantic(loads.measure_times, arguments, {"rounds": 1}, rounds=1)
-    benchmark.extra_info["times"] = result.as_json()
+    result = loads.measure_times(*arguments, rounds=1)
+    record("times", result.as_json(), result.seconds())

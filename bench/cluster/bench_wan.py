@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from itertools import combinations
 from pathlib import Path
-from typing import Any
 
 import pytest
 from cluster import wan
@@ -32,7 +31,7 @@ from bench.cluster.services import (
     run_load,
 )
 from bench.support.cases import SMALL, scaled
-from bench.support.harness import Absent
+from bench.support.harness import Absent, Record
 
 DCS = ("eu", "us", "ap")
 NEAREST_MS = 30
@@ -163,7 +162,8 @@ CASES: tuple[tuple[str, Work, tuple[Goal, ...]], ...] = (
 )
 
 
-def test_latency(benchmark: Any) -> None:
+@pytest.mark.page
+def test_latency(record: Record) -> None:
     def once() -> list[loads.Result]:
         with apart(NEAREST_MS) as (ours, rivals, absent):
             return [
@@ -178,13 +178,14 @@ def test_latency(benchmark: Any) -> None:
                 for title, work, goals in CASES
             ]
 
-    for number, result in enumerate(benchmark.pedantic(once, rounds=1)):
-        benchmark.extra_info[f"load {number}"] = result.as_json()
+    for number, result in enumerate(once()):
+        record(f"load {number}", result.as_json(), result.seconds())
         assert result.scores[0].failed == 0, "operations failed"
 
 
+@pytest.mark.page
 @pytest.mark.parametrize("round_trip_ms", CUT_MS)
-def test_cut_off(benchmark: Any, round_trip_ms: int) -> None:
+def test_cut_off(record: Record, round_trip_ms: int) -> None:
     def once() -> loads.TimesResult:
         with apart(round_trip_ms) as (ours, rivals, absent):
             entries: list[tuple[str, str, Callable[[], float]]] = [("ringleader", "", ours.cut_off)]
@@ -199,4 +200,5 @@ def test_cut_off(benchmark: Any, round_trip_ms: int) -> None:
                 absent=absent,
             )
 
-    benchmark.extra_info["times"] = benchmark.pedantic(once, rounds=1).as_json()
+    result = once()
+    record("times", result.as_json(), result.seconds())

@@ -15,7 +15,7 @@ from typing import Any
 
 from bench.cluster.services import Sample, Service, Work
 from bench.support.cases import SMALL
-from bench.support.harness import Absent, Spread, Verdict
+from bench.support.harness import Absent, Seconds, Spread, Verdict
 
 ROUNDS = 2 if SMALL else 3
 TURN_SECONDS = 0.1 if SMALL else 1.0
@@ -54,6 +54,7 @@ class Score:
     p99_ms: float
     ratio: float  # of our rate to its rate, within a round
     failed: int
+    rates: list[float]  # in the order of the rounds
 
 
 @dataclass(frozen=True)
@@ -65,6 +66,9 @@ class Result:
 
     def as_json(self) -> dict[str, Any]:
         return asdict(self)
+
+    def seconds(self) -> Seconds:
+        return {score.name: [1 / rate for rate in score.rates] for score in self.scores}
 
 
 def measure(
@@ -129,6 +133,7 @@ def _score(service: Service, own: Sequence[Sample], ours: Sequence[Sample]) -> S
         median(sample.p99_ms for sample in own),
         median(first.rate / sample.rate for first, sample in zip(ours, own, strict=True)),
         sum(sample.failed for sample in own),
+        [sample.rate for sample in own],
     )
 
 
@@ -169,6 +174,14 @@ class TimesResult:
 
     def as_json(self) -> dict[str, Any]:
         return asdict(self)
+
+    def seconds(self) -> Seconds:
+        """The time of one operation. It is empty if the unit is neither a time nor a rate."""
+        if self.unit == "/s":
+            return {each.name: [1 / rate for rate in each.values] for each in self.entries}
+        if size := {"s": 1.0, "ms": 1e-3, "µs": 1e-6}.get(self.unit):
+            return {each.name: [value * size for value in each.values] for each in self.entries}
+        return {}
 
 
 def measure_times(

@@ -133,6 +133,7 @@ def each(name: str, decide: Callable[[bytes], Any], kind: Any = "peer") -> Conte
 
 
 @pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.headline("3")
 def test_one_decree(compare: Compare, nodes: int) -> None:
     reason = peers.missing("essential-paxos")
     name = "essential-paxos"

@@ -89,6 +89,7 @@ def only_bytes(nodes: int, batch: int, count: int) -> Contestant:
 @pytest.mark.parametrize(
     ("nodes", "batch"), [(3, 1), (3, 10), (3, 100), (3, 1024), (5, 1), (5, 1024)]
 )
+@pytest.mark.headline("3-1", "3-1024")
 def test_propose_to_applied(
     compare: Compare,
     start: Callable[[list[str], dict[str, str]], Program],

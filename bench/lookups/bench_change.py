@@ -86,6 +86,7 @@ def changing(
 
 
 @pytest.mark.parametrize("adds", [True, False], ids=["add", "remove"])
+@pytest.mark.headline("add")
 def test_change_one_node(compare: Compare, adds: bool) -> None:
     def rival(peer: rings.ChangingPeer) -> Contestant | Absent:
         if reason := peer.missing():

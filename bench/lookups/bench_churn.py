@@ -16,8 +16,8 @@ from time import perf_counter, sleep
 from typing import Any
 
 from bench.lookups import rings
-from bench.support.cases import names, ring, scaled, user_keys
-from bench.support.harness import Absent
+from bench.support.cases import names, ring, scaled, user_keys, wanted
+from bench.support.harness import Absent, Record
 from ringleader import HashRing
 
 NODES = scaled(100, 10)
@@ -136,9 +136,10 @@ def read(subject: Subject, tally: Tally, seconds: float) -> None:
                     tally.wrong += 1
 
 
-def test_churn(benchmark: Any) -> None:
-    present = [peer for peer in rings.RINGS if peer.missing() is None]
-    absent = [Absent(peer.name, peer.missing() or "") for peer in rings.RINGS if peer.missing()]
+def test_churn(record: Record) -> None:
+    chosen = [peer for peer in rings.RINGS if wanted(peer.name)]
+    present = [peer for peer in chosen if peer.missing() is None]
+    absent = [Absent(peer.name, peer.missing() or "") for peer in chosen if peer.missing()]
     subjects = [ours(), *(rival(peer) for peer in present)]
     tallies = [Tally(subject.name) for subject in subjects]
 
@@ -151,15 +152,16 @@ def test_churn(benchmark: Any) -> None:
     before = sys.getswitchinterval()
     sys.setswitchinterval(SWITCH_SECONDS)
     try:
-        benchmark.pedantic(rounds, rounds=1)
+        rounds()
     finally:
         sys.setswitchinterval(before)
-    benchmark.extra_info["churn"] = {
+    churn = {
         "title": f"{NODES} nodes, one coming and going every {2 * PAUSE_SECONDS * 1e3:g} ms",
         "seconds": ROUNDS * ROUND_SECONDS,
         "tallies": [{**asdict(tally), "failed": tally.failed} for tally in tallies],
         "absent": [asdict(entry) for entry in absent],
     }
+    record("churn", churn)
     assert tallies[0].lookups > 0
     assert tallies[0].changes > 0
     assert tallies[0].failed == 0, tallies[0].errors

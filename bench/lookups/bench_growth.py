@@ -5,12 +5,11 @@ from __future__ import annotations
 import subprocess
 import sys
 from collections.abc import Callable
-from typing import Any
 
 import pytest
 
 from bench.support.cases import names, scaled
-from bench.support.harness import Case, Compare, Contestant
+from bench.support.harness import Case, Compare, Contestant, Record
 from bench.support.report import ROOT
 from ringleader import HashRing
 
@@ -33,14 +32,14 @@ def grown(nodes: int) -> tuple[HashRing, HashRing]:
     return HashRing(every[:nodes]), HashRing(every)
 
 
-def test_memory_of_diff(benchmark: Any) -> None:
+def test_memory_of_diff(record: Record) -> None:
     """In a new process, and first of all: a child starts with its parent's peak."""
     pytest.importorskip("resource")
     command = [sys.executable, "-m", "bench.lookups.bench_growth"]
-    said = benchmark.pedantic(lambda: subprocess.check_output(command, cwd=ROOT), rounds=1)
+    said = subprocess.check_output(command, cwd=ROOT)
     before, after = map(int, said.split())
     title = f"Peak memory of a diff, when {DIFF_NODES:,} nodes grow by a tenth"
-    benchmark.extra_info["memory"] = {"title": title, "before": before, "after": after}
+    record("memory", {"title": title, "before": before, "after": after})
 
 
 def test_balanced_build(compare: Compare) -> None:

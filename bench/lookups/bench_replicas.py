@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 import numpy as np
+import pytest
 from numpy.typing import NDArray
 
 from bench.lookups import columns, rings
@@ -90,6 +91,7 @@ def precomputed(keys: NDArray[np.uint64]) -> list[Contestant | Absent]:
     return [entry(columns.NUMPY), entry(columns.NUMBA)]
 
 
+@pytest.mark.headline
 def test_get_nodes(compare: Compare) -> None:
     keys = user_keys(CALLS)
     on = ring(NODES)

@@ -31,6 +31,7 @@ def rival(peer: rings.RingPeer, keys: list[str]) -> Contestant | Absent:
 
 
 @pytest.mark.parametrize("arriving", [True, False], ids=["arriving", "shuffled"])
+@pytest.mark.headline("arriving")
 def test_subscript(compare: Compare, arriving: bool) -> None:
     """Keys as they arrive from a socket, each a new object; or old objects, all over memory."""
     keys = user_keys(KEYS)

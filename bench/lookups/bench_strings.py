@@ -66,6 +66,7 @@ def rivals(keys: Any, *chosen: columns.ColumnPeer) -> list[Contestant | Absent]:
     return [peer.enter(on.tokens, on.token_owners, keys) for peer in chosen]
 
 
+@pytest.mark.headline
 def test_arrow_strings(compare: Compare) -> None:
     keys = arrow_texts(KEYS)
     compare(

@@ -10,19 +10,20 @@ import time
 from collections import defaultdict
 from dataclasses import dataclass
 from statistics import median
-from typing import Any
+
+import pytest
 
 from bench.cluster.loads import Times, TimesResult
 from bench.objects.group import Group, running
 from bench.objects.member import PYSYNCOBJ
-from bench.support.cases import scaled
-from bench.support.harness import Absent, Verdict
+from bench.support.cases import ONLY_PAGE, progress, scaled, wanted
+from bench.support.harness import Absent, Record, Verdict
 from bench.support.peers import missing
 from bench.support.report import DEFAULT_PEER, TUNED_PEER, figure
 
 OURS, FLOOR = "ringleader", "floor"
 ROUNDS = scaled(3, 1)
-TURN_SECONDS = scaled(1.0, 0.1)
+TURN_SECONDS = scaled(0.5 if ONLY_PAGE else 1.0, 0.1)
 WARM_UP_SECONDS = scaled(0.2, 0.02)
 #: The leader is killed this long after the calls begin, and they go on for twice as long.
 KILL_SECONDS = 0.25
@@ -116,6 +117,7 @@ def measure(libraries: list[str]) -> Values:
     """Give each contestant a turn in each round. A peer's turn that breaks off is taken again."""
     values: Values = defaultdict(lambda: defaultdict(list))
     for round_number in range(ROUNDS):
+        progress(f"Round {round_number + 1} of {ROUNDS}.")
         for at in range(len(libraries)):
             library = libraries[(at + round_number) % len(libraries)]
             for tries_left in reversed(range(TRIES if library in PYSYNCOBJ else 1)):
@@ -157,10 +159,15 @@ def result(row: Row, values: dict[str, list[float]], absent: list[Absent]) -> Ti
     return TimesResult(row.title, row.unit, [*entries.values()], absent * is_compared, verdicts)
 
 
-def test_counter(benchmark: Any) -> None:
+@pytest.mark.page
+def test_counter(record: Record) -> None:
     reason = missing("pysyncobj")
     absent = [Absent(DEFAULT_PEER, reason)] if reason else []
-    libraries = [OURS, FLOOR, *(() if reason else PYSYNCOBJ)]
-    values = benchmark.pedantic(measure, (libraries,), rounds=1)
+    libraries = [OURS, FLOOR] if wanted(FLOOR) else [OURS]
+    if wanted(DEFAULT_PEER) and not reason:
+        libraries += PYSYNCOBJ
+    values = measure(libraries)
     for key, row in ROWS.items():
-        benchmark.extra_info[f"times of {key}"] = result(row, values[key], absent).as_json()
+        if values[key]:
+            found = result(row, values[key], absent)
+            record(f"times of {key}", found.as_json(), found.seconds())

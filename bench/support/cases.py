@@ -1,12 +1,14 @@
 """What every suite measures on: rings of n nodes x 160 points, and columns of keys.
 
-`RINGLEADER_BENCH_SMALL=1` shrinks everything, to prove that the suites still run.
+`python -m bench` passes its choices to the suites in the variables `RINGLEADER_BENCH_*`.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import random
+import sys
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -19,9 +21,14 @@ from numpy.typing import NDArray
 from ringleader import HashRing, kernels
 from ringleader._reference import hashing as reference
 
+#: Everything shrinks, to prove that the suites still run.
 SMALL = os.environ.get("RINGLEADER_BENCH_SMALL") == "1"
 #: Only what docs/performance.md shows: no peers that are far behind the best one.
 ONLY_PAGE = os.environ.get("RINGLEADER_BENCH_PAGE") == "1"
+#: The default run, which is short: it has fewer rounds, and no peers that are slow to start.
+HEADLINES = os.environ.get("RINGLEADER_BENCH_HEADLINES") == "1"
+#: Parts of the names of the peers to measure. None stands for all peers.
+PEERS: list[str] | None = json.loads(os.environ.get("RINGLEADER_BENCH_PEERS") or "null")
 SEED = 20240611
 VNODES = 160
 TEXT_BYTES_MIN, TEXT_BYTES_MAX = 8, 40
@@ -29,6 +36,8 @@ SAMPLE_KEYS = 20 if SMALL else 200
 
 LEVELS = kernels.SIMD_LEVELS[: kernels.SIMD_LEVELS.index(kernels.simd_supported()) + 1]
 
+#: The contestants that `wanted` was asked about.
+offered: set[str] = set()
 
 _T = TypeVar("_T")
 
@@ -36,6 +45,17 @@ _T = TypeVar("_T")
 def scaled(full: _T, small: _T) -> _T:
     """`full`, or `small` when the suites only prove that they run."""
     return small if SMALL else full
+
+
+def wanted(name: str) -> bool:
+    """Whether a contestant beside ours takes part. Its name is noted, to suggest it for a typo."""
+    offered.add(name)
+    return PEERS is None or any(part.lower() in name.lower() for part in PEERS)
+
+
+def progress(text: str) -> None:
+    """Say at once what a long set-up is doing."""
+    print(text, file=sys.stderr, flush=True)
 
 
 def names(count: int) -> list[str]:

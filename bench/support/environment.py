@@ -6,6 +6,7 @@ import os
 import platform
 import subprocess
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 
@@ -29,6 +30,13 @@ def describe() -> dict[str, object]:
         "peer_threads": peers.threads(),
         "load": round(os.getloadavg()[0], 1) if hasattr(os, "getloadavg") else None,
     }
+
+
+def sentence(machine: dict[str, Any]) -> str:
+    return (
+        f"ringleader {machine['ringleader']} with {machine['simd']} kernels and "
+        f"{machine['python']}, on {machine['cpus']} CPUs: {machine['cpu']}."
+    )
 
 
 def cpu_name() -> str:

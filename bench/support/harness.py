@@ -21,29 +21,32 @@ from __future__ import annotations
 import gc
 import os
 import zlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import asdict, dataclass, field
 from math import ceil
 from pathlib import Path
 from statistics import median, quantiles
 from time import perf_counter
-from typing import Any, Literal
+from typing import Any, Literal, Protocol
 
 import numpy as np
 
-from bench.support.cases import SMALL
+from bench.support.cases import HEADLINES, ONLY_PAGE, SMALL
 
-ROUNDS_MAX = 2 if SMALL else 7
+IS_BRIEF = HEADLINES or ONLY_PAGE
+ROUNDS_MAX = 2 if SMALL else 5 if IS_BRIEF else 7
 ROUNDS_MIN = 2 if SMALL else 3
 #: No further round begins after this time.
-CASE_SECONDS = 6.0
+CASE_SECONDS = 3.0 if IS_BRIEF else 6.0
 #: A lap of this length is not repeated to find out how many fill a turn.
-LONG_LAP_SECONDS = 2.0
-TURN_SECONDS = 0.0 if SMALL else 0.1
+LONG_LAP_SECONDS = 0.5 if IS_BRIEF else 2.0
+TURN_SECONDS = 0.0 if SMALL else 0.05 if IS_BRIEF else 0.1
 LAPS_MAX = 1_000
 
 Kind = Literal["ours", "peer", "floor"]
+#: For each contestant, ours first, the seconds that one operation took in each round.
+Seconds = Mapping[str, Sequence[float]]
 
 
 @dataclass(frozen=True)
@@ -138,6 +141,8 @@ class Spread:
 
     @classmethod
     def of(cls, values: Sequence[float]) -> Spread:
+        if len(values) == 1:
+            return cls(values[0], values[0], values[0])
         low, _, high = quantiles(values, n=4, method="inclusive")
         return cls(median(values), low, high)
 
@@ -151,6 +156,7 @@ class Score:
     ops: int
     laps: int
     checksum: int
+    rounds_ns: list[float]  # in the order of the rounds
 
 
 @dataclass(frozen=True)
@@ -173,8 +179,21 @@ class Result:
     def as_json(self) -> dict[str, Any]:
         return asdict(self)
 
+    def seconds(self) -> Seconds:
+        return {score.name: [ns / 1e9 for ns in score.rounds_ns] for score in self.scores}
+
 
 Compare = Callable[[Case], Result]
+
+
+class Record(Protocol):
+    """Keeps and prints a result. Each contestant in `seconds` becomes a benchmark of its own.
+
+    `key` begins with the kind of the result: "paired", "load", "times", "churn" or "memory".
+    `data` is JSON, and has a "title".
+    """
+
+    def __call__(self, key: str, data: dict[str, Any], seconds: Seconds | None = None) -> None: ...
 
 
 def checksum(answers: Any) -> int:
@@ -232,9 +251,8 @@ def measure(case: Case) -> Result:
         last = checksum(_answers(entry))
         assert first == last, f"{entry.name} answered otherwise after its turns than before them"
         ratios = [theirs / ours for theirs, ours in zip(own, times[0], strict=True)]
-        scores.append(
-            Score(entry.name, entry.kind, Spread.of(own), Spread.of(ratios), entry.ops, count, last)
-        )
+        ns, ratio = Spread.of(own), Spread.of(ratios)
+        scores.append(Score(entry.name, entry.kind, ns, ratio, entry.ops, count, last, own))
     verdicts = [_verdict(goal, dict(zip(names, times, strict=True))) for goal in case.goals]
     return Result(case.title, case.unit, len(times[0]), scores, absent, verdicts, others)
 

@@ -306,7 +306,9 @@ class Cluster:
         ]
 
     def _environment(self, node: Node) -> dict[str, str]:
-        code = node.release or Path(ringleader.__file__).parent.parent
+        # `python -m bench compare` names the compiled package of another commit.
+        compared = os.environ.get("RINGLEADER_BENCH_NODES")
+        code = node.release or compared or Path(ringleader.__file__).parent.parent
         path = [str(code), *filter(None, [os.environ.get("PYTHONPATH")])]
         pure = {"RINGLEADER_PURE": "1"} if node.release else {}
         return {**os.environ, "PYTHONPATH": os.pathsep.join(path), **pure, **self.environment}
