@@ -196,7 +196,7 @@ PEER_PIGGYBACK_SECONDS: Final = 0.002
 #: How long entries are collected for a follower that was not needed for the last commit.
 PEER_LAGGING_SECONDS: Final = 0.01
 #: Messages that are not urgent stop waiting once this many bytes are queued for their peer.
-PEER_WAITING_BYTES_MAX: Final = 2**14
+PEER_WAITING_BYTES_MAX: Final = 2**17
 #: After this many pings without any data back, a peer counts as silent.
 PEER_QUIET_TICKS: Final = 3
 #: A connection that receives nothing for this time is closed.

@@ -510,7 +510,9 @@ def test_a_turn_does_all_its_steps_whatever_one_of_them_raises(tmp_path: Path) -
             def __init__(self, name: str) -> None:
                 self.name = name
 
-            def flush(self) -> bool:
+            queued = 1
+
+            def flush(self, proposes: bool) -> bool:
                 said.append(self.name)
                 raise ValueError(self.name)
 
@@ -521,11 +523,12 @@ def test_a_turn_does_all_its_steps_whatever_one_of_them_raises(tmp_path: Path) -
 
             return raises
 
-        node._dirty = [Shard("first"), Shard("second")]  # type: ignore[list-item]
+        node.proposer._dirty = [Shard("first"), Shard("second")]  # type: ignore[list-item]
         node.wal.flush = step("log")  # type: ignore[method-assign]
         node.peers.flush = step("peers")  # type: ignore[method-assign]
         node.server.flush = step("clients")  # type: ignore[method-assign]
         node.disk.poll = step("disk")  # type: ignore[method-assign, assignment]
+        node._steps = node._steps_of_turn()
         node._on_disk()
 
     Boot(tmp_path / "n1").run(fails)

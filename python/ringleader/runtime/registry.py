@@ -220,12 +220,12 @@ class ReplicaRegistry:
         A message for a replica id that does not run here is dropped.
         """
         running = self.running
-        by_replica: dict[Replica, list[Message]] = {}
+        by_driver: dict[Driver, list[Message]] = {}
         for number, message in messages:
             if (replica := running.get(number)) is not None and message.to == replica.core.id:
-                by_replica.setdefault(replica, []).append(message)
-        for replica, batch in by_replica.items():
-            replica.receive(batch)
+                by_driver.setdefault(replica.driver, []).append(message)
+        for driver, batch in by_driver.items():
+            driver.receive_all(batch)
 
     async def hand_over(self, wake: Callable[[], None]) -> None:
         """Transfer the leadership of each group that this node leads, if another node can lead it.

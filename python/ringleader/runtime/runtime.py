@@ -4,7 +4,7 @@ Everything runs on one event loop. An iteration of the loop first takes in all c
 and finished disk writes. Then one *turn* does the work that follows from them:
 
 1. The services queue the commands that they have held back (`Service.before_turn`).
-2. Each replica with new commands proposes them, as one batch.
+2. The replicas with new commands propose them together, each as one batch (`Proposer`).
 3. Each peer gets one frame. This comes first, because a follower's disk is farther than the own.
 4. The write-ahead log writes the records of all groups, with one append and one sync.
 5. The services send their replies to clients (`Service.after_turn`).
@@ -32,7 +32,6 @@ from ringleader.limits import (
     DISK_SILENT_S,
     POLL_PERIOD_S,
     ROUND_TRIP_PERIOD_S,
-    SHARD_GATHER_S,
 )
 from ringleader.runtime import agent_host, premap
 from ringleader.runtime.admission import Admission
@@ -45,8 +44,8 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import disks, identity, level
 from ringleader.runtime.groups import quiescence, rejoin
 from ringleader.runtime.groups.claims import decode_claims, encode_claims
+from ringleader.runtime.groups.proposer import Proposer
 from ringleader.runtime.groups.repair import RepairMonitor
-from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.membership import agent, standalone
 from ringleader.runtime.membership.admin_server import AdminServer
@@ -179,14 +178,11 @@ class Runtime:
             self.level,
         )
         self.observer = NodeObserver(config, logger, self.router, self.peers)
-        self._dirty: list[Replica] = []
-        #: The replicas to flush again after `SHARD_GATHER_S`.
-        self._late: set[Replica] = set()
+        self.proposer = Proposer(self.loop, self.wake, self._report)
         #: The groups that hold old log segments and cannot take snapshots; each is logged once.
         self._stuck: set[int] = set()
         self._turn_due = False
         self._before_turn = self.services.overrides(Service.before_turn)
-        self._after_turn = self.services.overrides(Service.after_turn)
         self._timers: list[asyncio.TimerHandle] = []
         self._stopping = False
         self.pacer = LoopPacer(self.loop, self._try, self.wake)
@@ -202,6 +198,7 @@ class Runtime:
                 on_pressure=self._on_log_pressure,
                 has_begun=recorded is not None and recorded >= incarnation,
             )
+            self._steps = self._steps_of_turn()
             on_step("reading and checking the log")
             self._load_log()
             # This must be on record before the node votes or acknowledges anything.
@@ -215,7 +212,7 @@ class Runtime:
                 self.services,
                 self.pacer,
                 self.metrics,
-                self._on_dirty,
+                self.proposer.add,
             )
             repairs = RepairMonitor(
                 self.registry.running, self.peers.level, logger, group_label, config.tick_ms
@@ -366,10 +363,15 @@ class Runtime:
 
     # --- a turn ---------------------------------------------------------------------------------
 
-    def _on_dirty(self, replica: Replica) -> None:
-        """Note that a replica has queued commands or reads, and schedule their processing."""
-        self._dirty.append(replica)
-        self.wake()
+    def _steps_of_turn(self) -> tuple[Callable[[], None], ...]:
+        """Return the steps of a turn that follow those of `Service.before_turn`."""
+        return (
+            self.proposer.flush,
+            self.peers.flush,
+            self.wal.flush,
+            self.peers.flush,  # messages that waited only for earlier writes
+            *self.services.overrides(Service.after_turn),
+        )
 
     def wake(self) -> None:
         """Have the event loop soon propose the queued commands and send the queued messages."""
@@ -385,40 +387,29 @@ class Runtime:
         if self._stopping:
             return
         for step in self._before_turn:
-            self._try(step)
+            try:
+                step()
+            except Exception as error:
+                self._report(error)
         self._turn_due = False
-        if self._dirty:
-            dirty, self._dirty = self._dirty, []
-            for replica in dirty:
-                self._try(self._propose, replica)
-        self._try(self.peers.flush)
-        self._try(self.wal.flush)
-        self._try(self.peers.flush)  # messages that waited only for earlier writes
-        for step in self._after_turn:
-            self._try(step)
+        for step in self._steps:
+            try:
+                step()
+            except Exception as error:
+                self._report(error)
 
     def _try(self, step: Callable[..., object], *args: object) -> None:
         """Call `step` with `args`, and report an exception without interrupting the caller."""
         try:
             step(*args)
         except Exception as error:
-            self.loop.call_exception_handler(
-                {"message": f"a step of a turn failed: {error!r}", "exception": error}
-            )
+            self._report(error)
 
-    def _propose(self, replica: Replica) -> None:
-        """Propose a replica's queued commands as one log entry.
-
-        If the replica holds some back while its previous entry is in flight, a timer tries again.
-        """
-        if replica.flush() and replica not in self._late:
-            self._late.add(replica)
-            self.loop.call_later(SHARD_GATHER_S, self._flush_late, replica)
-
-    def _flush_late(self, replica: Replica) -> None:
-        """Schedule the proposal of commands that waited for a replica's previous log entry."""
-        self._late.discard(replica)
-        self._on_dirty(replica)
+    def _report(self, error: Exception) -> None:
+        """Pass the exception of one step of a turn to the event loop's handler."""
+        self.loop.call_exception_handler(
+            {"message": f"a step of a turn failed: {error!r}", "exception": error}
+        )
 
     def _tick(self) -> None:
         """Advance the clocks of all groups, and retry the commands that wait for a leader."""

@@ -44,7 +44,7 @@ from ringleader.runtime.base.pacer import LoopPacer
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.datadir.refetch import Refetch
-from ringleader.runtime.groups.factory import ShardTransport
+from ringleader.runtime.groups.factory import PiggybackTransport, ShardTransport
 from ringleader.runtime.groups.machine import CommandTable, ReplicaMachine
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
@@ -212,8 +212,16 @@ class Service:
         raise NotImplementedError(f"{type(self).__name__} has no state machine for group {group}")
 
     def transport(self, group: int) -> Transport:
-        """Return the object through which a new replica sends its consensus messages."""
-        return ShardTransport(self.runtime.peers, group)
+        """Return the object through which a new replica sends its consensus messages.
+
+        While a client waits for followers (WAIT), every follower gets its entries at once.
+        """
+        peers, router = self.runtime.peers, self.runtime.router
+        if not is_shard(group):
+            return ShardTransport(peers, group)
+        return PiggybackTransport(
+            peers, group, lambda: None if router.waits.pending else router.local_replicas[group]
+        )
 
     def prepared_log(self, group: int) -> Recovered | None:
         """Return the first log that a shard split has prepared for the new shard's replica.

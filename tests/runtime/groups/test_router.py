@@ -939,9 +939,9 @@ def test_waits_of_clients_that_have_gone_are_dropped(group: NodeGroup) -> None:
         assert node.router.wait(origin, 9, 0, Answer()) is PENDING
         origin.is_closed = True
     group.tick(2)
-    assert len(node.router._waits.pending) <= 1
+    assert len(node.router.waits.pending) <= 1
     group.tick(110)
-    assert not node.router._waits.pending
+    assert not node.router.waits.pending
 
 
 def test_a_session_that_is_closed_waits_for_nothing(group: NodeGroup) -> None:
@@ -952,10 +952,10 @@ def test_a_session_that_is_closed_waits_for_nothing(group: NodeGroup) -> None:
     session.drain()
     assert session.take() == b"+OK\r\n"
     session.receive(b"WAIT 9 0\r\n")
-    assert len(group["a"].router._waits.pending) == 1
+    assert len(group["a"].router.waits.pending) == 1
     session.close()
     group.tick(110)
-    assert not group["a"].router._waits.pending
+    assert not group["a"].router.waits.pending
 
 
 def test_waits_are_looked_at_when_something_has_happened(

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from ringleader.consensus.driver import Driver, Recovered, StateMachine, Storage, Transport
+from ringleader.consensus.membership import NodeId
 from ringleader.consensus.message import SnapshotChunk
 from ringleader.consensus.pacing import Pacer
 from ringleader.consensus.paxos.config import Config as PaxosConfig
@@ -57,7 +58,7 @@ class PiggybackTransport(ShardTransport):
     quorum stops, this delays the next commit by about `PEER_LAGGING_SECONDS`.
 
     Args:
-        replica: returns the group's replica on this node, or None if it does not run.
+        replica: returns the group's replica on this node. With None, no entry waits.
     """
 
     def __init__(
@@ -65,17 +66,39 @@ class PiggybackTransport(ShardTransport):
     ) -> None:
         super().__init__(peers, number)
         self._replica = replica
+        #: The followers that were last found not to be needed, and when that was.
+        self._behind: Sequence[NodeId] = ()
+        self._behind_s = 0.0
 
     def send(self, messages: Sequence[Any]) -> None:
         """Queue consensus messages, each with the delay that it can bear."""
+        peers, number = self.peers, self.number
+        not_needed = None
         for message in messages:
             delay_s = 0.0
             if type(message) in _APPENDS:
                 if message.block is None:
                     delay_s = 0.0 if message.round else PEER_PIGGYBACK_SECONDS
-                elif (replica := self._replica()) and replica.has_committed_without(message.to):
-                    delay_s = PEER_LAGGING_SECONDS
-            self.peers.send(self.number, (message,), delay_s=delay_s)
+                else:
+                    if not_needed is None:
+                        not_needed = self._followers_not_needed()
+                    if message.to in not_needed:
+                        delay_s = PEER_LAGGING_SECONDS
+            peers.send(number, (message,), delay_s=delay_s)
+
+    def _followers_not_needed(self) -> Sequence[NodeId]:
+        """Return the followers whose entries may wait.
+
+        Those of a recent commit remain, although a frame of another group has let them catch up.
+        """
+        replica = self._replica()
+        if replica is None or (behind := replica.followers_not_needed()) is None:
+            self._behind = ()
+        elif behind:
+            self._behind, self._behind_s = behind, replica.clock.now_s()
+        elif replica.clock.now_s() > self._behind_s + PEER_LAGGING_SECONDS:
+            self._behind = ()
+        return self._behind
 
 
 class DivergenceFilter:

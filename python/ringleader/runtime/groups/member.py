@@ -140,14 +140,27 @@ class GroupMember:
         """Return, on a leader, the index up to which each other node is known to hold the log."""
         return {node_of(peer.id): peer.held() for peer in self.core.progress.values()}
 
-    def has_committed_without(self, member: NodeId) -> bool:
-        """Return whether this leader has committed an entry that `member` has yet to acknowledge.
+    def followers_not_needed(self) -> list[NodeId] | None:
+        """Return the followers that have yet to acknowledge an entry that this leader committed.
 
-        The result is False until the leader has committed an entry of its own term.
+        The result is None if no follower may be left behind. That is so until the leader has
+        committed an entry of its own term, and while the follower of the highest priority lags.
+        That follower campaigns first if the leader fails, and needs the longest log to win.
         """
         core = self.core
-        peer = core.progress.get(member)
-        return peer is not None and peer.held() < core.commit and core.commit >= core.term_start
+        commit, priorities = core.commit, core.config.priorities
+        if commit < core.term_start:
+            return None
+        behind = []
+        best_behind = best_other = -1
+        for id, peer in core.progress.items():
+            priority = priorities.get(id, 0)
+            if peer.held() < commit:
+                behind.append(id)
+                best_behind = max(best_behind, priority)
+            elif priority > best_other:
+                best_other = priority
+        return behind if best_behind <= best_other else None
 
     def best_transferee(self, names: Iterable[str]) -> str | None:
         """Return which of these nodes should take over the leadership, or None if none can."""

@@ -373,13 +373,16 @@ class Replica(GroupMember):
             self._budget.charge(self.clock.now_s() - now_s)
         return reply
 
-    def flush(self) -> bool:
+    def flush(self, proposes: bool = True) -> bool:
         """Propose the queued commands, and request a read index for the waiting reads.
 
         Call this at the end of a turn of the event loop. While a batch is in flight, the next one
         collects commands until that batch ends, at most for `SHARD_GATHER_S`. So more commands
         share the cost of a batch, and long round trips are still pipelined. Nothing is proposed
         while a batch of an earlier term is in flight, because that batch may be refused.
+
+        Args:
+            proposes: if False, the commands stay in the queue, and only reads are handled.
 
         Returns:
             Whether commands are left. If so, flush again after `SHARD_GATHER_S`.
@@ -393,6 +396,8 @@ class Replica(GroupMember):
         if self._reads:
             reads, self._reads = self._reads, []
             self.driver.read(lambda outcome: self._on_read_barrier(reads, outcome))
+        if not proposes:
+            return bool(self._commands)
         now_s = self.clock.now_s()
         while self._commands and not self._has_refused_batch:
             if self.generation != self.machine.generation:

@@ -248,7 +248,7 @@ class Router(LeaderCache):
         #: The time of the last tick, and the gap before it.
         self._ticked_s = clock.now_s()
         self._tick_gap_s = 0.0
-        self._waits = ReplicationWaits(self.nodes_of_shard, self.local_replicas, clock)
+        self.waits = ReplicationWaits(self.nodes_of_shard, self.local_replicas, clock)
 
     # --- changes of the map and replicas --------------------------------------------------------
 
@@ -397,7 +397,7 @@ class Router(LeaderCache):
 
     def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: ReplyWaiter) -> Any:
         """Execute WAIT: return how many followers hold a connection's writes, or `PENDING`."""
-        return self._waits.execute(origin, count, timeout_ms, waiter)
+        return self.waits.execute(origin, count, timeout_ms, waiter)
 
     def _send(self, pending: _PendingCommand) -> None:
         """Send a command to its shard's leader, which may be the local replica, or hold it back.
@@ -507,8 +507,8 @@ class Router(LeaderCache):
             self._finish_splits()
         if self._parked:
             self._retry()
-        if self._waits.pending:
-            self._waits.check()
+        if self.waits.pending:
+            self.waits.check()
         self.relay.tick(now_s)
 
     def _give_up(self, peer: str, commands: dict[int, _PendingCommand]) -> None:

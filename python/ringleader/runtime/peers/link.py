@@ -203,13 +203,14 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
             return 0
         return self._held_bytes + int(self.transport.get_write_buffer_size())
 
-    def write(self, pieces: list[bytes], delay_seconds: float = 0.0) -> None:
-        """Send the byte strings after all earlier ones, with `delay_seconds` of simulated
-        latency.
+    def write(self, pieces: list[bytes], delay_seconds: float = 0.0) -> int:
+        """Send the byte strings after all earlier ones, with `delay_seconds` of simulated latency.
+
+        Return the number of bytes, which is 0 if the connection is closing.
         """
         if self._closing:
-            return
-        size = sum(map(len, pieces))
+            return 0
+        size = len(pieces[0]) if len(pieces) == 1 else sum(map(len, pieces))
         self.written_bytes += size
         if size > PEER_BULK_BYTES and (largest := max(map(len, pieces))) > PEER_BULK_BYTES:
             self.owner.on_bulk(None, largest)
@@ -220,6 +221,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
                 self._timer = self.loop.call_later(delay_seconds, self._release)
         else:
             self._write(pieces)
+        return size
 
     def _write(self, pieces: list[bytes]) -> None:
         if len(pieces) == 1:

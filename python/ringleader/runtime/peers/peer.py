@@ -12,6 +12,7 @@ from ringleader.limits import (
     PEER_UNREAD_BYTES_MAX,
     SHARDS_MAX,
 )
+from ringleader.runtime.base.deadline import Deadline
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.link import Link
@@ -117,8 +118,8 @@ class Peer:
         self.one_way_ticks = 0
         #: Whether something waits for `flush`.
         self.is_dirty = False
-        #: The timer that sends the messages that are not urgent, and its delay; 0: there is none.
-        self._flush_timer: asyncio.TimerHandle | None = None
+        #: When the messages that are not urgent are sent, and their delay; 0: there are none.
+        self.flush_deadline: Deadline | None = None
         self.flush_delay_s = 0.0
         self.is_draining = False
         #: Set when there is a reason to dial at once.
@@ -137,12 +138,6 @@ class Peer:
         up.
         """
         return self.out if self.out is not None else self.incoming
-
-    def set_flush_timer(self, delay_s: float, timer: asyncio.TimerHandle | None) -> None:
-        """Replace the timer that sends the messages that are not urgent, and cancel the old one."""
-        if self._flush_timer is not None:
-            self._flush_timer.cancel()
-        self.flush_delay_s, self._flush_timer = delay_s, timer
 
     def answer_bytes(self) -> int:
         """Return the bytes of the responses to this peer that the socket has not sent yet.

@@ -20,6 +20,7 @@ import ssl
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict
+from functools import partial
 from typing import Any
 
 from ringleader.consensus.message import Message, SnapshotChunk
@@ -43,6 +44,7 @@ from ringleader.limits import (
     PEER_WAITING_BYTES_MAX,
 )
 from ringleader.runtime.base import replies
+from ringleader.runtime.base.deadline import Deadline
 from ringleader.runtime.base.scheduler import Scheduler, SerialQueue
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.disks import MEMBER, Disks
@@ -255,7 +257,7 @@ class Peers(Connections):
                 continue
             if delay_s and writer.bytes < PEER_WAITING_BYTES_MAX:
                 if delay_s > peer.flush_delay_s:
-                    peer.set_flush_timer(delay_s, self.loop.call_later(delay_s, self._flush, peer))
+                    self._flush_after(peer, delay_s)
             elif not peer.is_dirty:
                 peer.is_dirty = True
                 self._dirty.append(peer)
@@ -307,15 +309,25 @@ class Peers(Connections):
         Call this once at the end of each iteration of the event loop that queued something. The
         cost is O(peers with a non-empty queue).
         """
+        if not self._dirty:
+            return
         dirty, self._dirty = self._dirty, []
         for peer in dirty:
             peer.is_dirty = False
             self._flush(peer)
 
+    def _flush_after(self, peer: Peer, delay_s: float) -> None:
+        """Write one peer's queue after `delay_s` seconds, unless it is written before."""
+        if peer.flush_deadline is None:
+            peer.flush_deadline = Deadline(self.loop, partial(self._flush, peer))
+        peer.flush_delay_s = delay_s
+        peer.flush_deadline.set(delay_s)
+
     def _flush(self, peer: Peer) -> None:
         """Write one peer's queued messages, requests and responses."""
-        if peer.flush_delay_s:
-            peer.set_flush_timer(0.0, None)
+        if peer.flush_delay_s and peer.flush_deadline is not None:
+            peer.flush_delay_s = 0.0
+            peer.flush_deadline.clear()
         counters = peer.counters
         link = peer.out
         pieces: list[bytes] = []
@@ -364,8 +376,7 @@ class Peers(Connections):
         peer.written_answer_bytes += size
 
     def _write(self, peer: Peer, link: Link[Peer], pieces: list[bytes]) -> None:
-        peer.counters.bytes_out += sum(map(len, pieces))
-        link.write(pieces, peer.delay_seconds)
+        peer.counters.bytes_out += link.write(pieces, peer.delay_seconds)
 
     def _mark(self, peer: Peer) -> None:
         """Note that this peer has queued data, which the next `flush` must write to its socket."""

@@ -12,7 +12,6 @@ from collections.abc import Callable
 from functools import partial
 from time import monotonic
 
-from ringleader.consensus.driver import Transport
 from ringleader.errors import Unavailable, VersionError
 from ringleader.limits import (
     OBJECT_FIRST_CALLS_S,
@@ -20,7 +19,6 @@ from ringleader.limits import (
     OBJECT_WAITING_LOG_PERIOD_S,
     OBJECT_WAITING_QUIET_S,
 )
-from ringleader.runtime.groups.factory import PiggybackTransport
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.planner.goal import planned_nodes
@@ -99,11 +97,6 @@ class ObjectService(Service):
     def machine(self, group: int) -> ObjectMachine:
         """Return an empty machine for the objects of one shard."""
         return ObjectMachine(self.schema, timer=time.perf_counter)
-
-    def transport(self, group: int) -> Transport:
-        """Return a transport that collects the messages for which no caller waits."""
-        router = self.runtime.router
-        return PiggybackTransport(self.runtime.peers, group, lambda: router.local_replicas[group])
 
     def replica_started(self, replica: Replica) -> None:
         """Offer a new replica to local queries and watches."""
