@@ -3,10 +3,11 @@
 #   make demo     place keys, kill a datacenter, and check that nothing was lost
 #   make test     run the tests
 #   make soak     run the tests with many more seeds, random examples and long runs
-#   make quick · make build · make lint · make bench · make docs · make clean
+#   make bench    measure the headlines beside their peers; ARGS=--all measures everything
+#   make quick · make build · make lint · make docs · make clean
 #
 #   PYTHON=python3.12   selects another interpreter (3.11 or newer)
-#   ARGS="-k ring"      passes arguments to pytest, or to the demo
+#   ARGS="-k ring"      passes arguments to pytest, to the demo or to the benchmarks
 #   WORKERS=0           runs the tests in one process instead of four
 #   SCALE=10 SEED=7     makes a soak ten times as long, and repeats the soak of that seed
 #
@@ -43,6 +44,8 @@ TOOLS   := $(VENV)/.tools
 BUILT   := $(VENV)/.built
 BENCH   := .venv-bench
 BENCH_READY := $(BENCH)/.ready
+# Only these runs of the benchmarks get an environment of their own, which has all peers.
+ALL_PEERS ?= $(filter --all --page --only --only=% --small,$(ARGS))
 
 # Python compiles the modules that it imports, which are a small part of those installed.
 INSTALL := $(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile
@@ -77,8 +80,14 @@ kazoo: build
 	$(INSTALL) --group kazoo
 	$(VENV)/bin/python tests/kazoo_suite.py $(ARGS)
 
+ifeq ($(ALL_PEERS),)
+bench: $(TOOLS)
+	@+$(SET_UP) $(VENV)/.bench
+	@$(VENV)/bin/python -m bench $(ARGS)
+else
 bench: $(BENCH_READY)
-	$(BENCH)/bin/python -m bench $(ARGS)
+	@$(BENCH)/bin/python -m bench $(ARGS)
+endif
 
 compared: build
 	mkdir -p build
@@ -119,7 +128,17 @@ $(VENV)/.test: $(TOOLS)
 	@RINGLEADER_PURE=1 $(VENV)/bin/python -m pytest --collect-only >/dev/null 2>&1 || true
 	@touch $@
 
+$(VENV)/.bench: $(TOOLS)
+	@echo "Installing pytest-benchmark and the peers of the headlines."
+	@$(EDITABLE) ".[node]" --group bench
+	@# numba must not replace the NumPy with which the extensions are being compiled.
+	@$(INSTALL) --only-binary :all: "numba>=0.61" \
+		"numpy==$$($(VENV)/bin/python -c 'import numpy; print(numpy.__version__)')" \
+		|| echo "numba cannot be installed beside this NumPy. The headlines run without it."
+	@touch $@
+
 $(BENCH_READY): $(SOURCES) $(shell find python -name '*.py') pyproject.toml bench/requirements.txt
+	@echo "Setting up $(BENCH) with all peers and a build of its own. This takes several minutes."
 	@test -x $(BENCH)/bin/python || $(BENCH_PYTHON) -m venv $(BENCH)
 	$(BENCH)/bin/python -m pip install --quiet --upgrade "pip>=25.1"
 	$(BENCH)/bin/python -m pip install --quiet ".[all]" -r bench/requirements.txt

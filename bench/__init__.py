@@ -1,6 +1,6 @@
 """How fast: ringleader and its peers, side by side in one run.
 
-    python -m bench            run every suite, print the tables, write build/bench/raw-*.json
+    python -m bench          run the headlines, or chosen cases (docs/howto/benchmarks.md)
     python -m bench.page     regenerate docs/performance.md from the newest results
 
 Each `bench_*.py` in lookups/, consensus/ and cluster/ is a pytest-benchmark suite for one

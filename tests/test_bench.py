@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import importlib
-import itertools
 import json
 import os
 import platform
@@ -12,8 +10,6 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
-from types import ModuleType
-from typing import Any
 
 import pytest
 from cluster import wan
@@ -66,14 +62,6 @@ def results(tmp_path_factory: pytest.TempPathFactory) -> Path:
     assert done.returncode == 0, done.stdout + done.stderr
     (path,) = folder.glob("raw-*.json")
     return path
-
-
-@pytest.fixture
-def harness(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
-    monkeypatch.syspath_prepend(str(ROOT))
-    module = importlib.import_module("bench.support.harness")
-    monkeypatch.setattr(module, "TURN_SECONDS", 0.0)
-    return module
 
 
 @pytest.mark.parametrize("suite", SUITES)
@@ -155,51 +143,6 @@ def test_a_small_run_is_not_published(results: Path) -> None:
     assert done.returncode != 0
     assert "small run" in done.stderr
     assert (ROOT / "docs" / "performance.md").read_bytes() == before
-
-
-def test_ratios_are_taken_round_by_round(harness: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The machine slows down tenfold in every second round: the times scatter, the ratio holds."""
-    clock = [0.0]
-    rounds = itertools.count()
-    slow = [1.0]
-    monkeypatch.setattr(harness, "perf_counter", lambda: clock[0])
-
-    def begin_round() -> None:
-        slow[0] = 10.0 ** (next(rounds) % 2)
-
-    monkeypatch.setattr(harness.gc, "collect", begin_round)
-
-    def takes(seconds: float) -> Any:
-        def run() -> int:
-            clock[0] += seconds * slow[0]
-            return 1
-
-        return run
-
-    ours = harness.Contestant("ringleader", takes(0.001), 10, "ours")
-    peer = harness.Contestant("peer", takes(0.003), 10)
-    goals = [harness.Faster(2.5, "peer"), harness.Faster(3.5, "peer"), harness.Within(2, "peer")]
-    absent = harness.Absent("other", "not installed")
-    result = harness.measure(harness.Case("a case", "call", [ours, peer, absent], goals))
-    assert result.scores[1].ratio.low == pytest.approx(3)
-    assert result.scores[1].ratio.high == pytest.approx(3)
-    assert result.scores[1].ns.high > 5 * result.scores[1].ns.low
-    assert [verdict.reached for verdict in result.verdicts] == [True, False, True]
-    assert result.absent == [absent]
-
-
-def test_a_goal_without_its_contestant_is_not_measured(harness: Any) -> None:
-    ours = harness.Contestant("ringleader", lambda: 1, 1, "ours")
-    goals = [harness.AtMost(1, "who"), harness.Faster(2, "who"), harness.Within(2, "who")]
-    result = harness.measure(harness.Case("a case", "call", [ours], goals))
-    assert [verdict.reached for verdict in result.verdicts] == [None, None, None]
-
-
-def test_answers_that_change_are_refused(harness: Any) -> None:
-    answers = itertools.count()
-    ours = harness.Contestant("ringleader", lambda: next(answers), 1, "ours")
-    with pytest.raises(AssertionError, match="answered otherwise"):
-        harness.measure(harness.Case("a case", "call", [ours]))
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")

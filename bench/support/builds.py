@@ -9,6 +9,7 @@ import subprocess
 import sys
 import tarfile
 from dataclasses import dataclass
+from importlib.machinery import EXTENSION_SUFFIXES
 from pathlib import Path
 
 from bench.support.cases import progress
@@ -43,8 +44,10 @@ def git(repository: Path, *words: str) -> bytes:
 
 def locate(name: str, repository: Path = ROOT, cache: Path = CACHE) -> Build:
     """Say where the build of a commit belongs. The path of a checkout is taken as it is."""
-    if (Path(name) / "python" / "ringleader").is_dir():
-        return Build(name, Path(name).resolve() / "python")
+    if (package := Path(name).resolve() / "python" / "ringleader").is_dir():
+        if not any(package.rglob(f"*{EXTENSION_SUFFIXES[0]}")):
+            raise BuildError(f"{name} was not compiled for this Python. Run `make build` there.")
+        return Build(name, package.parent)
     try:
         said = git(repository, "rev-parse", "--verify", "--end-of-options", f"{name}^{{commit}}")
     except BuildError as error:

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+import ringleader
 from bench.support import cases, terminal
 from bench.support.harness import Seconds
 
@@ -76,6 +77,7 @@ class Journal:
             "extra_info": {key: data for key, data, _ in recorded},
             "times": {data["title"]: seconds for _, data, seconds in recorded if seconds},
             "offered": sorted(cases.offered),
+            "package": str(Path(ringleader.__file__).parent.parent),
             "outcome": "passed",
         }
         for key, data, _ in recorded:

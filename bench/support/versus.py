@@ -61,8 +61,10 @@ def take_turn(case: Listed, variables: Mapping[str, str], build: Build) -> Turn:
     done, entries = runner.run_pytest([case.address, "--benchmark-quiet"], own, capture=True)
     times = entries[0]["times"] if entries else {}
     if done.returncode != 0 or not times:
-        said = "\n".join(done.stdout.strip().splitlines()[-25:])
+        said = done.stdout.strip()
         raise TurnError(f"{said}\n{case.name} measured no time with {build.name}.")
+    if case.suite not in NODE_SUITES and Path(entries[0]["package"]) != build.path:
+        raise TurnError(f"Python imported {entries[0]['package']} instead of {build.path}.")
     return {
         (title, name): median(seconds)
         for title, contestants in times.items()
