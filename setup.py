@@ -28,6 +28,7 @@ from typing import Any
 import Cython
 import numpy
 from Cython.Build import cythonize
+from Cython.Compiler.Options import get_directive_defaults
 from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
 
@@ -79,6 +80,15 @@ as_kernel = common | {
 # Modules whose classes cannot be pickled, or see to it themselves, begin with auto_pickle=False:
 # the code for it is a quarter of what is compiled.
 as_python = common | {"annotation_typing": False, "nonecheck": True}
+#: How the objects of these modules are allocated. Cython ignores such decorators in a .pxd, and the
+#: sources must run without Cython. A message refers to nothing that could refer back to it.
+ALLOCATION: dict[str, dict[str, object]] = {
+    "ringleader.consensus.ready": {"freelist": 16},
+    "ringleader.consensus.message": {"no_gc": True},
+    "ringleader.consensus.raft.messages": {"no_gc": True},
+    "ringleader.consensus.paxos.messages": {"no_gc": True},
+}
+get_directive_defaults().update(freelist=0, no_gc=False)  # cythonize takes only what has a default
 
 macros: list[tuple[str, str | None]] = [("NPY_NO_DEPRECATED_API", "NPY_2_0_API_VERSION")]
 macros += [("NPY_TARGET_VERSION", "NPY_2_0_API_VERSION")]
@@ -210,7 +220,7 @@ def extensions() -> list[Extension]:
     helpers = extension(HELPERS, "pyx/_cyutility.c", [])  # cythonize writes it
     # Run from source under the sanitizers, which are for memory that we manage.
     names = compiled_modules() if BUILD != "sanitize" else []
-    modules = [extension(name, f"python/{name.replace('.', '/')}.py", []) for name in names]
+    modules = [extension(name, f"python/{name.replace('.', '/')}.py", C_HEADERS) for name in names]
     generated = f"{build_base}/cython"
     both: dict[str, Any] = {
         "shared_utility_qualified_name": HELPERS,
@@ -219,14 +229,18 @@ def extensions() -> list[Extension]:
         "build_dir": None if BUILD == "trace" else generated,
     }
     of_numpy = Path(numpy.__file__).with_name("__init__.cython-30.pxd").read_bytes()
+    both["include_path"] = ["pyx", "python"]
     # One process: what Cython has read for one module serves the next.
     with shared(f"{generated}/pyx", as_kernel, of_numpy):
-        kernels = cythonize(
-            [*kernels, helpers], include_path=["pyx"], compiler_directives=as_kernel, **both
-        )
+        kernels = cythonize([*kernels, helpers], compiler_directives=as_kernel, **both)
     with shared(f"{generated}/python", as_python, names):
-        modules = cythonize(modules, include_path=["python"], compiler_directives=as_python, **both)
-    return [*kernels, *modules]
+        usual = [module for module in modules if module.name not in ALLOCATION]
+        made = cythonize(usual, compiler_directives=as_python, **both)
+        for module in modules:
+            if module.name in ALLOCATION:
+                directives = as_python | ALLOCATION[module.name]
+                made += cythonize([module], compiler_directives=directives, **both)
+    return [*kernels, *made]
 
 
 setup(

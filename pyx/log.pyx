@@ -22,10 +22,11 @@ from cpython.number cimport PyNumber_Index
 from cpython.ref cimport Py_DECREF, Py_INCREF, PyObject
 from cpython.tuple cimport PyTuple_CheckExact
 from libc.stddef cimport size_t
-from libc.stdint cimport UINT64_MAX, uint8_t, uint64_t
+from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memset
 
 from csrc.base cimport rl_load64, rl_store64
+from csrc.crc cimport rl_crc32c
 from csrc.hash cimport rl_span
 from csrc.log cimport (
     RL_BLOCK_BYTES_MAX, RL_BLOCK_CONTROL, RL_BLOCK_COUNT, RL_BLOCK_CRC, RL_BLOCK_ENDS,
@@ -39,7 +40,13 @@ from csrc.log cimport (
     rl_log_find_control, rl_log_fit, rl_log_has_room, rl_log_move, rl_log_not_after, rl_log_payload,
     rl_log_reserve, rl_log_start, rl_log_truncate, rl_log_write_block, rl_put_spans,
 )
+from csrc.pyitems cimport (
+    RL_FREE_THREADED, RL_LIST_ITEMS, RL_TUPLE_ITEMS, PyList_GET_SIZE, PyLong_AsUnsignedLongLong,
+    PyTuple_GET_ITEM, PyTuple_GET_SIZE, PyTuple_SET_ITEM, rl_bytes_data, rl_bytes_size, rl_is_bytes,
+    rl_references,
+)
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
+from ringleader._native.log cimport Block  # names its own .pxd, so that builds depend on it
 
 import numpy as np
 
@@ -55,32 +62,6 @@ from ringleader.errors import (
 )
 
 cnp.import_array()
-
-
-cdef extern from *:
-    """
-    #ifdef Py_GIL_DISABLED
-    #define RL_FREE_THREADED 1
-    #else
-    #define RL_FREE_THREADED 0
-    #endif
-    #define RL_LIST_ITEMS(list) (((PyListObject *)(list))->ob_item)
-    #define RL_TUPLE_ITEMS(tuple) (((PyTupleObject *)(tuple))->ob_item)
-    """
-    bint RL_FREE_THREADED
-    PyObject **RL_LIST_ITEMS(object items) noexcept
-    PyObject **RL_TUPLE_ITEMS(object items) noexcept
-
-cdef extern from "Python.h":
-    unsigned long long PyLong_AsUnsignedLongLong(object number) noexcept
-    Py_ssize_t PyList_GET_SIZE(object items) noexcept
-    Py_ssize_t PyTuple_GET_SIZE(object items) noexcept
-    PyObject *PyTuple_GET_ITEM(tuple items, Py_ssize_t at) noexcept
-    void PyTuple_SET_ITEM(tuple items, Py_ssize_t at, object item) noexcept  # steals item
-    Py_ssize_t rl_references "Py_REFCNT"(PyObject *item) noexcept
-    bint rl_is_bytes "PyBytes_CheckExact"(PyObject *item) noexcept
-    Py_ssize_t rl_bytes_size "PyBytes_GET_SIZE"(PyObject *item) noexcept
-    const uint8_t *rl_bytes_data "(const uint8_t *)PyBytes_AS_STRING"(PyObject *item) noexcept
 
 assert RL_BLOCK_BYTES_MAX == 1073741824  # the default of max_bytes, which has to be a literal
 
@@ -227,7 +208,6 @@ cdef inline Py_ssize_t gather(
 @cython.no_gc
 cdef class _Arena:
     """The memory of a log's entries, kept alive by the log and its views."""
-    cdef rl_arena c
 
     def __init__(self):
         raise TypeError("an arena is made by a log")
@@ -427,6 +407,7 @@ cdef int no_entry(object index, object first, object last) except -1:
 
 @cython.final
 @cython.no_gc
+@cython.freelist(16)
 cdef class Block:
     """Consecutive entries, encoded as one immutable buffer for the wire and the disk.
 
@@ -438,8 +419,6 @@ cdef class Block:
         VersionError: a newer ringleader wrote it.
         FormatTypeError: data is not a buffer.
     """
-    cdef bytes data
-    cdef rl_block c
 
     def __init__(self, object data):
         if self.data is not None:
@@ -447,8 +426,16 @@ cdef class Block:
         cdef bytes exact = block_bytes(data)
         cdef rl_block read
         read_block(exact, &read)
-        self.data = exact
         self.c = read
+        self.adopt(exact)
+
+    cdef void adopt(self, bytes data) noexcept:
+        """Keep `data`, which `c` describes already, and fill in the public fields."""
+        self.data = data
+        self.first = <int64_t>self.c.first
+        self.last = <int64_t>(self.c.first + self.c.count - 1)
+        self.last_term = <int64_t>(rl_block_word(&self.c, self.c.count - 1) & ~RL_LOG_CONTROL_BIT)
+        self.has_control = self.c.has_control != 0
 
     @staticmethod
     def pack(object first, object terms, object payloads, bint control=False):
@@ -520,30 +507,10 @@ cdef class Block:
                 <uint8_t *>PyBytes_AS_STRING(data), &made.c, at, <size_t>count, columns, spans,
                 bytes_in, (words & RL_LOG_CONTROL_BIT) != 0
             )
-            made.data = data
+            made.adopt(data)
         finally:
             PyMem_Free(columns)
         return made
-
-    @property
-    def first(self):
-        """The index of its first entry."""
-        return self.c.first
-
-    @property
-    def last(self):
-        """The index of its last entry."""
-        return self.c.first + self.c.count - 1
-
-    @property
-    def last_term(self):
-        """The term of its last entry."""
-        return rl_block_word(&self.c, self.c.count - 1) & ~RL_LOG_CONTROL_BIT if self.c.count else 0
-
-    @property
-    def has_control(self):
-        """Whether any of its entries is a control entry."""
-        return self.c.has_control != 0
 
     @property
     def nbytes(self):
@@ -584,17 +551,23 @@ cdef class Block:
             RL_BLOCK_HEADER_BYTES + RL_BLOCK_ENTRY_BYTES * self.c.count:
         ]
 
-    cdef inline uint64_t at(self, object index) except? <uint64_t>-1:
+    cdef uint64_t at(self, object index) except? <uint64_t>-1:
         cdef uint64_t number
         read_index("index", index, &number)
         number -= self.c.first
         if number >= self.c.count:
-            no_entry(index, self.c.first, self.c.first + self.c.count - 1)
+            no_entry(index, self.first, self.last)
         return number
 
     def term(self, object index):
         """The term of an entry."""
         return rl_block_word(&self.c, self.at(index)) & ~RL_LOG_CONTROL_BIT
+
+    cpdef int64_t _c_term(self, int64_t index) except -1:
+        cdef uint64_t at = <uint64_t>index - self.c.first
+        if at >= self.c.count:
+            no_entry(index, self.first, self.last)
+        return <int64_t>(rl_block_word(&self.c, at) & ~RL_LOG_CONTROL_BIT)
 
     def is_control(self, object index):
         """Whether an entry is a control entry."""
@@ -676,16 +649,9 @@ cdef void write_pack(
 
 @cython.final
 @cython.no_gc
+@cython.freelist(16)
 cdef class Entries:
     """A zero-copy view of consecutive entries of a log; it never changes while it is held."""
-    cdef _Arena arena  # held
-    cdef const uint64_t *terms_at
-    cdef const uint64_t *ends_at
-    cdef const uint8_t *payload_at
-    cdef uint64_t first_index
-    cdef uint64_t start
-    cdef uint64_t end
-    cdef size_t count
 
     def __init__(self):
         raise TypeError("use Log.entries() to get entries")
@@ -693,16 +659,6 @@ cdef class Entries:
     def __dealloc__(self):
         if self.arena is not None:
             rl_arena_unhold(&self.arena.c)
-
-    @property
-    def first(self):
-        """The index of its first entry."""
-        return self.first_index
-
-    @property
-    def last(self):
-        """The index of its last entry; first - 1 when there is none."""
-        return <object>self.first_index + self.count - 1
 
     @property
     def terms(self):
@@ -729,10 +685,10 @@ cdef class Entries:
         """Bytes of all payloads."""
         return self.end - self.start
 
-    cdef inline size_t at(self, object index) except? <size_t>-1:
+    cdef size_t at(self, object index) except? <size_t>-1:
         cdef uint64_t number
         read_index("index", index, &number)
-        number -= self.first_index
+        number -= <uint64_t>self.first
         if number >= self.count:
             no_entry(index, self.first, self.last)
         return <size_t>number
@@ -740,6 +696,17 @@ cdef class Entries:
     def term(self, object index):
         """The term of an entry."""
         return self.terms_at[self.at(index)] & ~RL_LOG_CONTROL_BIT
+
+    cpdef int64_t _c_term(self, int64_t index) except -1:
+        cdef uint64_t at = <uint64_t>index - <uint64_t>self.first
+        if at >= self.count:
+            no_entry(index, self.first, self.last)
+        return <int64_t>(self.terms_at[at] & ~RL_LOG_CONTROL_BIT)
+
+    cpdef uint32_t _crc32c(self, uint32_t value) noexcept:
+        """The CRC32C of `data`, continued from `value`."""
+        cdef size_t size = <size_t>(self.end - self.start)
+        return rl_crc32c(value, self.payload_at, size) if size else value
 
     def is_control(self, object index):
         """Whether an entry is a control entry."""
@@ -760,7 +727,7 @@ cdef class Entries:
         cdef _Commands made = _Commands.__new__(_Commands)
         made.owner = self
         made.count = self.count
-        made.index = self.first_index
+        made.index = <uint64_t>self.first
         made.terms = <const uint8_t *>self.terms_at
         made.ends = <const uint8_t *>self.ends_at
         made.payload = self.payload_at
@@ -816,9 +783,6 @@ cdef class Log:
     Raises:
         LogError: only one of the two is 0.
     """
-    cdef rl_log c
-    cdef _Arena arena
-    cdef uint64_t written
 
     def __cinit__(self):
         self.written = 1
@@ -826,8 +790,17 @@ cdef class Log:
     def __init__(self, object index=0, object term=0):
         self.restore(index, term)
 
-    cdef inline uint64_t end_index(self) noexcept:
+    cdef uint64_t end_index(self) noexcept:
         return self.c.base + self.c.count
+
+    cpdef int64_t _c_base(self) noexcept:
+        return <int64_t>self.c.base
+
+    cpdef int64_t _c_last(self) noexcept:
+        return <int64_t>self.end_index()
+
+    cpdef int64_t _c_last_term(self) noexcept:
+        return <int64_t>self.c.last_term
 
     @property
     def first(self):
@@ -901,13 +874,13 @@ cdef class Log:
             self.see(rl_log_payload(&self.c, self.c.start) if size else NULL, size)
         )
 
-    cdef _Window see(self, const void *data, size_t size):
+    cdef see(self, const void *data, size_t size):
         if size == 0:
             return window(None, NULL, NULL, 0)
         rl_arena_hold(&self.arena.c, self.c.head + self.c.count)
         return window(self.arena, &self.arena.c, data, size)
 
-    cdef inline size_t at(self, object index) except? <size_t>-1:
+    cdef size_t at(self, object index) except? <size_t>-1:
         cdef uint64_t number
         read_index("index", index, &number)
         number -= self.c.base + 1
@@ -1000,30 +973,32 @@ cdef class Log:
             SettingTypeError: an argument or a payload has the wrong type.
             LimitError: a payload is too long, or an index would exceed INDEX_MAX.
         """
-        cdef uint64_t number, first
+        cdef uint64_t number
+        read_term("term", term, &number)
+        return self._c_append(number, payloads, control)
+
+    cpdef int64_t _c_append(self, uint64_t term, object payloads, bint control) except -1:
+        cdef uint64_t first, word = term | RL_LOG_CONTROL_BIT if control else term
         cdef Py_ssize_t count
         cdef PyObject **items
-        read_term("term", term, &number)
         if not (PyList_CheckExact(payloads) and not RL_FREE_THREADED):
             payloads = payload_list(payloads)
         while True:
-            if number < self.c.last_term or number == 0:
-                self.refuse_term(number)
+            if term < self.c.last_term or not 0 < term <= RL_LOG_TERM_MAX:
+                self.refuse_term(term)
             first = self.end_index() + 1
             items = items_of(payloads, &count)
             if <uint64_t>count > RL_LOG_INDEX_MAX - self.end_index():
                 raise LimitError("the log's indices would exceed 2**62-1 (limits.INDEX_MAX)")
-            if self.append_items(
-                items, count, number | RL_LOG_CONTROL_BIT if control else number
-            ) < 0:
+            if self.append_items(items, count, word) < 0:
                 break
             payloads = exact_payloads(payloads)
         self.written = first
-        return first
+        return <int64_t>first
 
     cdef int refuse_term(self, uint64_t term) except -1:
-        if term == 0:
-            raise LogError("an entry's term must be 1 ... 2**62-1, not 0")
+        if not 0 < term <= RL_LOG_TERM_MAX:
+            raise LogError(f"an entry's term must be 1 ... 2**62-1, not {term}")
         raise LogError(f"term {term} goes back: the last entry has {self.last_term}")
 
     cdef int open_block(self, object block, rl_block *opened) except -1:
@@ -1048,9 +1023,11 @@ cdef class Log:
             LogError: the block starts elsewhere, or with a lower term.
             BlockError, VersionError, FormatTypeError: the block is invalid.
         """
+        return self._c_append_block(block)
+
+    cpdef int64_t _c_append_block(self, object block) except -1:
         cdef rl_block opened
-        cdef uint64_t first = self.end_index() + 1
-        cdef uint64_t term
+        cdef uint64_t first, term
         if type(block) is not Block:
             block = block_bytes(block)  # may run user code, so read the log afterwards
         self.open_block(block, &opened)
@@ -1062,7 +1039,7 @@ cdef class Log:
             self.refuse_term(term)
         self.append_rest(&opened, 0)
         self.written = first
-        return self.end_index()
+        return <int64_t>self.end_index()
 
     def try_append(self, object prev_index, object prev_term, object block):
         """The receiver's rule of AppendEntries (Ongaro & Ousterhout 2014, figure 2 and 5.3).
@@ -1082,12 +1059,16 @@ cdef class Log:
             BlockError, VersionError, FormatTypeError: the block is invalid.
             LogIndexError, SettingTypeError: prev_index is invalid.
         """
-        cdef uint64_t index, term, last, block_at = 0
+        cdef uint64_t index, term
+        read_index("prev_index", prev_index, &index)
+        read_term("prev_term", prev_term, &term)
+        return self._c_try_append(index, term, block)
+
+    cpdef _c_try_append(self, uint64_t index, uint64_t term, object block):
+        cdef uint64_t last, block_at = 0
         cdef rl_block opened
         cdef rl_log before
         cdef size_t at, same
-        read_index("prev_index", prev_index, &index)
-        read_term("prev_term", prev_term, &term)
         opened.count = 0
         if block is not None:
             if type(block) is not Block and not PyBytes_CheckExact(block):
@@ -1205,12 +1186,13 @@ cdef class Log:
         """
         cdef uint64_t number
         read_index("index", index, &number)
-        number -= self.c.base
-        if number == 0:
-            return self.c.base_term
-        if number > self.c.count:
+        return self._c_term(<int64_t>number)
+
+    cpdef int64_t _c_term(self, int64_t index) except -1:
+        cdef uint64_t at = <uint64_t>index - self.c.base
+        if at > self.c.count:
             self.refuse_index(index)
-        return self.c.terms[number - 1] & ~RL_LOG_CONTROL_BIT
+        return <int64_t>(self.c.terms[at - 1] & ~RL_LOG_CONTROL_BIT if at else self.c.base_term)
 
     def is_control(self, object index):
         """Whether the entry at `index` is a control entry."""
@@ -1248,16 +1230,21 @@ cdef class Log:
 
     def payload_size(self, object lo, object hi):
         """Total payload size of the entries in [lo, hi) that the log still holds."""
-        cdef uint64_t low, high, begin = self.c.base + 1, end = self.end_index() + 1
+        cdef uint64_t low, high
         read_index("lo", lo, &low)
         read_number("hi", hi, &high)
-        low = max(low, begin)
-        high = min(high, end)
-        if low >= high:
+        return self._c_payload_size(low, high)
+
+    cpdef int64_t _c_payload_size(self, uint64_t lo, uint64_t hi) noexcept:
+        cdef uint64_t begin = self.c.base + 1
+        lo = max(lo, begin)
+        hi = min(hi, self.end_index() + 1)
+        if lo >= hi:
             return 0
-        return (
-            self.c.ends[high - begin - 1] - rl_log_start(&self.c, <size_t>(low - begin))
-        )
+        return <int64_t>(self.c.ends[hi - begin - 1] - rl_log_start(&self.c, <size_t>(lo - begin)))
+
+    cdef int refuse_range(self, object lo, object hi) except -1:
+        raise LogIndexError(f"[{lo}, {hi}) is not within the entries {self.first} ... {self.last}")
 
     cdef int read_range(
         self, object lo, object hi, uint64_t *low, uint64_t *high, bint empty
@@ -1267,9 +1254,7 @@ cdef class Log:
         if low[0] <= self.c.base or high[0] > self.end_index() + 1 or low[0] > high[0] or (
             low[0] == high[0] and not empty
         ):
-            raise LogIndexError(
-                f"[{lo}, {hi}) is not within the entries {self.first} ... {self.last}"
-            )
+            self.refuse_range(lo, hi)
         return 0
 
     def block(self, object lo, object hi, object max_bytes=1073741824, bint bare=False):
@@ -1283,17 +1268,23 @@ cdef class Log:
         Raises:
             LogIndexError: the log does not hold all of them, or lo is not below hi.
         """
-        cdef uint64_t low, high, bytes_max, size
+        cdef uint64_t low, high, bytes_max
+        self.read_range(lo, hi, &low, &high, False)
+        read_bytes_max(max_bytes, &bytes_max)
+        return self._c_block(<int64_t>low, <int64_t>high, bytes_max, bare)
+
+    cpdef Block _c_block(self, int64_t lo, int64_t hi, uint64_t max_bytes, bint bare):
+        cdef uint64_t size
         cdef size_t at, count
         cdef Block made
         cdef bytes data
         cdef uint8_t *out
         cdef rl_log seen
         cdef _Arena kept
-        self.read_range(lo, hi, &low, &high, False)
-        read_bytes_max(max_bytes, &bytes_max)
-        at = <size_t>(low - self.c.base - 1)
-        count = rl_log_fit(&self.c, at, <size_t>(high - low), bytes_max, bare, &size)
+        if not self._c_base() < lo < hi <= self._c_last() + 1:
+            self.refuse_range(lo, hi)
+        at = <size_t>(lo - self._c_base() - 1)
+        count = rl_log_fit(&self.c, at, <size_t>(hi - lo), max_bytes, bare, &size)
         data = PyBytes_FromStringAndSize(NULL, <Py_ssize_t>size)
         made = Block.__new__(Block)
         out = <uint8_t *>PyBytes_AS_STRING(data)
@@ -1306,7 +1297,7 @@ cdef class Log:
             with nogil:
                 rl_log_write_block(&seen, at, count, bare, out, <size_t>size, &made.c)
             rl_arena_unhold(&kept.c)
-        made.data = data
+        made.adopt(data)
         return made
 
     def entries(self, object lo, object hi, object max_bytes=1073741824):
@@ -1315,18 +1306,25 @@ cdef class Log:
         Raises:
             LogIndexError: the log does not hold all of them, or lo is above hi.
         """
-        cdef uint64_t low, high, bytes_max, size
-        cdef size_t at, count
-        cdef Entries made
+        cdef uint64_t low, high, bytes_max
         self.read_range(lo, hi, &low, &high, True)
         read_bytes_max(max_bytes, &bytes_max)
+        return self._c_entries(<int64_t>low, <int64_t>high, bytes_max)
+
+    cpdef Entries _c_entries(self, int64_t lo, int64_t hi, uint64_t max_bytes):
+        cdef uint64_t size
+        cdef size_t at, count
+        cdef Entries made
+        if not self._c_base() < lo <= hi <= self._c_last() + 1:
+            self.refuse_range(lo, hi)
         made = Entries.__new__(Entries)
-        made.first_index = low
-        if low == high:
+        made.first, made.last = lo, lo - 1
+        if lo == hi:
             return made
-        at = <size_t>(low - self.c.base - 1)
-        count = rl_log_fit(&self.c, at, <size_t>(high - low), bytes_max, False, &size)
+        at = <size_t>(lo - self._c_base() - 1)
+        count = rl_log_fit(&self.c, at, <size_t>(hi - lo), max_bytes, False, &size)
         made.count = count
+        made.last += <int64_t>count
         made.terms_at = self.c.terms + at
         made.ends_at = self.c.ends + at
         made.start = rl_log_start(&self.c, at)

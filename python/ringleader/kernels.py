@@ -189,6 +189,7 @@ COMPILED = (
     "ringleader.consensus.paxos.decree.roles",
     "ringleader.consensus.driver",
     "ringleader.storage.memory",
+    "ringleader.runtime.peers.messages",
     "ringleader.sim.comparison.loop",
 )
 
@@ -232,7 +233,8 @@ def _warn_if_outdated() -> None:
             *checkout.glob("pyx/**/*.[ph]*"),
             *checkout.glob("csrc/*"),
             *(core.with_suffix(".py") for core in cores),
-            *(path for path in package.glob("consensus/**/*.pxd") if cores),
+            *package.glob("_native/*.pxd"),
+            *(core.with_suffix(".pxd") for core in cores),
         ]
     )
     if changed_at > built_at:

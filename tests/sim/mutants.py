@@ -409,10 +409,10 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "        try:\n            found = self.log.try_append(",
+                "        try:\n            found = self.log._c_try_append(",
                 "        if block is None and message.commit > self.commit:\n"
                 "            self._commit_to(max(self.commit, min(message.commit, self._last)))\n"
-                "        try:\n            found = self.log.try_append(",
+                "        try:\n            found = self.log._c_try_append(",
             ),
         ),
         setting=_DIVERGENT,

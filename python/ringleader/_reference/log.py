@@ -188,6 +188,8 @@ class Run:
     def term(self, index: int) -> int:
         return self._entry(index)[0] & ~CONTROL_BIT
 
+    _c_term = term
+
     def is_control(self, index: int) -> bool:
         return self._entry(index)[0] & CONTROL_BIT != 0
 
@@ -215,6 +217,10 @@ class Entries(Run):
     def commands(self) -> list[bytes]:
         """The payloads of all non-control entries."""
         return [command for _, command in self]
+
+    def _crc32c(self, value: int) -> int:
+        """The CRC32C of `data`, continued from `value`."""
+        return crc32c(bytes(self.data), value)
 
     def __repr__(self) -> str:
         if not self._entries:
@@ -604,3 +610,22 @@ class Log:
         before = self._entries[: index_of("lo", lo) - self.first]
         origin = self._origin + sum(len(payload) for _, payload in before)
         return Entries(index_of("lo", lo), chosen, origin)
+
+    # --- the names under which the cores call the kernel with C integers ----------------------
+
+    def _c_base(self) -> int:
+        return self.base
+
+    def _c_last(self) -> int:
+        return self.last
+
+    def _c_last_term(self) -> int:
+        return self.last_term
+
+    _c_term = term
+    _c_payload_size = payload_size
+    _c_block = block
+    _c_entries = entries
+    _c_append = append
+    _c_append_block = append_block
+    _c_try_append = try_append

@@ -2,6 +2,7 @@
 cimport cython
 from libc.stdint cimport int64_t
 
+cimport ringleader._native.log as kernel
 from ringleader.consensus.message cimport (
     Message,
     Propose,
@@ -11,7 +12,7 @@ from ringleader.consensus.message cimport (
     TimeoutNow,
 )
 from ringleader.consensus.progress cimport CoreProgress
-from ringleader.consensus.ready cimport FoundedState, HardState, Ready, new_ready
+from ringleader.consensus.ready cimport HardState, Ready, new_ready
 
 # Once compiled, these constants are C variables and not module attributes.
 cdef int FOLLOWER, CANDIDATE, LEADER
@@ -23,7 +24,7 @@ cdef class CoreBase:
     cdef tuple _roles
     cdef dict _transitions
     cdef readonly object config
-    cdef readonly object log
+    cdef readonly kernel.Log log
     cdef readonly int64_t term
     cdef readonly object vote
     cdef readonly int64_t commit
@@ -66,12 +67,13 @@ cdef class CoreBase:
     cdef int64_t _priority_ticks
     cdef int64_t _gave_way
     cdef int64_t _election_ticks
+    cdef int64_t _lease_ticks
     cdef bint _eager_commit
-    cdef object _max_block_bytes  # only passed to the log, which takes Python ints
+    cdef int64_t _max_block_bytes
     cdef int64_t _max_inflight_entries
     cdef int64_t _max_inflight_bytes
     cdef int64_t _max_uncommitted_bytes
-    cdef object _max_apply_bytes  # likewise
+    cdef int64_t _max_apply_bytes
     cdef int64_t _max_proposal_entries
     cdef int64_t _base
     cdef dict _tickets
@@ -88,7 +90,7 @@ cdef class CoreBase:
     cdef list _waiting
     cdef list _read_states
     cdef list _placed
-    cdef object _block
+    cdef kernel.Block _block
     cdef int64_t _block_first
     cdef int64_t _block_last
     cdef bint _block_fits
@@ -107,8 +109,11 @@ cdef class CoreBase:
     cdef int64_t _disk_since
     cdef readonly dict rejected
 
+    @cython.locals(ticks=int64_t)
     cdef bint _disk_hangs(self)
+    @cython.locals(ticks=int64_t)
     cdef int64_t _timeout(self) except -1
+    @cython.locals(payloads=int64_t)
     cdef int64_t _bytes_between(self, int64_t after, int64_t last) except? -1
     cpdef tick(self, int64_t count=*)
     cdef _on_deadline(self)
@@ -137,8 +142,8 @@ cdef class CoreBase:
     cdef int64_t _majority_reached(self, int64_t found, int64_t own, bint rounds)
     @cython.locals(inflight=int64_t)
     cdef bint _has_room(self, CoreProgress peer) except? -1
-    cdef _encode(self, int64_t first)
-    cdef _keep_block(self, block, int64_t first, int64_t last, bint fits)
+    cdef kernel.Block _encode(self, int64_t first)
+    cdef _keep_block(self, kernel.Block block, int64_t first, int64_t last, bint fits)
     cdef int64_t _unneeded(self, int64_t index) except? -1
     cdef _forget_memberships(self, int64_t index)
     cdef _begin_receiving(self, tuple name)
@@ -153,7 +158,7 @@ cdef class CoreBase:
     cdef _answer_read(self, bytes context, requester, int64_t index)
     cdef _refuse_read(self, bytes context, requester)
     cdef _begin_round(self)
-    @cython.locals(peer=CoreProgress, round=int64_t)
+    @cython.locals(peer=CoreProgress, round=int64_t, answered=Py_ssize_t, of_round=int64_t)
     cdef _count_rounds(self)
     cdef _end_transfer(self)
     cdef _on_timeout_now(self, TimeoutNow message)
@@ -166,7 +171,7 @@ cdef class CoreBase:
     cdef _prefer_leader(self)
     cdef _require_leader(self, str what)
     @cython.locals(count=int64_t, first=int64_t, done=int64_t)
-    cpdef propose(self, payloads)
+    cpdef int64_t propose(self, payloads) except -1
     cdef _on_propose(self, Propose message)
     cdef bint _has_ready(self) except -1
     cdef bint _owes_commit(self) except -1

@@ -129,6 +129,7 @@ class CoreBase:
         self.config = config
         # Copied for the hot path.
         self._election_ticks = config.election_ticks
+        self._lease_ticks = config.lease_ticks
         self._eager_commit = config.eager_commit
         self._max_block_bytes = config.max_block_bytes
         self._max_inflight_entries = config.max_inflight_entries
@@ -138,9 +139,8 @@ class CoreBase:
         self._max_proposal_entries = BLOCK_ENTRIES_MAX
         self.log = log if log is not None else Log()
         self._last = self.log.last
-        self._base = self.log.base
+        self._base = base = self.log.base
         hard_state = hard_state if hard_state is not None else HardState()
-        base = self.log.base
         if snapshot is not None:
             if not base <= snapshot.index <= self.log.last:
                 raise LogError(
@@ -263,7 +263,7 @@ class CoreBase:
 
     def _bytes_between(self, after: int, last: int) -> int:
         """Size of the entries `after` + 1 ... `last`."""
-        payloads: int = self.log.payload_size(after + 1, last + 1)
+        payloads: int = self.log._c_payload_size(after + 1, last + 1)
         return payloads + ENTRY_BYTES * (last - after)
 
     @property
@@ -274,7 +274,7 @@ class CoreBase:
             and self.config.lease
             and not self._lease_lost
             and self._knows_all()
-            and self.now - self._lease_from <= self.config.lease_ticks
+            and self.now - self._lease_from <= self._lease_ticks
         )
 
     @property
@@ -616,7 +616,7 @@ class CoreBase:
         if self._block_first == first and self._block_last == self._last and self._block_fits:
             kept: Block = self._block  # type: ignore[assignment]
             return kept
-        block = self.log.block(first, self._last + 1, self._max_block_bytes)
+        block = self.log._c_block(first, self._last + 1, self._max_block_bytes, False)
         self._keep_block(block, first, block.last, True)
         return block
 
@@ -954,7 +954,7 @@ class CoreBase:
         if count > self._max_proposal_entries:
             raise LimitError(f"{count} payloads at once: at most {self._max_proposal_entries}")
         self._check_proposal(count)
-        first: int = self.log.append(self.term, payloads)
+        first: int = self.log._c_append(self.term, payloads, False)
         if not count:
             return first
         self._last = first + count - 1
@@ -1101,8 +1101,8 @@ class CoreBase:
                 ready.block = self._block
                 self._handed = last
             else:
-                ready.block = log.block(self._handed + 1, last + 1, BLOCK_BYTES_MAX)
-                self._handed = ready.block.last
+                block = log._c_block(self._handed + 1, last + 1, BLOCK_BYTES_MAX, False)
+                ready.block, self._handed = block, block.last
         ready.last = self._handed
         shown = self._shown
         if (
@@ -1139,9 +1139,9 @@ class CoreBase:
         if self.applying < ceiling and self._witness:
             self.applying = self.last_applied = ceiling  # a witness has no state machine
         elif self.applying < ceiling:
-            entries = log.entries(self.applying + 1, ceiling + 1, self._max_apply_bytes)
+            entries = log._c_entries(self.applying + 1, ceiling + 1, self._max_apply_bytes)
             ready.committed = entries
-            self.applying = ready.applies = self.applying + len(entries)
+            self.applying = ready.applies = entries.last
         if self._read_states:
             ready.reads = self._read_states
             self._read_states = []

@@ -2,7 +2,12 @@
 cimport cython
 from libc.stdint cimport int64_t
 
+cimport ringleader._native.log as kernel
+from ringleader.consensus.core cimport CoreBase
 from ringleader.consensus.ready cimport Placed, ReadState, Ready
+
+# Once compiled, this constant is a C variable and not a module attribute.
+cdef int64_t ENTRY_BYTES
 
 
 cdef class Recovered:
@@ -30,6 +35,7 @@ cdef class _Proposal:
 
 cdef class Driver:
     cdef public object core
+    cdef CoreBase _typed
     cdef public object storage
     cdef public object transport
     cdef public object machine
@@ -68,17 +74,25 @@ cdef class Driver:
     @cython.locals(proposal=_Proposal)
     cpdef propose(self, commands, done)
     cpdef bint reads_now(self)
+    cdef _step(self, message)
+    @cython.locals(since=int64_t, applied=int64_t, payloads=int64_t)
     cpdef pump(self)
+    cdef bint _has_ready(self) except -1
+    cdef kernel.Log _log(self)
+    cdef int64_t _last_applied(self) except? -1
     @cython.locals(messages=list)
     cdef _handle(self, Ready ready)
     cpdef _durable(self, Ready ready)
     cdef _report(self, Ready ready)
     cdef _apply_paced(self, Ready ready)
+    cdef bint _postpones(self, message) except -1
+    @cython.locals(applied=int64_t)
     cdef bint _has_backlog(self) except -1
+    @cython.locals(first=int64_t, end=int64_t)
     cdef _apply_slice(self)
     @cython.locals(last=int64_t, term=int64_t)
-    cdef _applied(self, entries, results)
-    cdef _apply(self, entries)
+    cdef _applied(self, kernel.Entries entries, results)
+    cdef _apply(self, kernel.Entries entries)
     @cython.locals(
         proposal=_Proposal,
         first=int64_t,
@@ -88,7 +102,7 @@ cdef class Driver:
         start=int64_t,
         term=int64_t,
     )
-    cdef _settle(self, entries, results)
+    cdef _settle(self, kernel.Entries entries, results)
     cdef _settle_lost(self, int64_t term)
     cpdef _fail(self, error)
     cdef _skip_to(self, int64_t index)

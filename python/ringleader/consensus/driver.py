@@ -19,7 +19,10 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Protocol
 
+from ringleader.consensus.core import CoreBase
 from ringleader.consensus.interface import Core as Core
+from ringleader.consensus.interface import StateMachine as StateMachine
+from ringleader.consensus.interface import Transport as Transport
 from ringleader.consensus.interface import check_recovered
 from ringleader.consensus.log import ENTRY_BYTES, Block, Entries, Log
 from ringleader.consensus.membership import ConfChange, NodeId
@@ -106,29 +109,6 @@ class Storage(Protocol):
         ...
 
 
-class Transport(Protocol):
-    def send(self, messages: Sequence[Any]) -> None:
-        """Try to deliver each message to its `to`. Must not block or raise."""
-        ...
-
-
-class StateMachine(Protocol):
-    """Deterministic: the same commands in the same order give the same state and results."""
-
-    def apply(self, entries: Entries) -> Sequence[Any]:
-        """Apply the commands and return one result for each. Iterate with `for index, command in
-        entries`, or twice as fast over `entries.commands()`."""
-        ...
-
-    def snapshot(self) -> bytes:
-        """Serialize the whole state."""
-        ...
-
-    def restore(self, source: SnapshotSource) -> None:
-        """Replace the state with a snapshot."""
-        ...
-
-
 class Outcome:
     """The outcome of a proposal or a read.
 
@@ -169,6 +149,11 @@ class _Proposal:
         self.results: list[Any] = []
 
 
+def _is_core_base(core: Any) -> bool:
+    """Whether `core` is a `CoreBase` whose `has_ready` no subclass has replaced."""
+    return isinstance(core, CoreBase) and type(core).has_ready is CoreBase.has_ready
+
+
 class Driver:
     """Connects one core to its storage, transport and state machine.
 
@@ -200,6 +185,8 @@ class Driver:
     ) -> None:
         check_recovered(core, storage)
         self.core = core
+        #: `core` again, if it is a `CoreBase`. Compiled, calls through this name are C calls.
+        self._typed: Any = core if _is_core_base(core) else None
         self.storage = storage
         self.transport = transport
         self.machine = machine
@@ -295,17 +282,22 @@ class Driver:
         """Process one message."""
         self.wake()
         if self._pacer is None or not self._postpones(message):
-            self.core.step(message)
+            self._step(message)
         self.pump()
 
     def receive_all(self, messages: Sequence[Any]) -> None:
         """Process several messages, and batch the resulting writes and replies."""
         self.wake()
-        step = self.core.step
         for message in messages:
             if self._pacer is None or not self._postpones(message):
-                step(message)
+                self._step(message)
         self.pump()
+
+    def _step(self, message: Any) -> None:
+        if self.core is self._typed:
+            self._typed.step(message)
+        else:
+            self.core.step(message)
 
     def propose(self, commands: Sequence[bytes], done: Done) -> None:
         """Replicate commands and apply them consecutively. `done(outcome)` is called once, possibly
@@ -317,7 +309,7 @@ class Driver:
         proposal = _Proposal(len(commands), done, self.core.now)
         try:
             proposal.first = self.core.propose(commands)
-            proposal.term = self.core.log.last_term
+            proposal.term = self._log()._c_last_term()
         except NotLeader as error:
             if not self.forward or error.leader is None or len(self._tickets) >= DRIVER_PENDING_MAX:
                 done(Outcome("refused", leader=error.leader))
@@ -377,22 +369,27 @@ class Driver:
         self._pumping = True
         core = self.core
         try:
-            while core.has_ready:
-                self._handle(core.ready())
+            while self._has_ready():
+                self._handle(self._typed.ready() if core is self._typed else core.ready())
         except BaseException as error:
             self._fail(error)
             raise
         finally:
             self._pumping = False
         if self.snapshot_bytes is not None and not self._saving:
-            since = self._snapshot_index()
-            log = core.log
-            if (
-                log.payload_size(since + 1, core.last_applied + 1)
-                + ENTRY_BYTES * (core.last_applied - since)
-                > self.snapshot_bytes
-            ):
+            since, applied = self._snapshot_index(), self._last_applied()
+            payloads = self._log()._c_payload_size(since + 1, applied + 1)
+            if payloads + ENTRY_BYTES * (applied - since) > self.snapshot_bytes:
                 self.take_snapshot()
+
+    def _has_ready(self) -> bool:
+        return bool(self._typed._has_ready() if self.core is self._typed else self.core.has_ready)
+
+    def _log(self) -> Log:
+        return self._typed.log if self.core is self._typed else self.core.log
+
+    def _last_applied(self) -> int:
+        return self._typed.last_applied if self.core is self._typed else self.core.last_applied
 
     def _handle(self, ready: Ready) -> None:
         messages = ready.messages
@@ -459,7 +456,7 @@ class Driver:
                 self._skip_to(last)  # a witness has no results to give
             else:
                 self._settle(entries, results)
-        term = entries.term(last)
+        term = entries._c_term(last)
         if term > self._applied_term:
             self._applied_term = term
             if proposals and self._terms_stay:
@@ -491,7 +488,7 @@ class Driver:
                 proposal.done(Outcome("unknown"))
                 continue
             end = min(proposal.first + proposal.count - 1, last)
-            term = entries.term(end)
+            term = entries._c_term(end)
             if term != proposal.term and not self._terms_stay:
                 # A later leader proposed this command again, or another. The term does not tell.
                 heapq.heappop(proposals)
@@ -629,23 +626,23 @@ class Driver:
 
     def _has_backlog(self) -> bool:
         """Whether entries wait to be applied. A received snapshot replaces them."""
-        applied = self.core.last_applied
-        return applied < self._apply_until and self.core.log.base <= applied
+        applied = self._last_applied()
+        return applied < self._apply_until and self._log()._c_base() <= applied
 
     def _backlog_bytes(self) -> int:
         return self.core.log.payload_size(self.core.last_applied + 1, self._apply_until + 1)
 
     def _apply_slice(self) -> None:
-        first = self.core.last_applied + 1
-        log = self.core.log
+        first = self._last_applied() + 1
+        log = self._log()
         if self._steps is None:
             machine: Any = self.machine
             end = min(first + APPLY_SLICE_ENTRIES, self._apply_until + 1)
             if not getattr(machine, "has_costly_entries", False) and not (
                 hasattr(machine, "applying")
-                and log.payload_size(first, first + 1) > APPLY_SLICE_BYTES
+                and log._c_payload_size(first, first + 1) > APPLY_SLICE_BYTES
             ):
-                self._apply(log.entries(first, end, APPLY_SLICE_BYTES))
+                self._apply(log._c_entries(first, end, APPLY_SLICE_BYTES))
                 return
             for index, payload in log.entries(first, first + 1):
                 self._steps = machine.applying(index, payload)

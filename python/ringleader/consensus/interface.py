@@ -1,13 +1,13 @@
-"""What a driver needs of a consensus algorithm."""
+"""What a driver needs of a consensus algorithm, a transport and a state machine."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import Any, Protocol
 
-from ringleader.consensus.log import Log
+from ringleader.consensus.log import Entries, Log
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
-from ringleader.consensus.ready import Ready, Snapshot
+from ringleader.consensus.ready import Ready, Snapshot, SnapshotSource
 from ringleader.errors import MisuseError
 
 
@@ -40,6 +40,29 @@ class Core(Protocol):
     def ready(self) -> Ready: ...
     def persisted(self, ready: Ready) -> None: ...
     def applied(self, index: int) -> None: ...
+
+
+class Transport(Protocol):
+    def send(self, messages: Sequence[Any]) -> None:
+        """Try to deliver each message to its `to`. Must not block or raise."""
+        ...
+
+
+class StateMachine(Protocol):
+    """Deterministic: the same commands in the same order give the same state and results."""
+
+    def apply(self, entries: Entries) -> Sequence[Any]:
+        """Apply the commands and return one result for each. Iterate with `for index, command in
+        entries`, or twice as fast over `entries.commands()`."""
+        ...
+
+    def snapshot(self) -> bytes:
+        """Serialize the whole state."""
+        ...
+
+    def restore(self, source: SnapshotSource) -> None:
+        """Replace the state with a snapshot."""
+        ...
 
 
 def check_recovered(core: Core, storage: object) -> None:

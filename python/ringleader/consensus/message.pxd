@@ -1,9 +1,11 @@
 # C types for message.py.
+cimport cython
 from libc.stdint cimport int64_t
 
 cdef int64_t TERM_MAX, INDEX_MAX
 
 
+@cython.no_gc  # for subclasses in other modules; setup.py says it for this one
 cdef class MessageBase:
     cdef public object sender
     cdef public object to

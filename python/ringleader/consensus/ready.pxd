@@ -2,15 +2,13 @@
 cimport cython
 from libc.stdint cimport int64_t
 
+cdef bint _IS_COMPILED
+
 
 cdef class HardState:
     cdef readonly int64_t term
     cdef readonly object vote
     cdef readonly int64_t commit
-
-
-cdef class FoundedState(HardState):
-    cdef readonly object founding
 
 
 cdef class ReadState:

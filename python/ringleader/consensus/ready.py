@@ -23,6 +23,8 @@ from ringleader.consensus.log import Block, Entries
 from ringleader.consensus.membership import Membership, NodeId
 from ringleader.errors import MisuseError
 
+_IS_COMPILED = not __file__.endswith(".py")
+
 
 class HardState:
     """The "persistent state" of figure 2, as an immutable value.
@@ -278,19 +280,9 @@ class Ready:
 
 
 def new_ready(number: int) -> Ready:
-    """`Ready(number)` without `messages`, which the core sets. Compiled, this is a C call."""
-    ready = Ready.__new__(Ready)
+    """`Ready(number)`, whose `messages` the core must set. Compiled, this is a C call."""
+    if not _IS_COMPILED:
+        return Ready(number)
+    ready = Ready.__new__(Ready)  # all fields of a compiled object begin as None or 0
     ready.number = number
-    ready.hard_state = None
-    ready.chunks = None
-    ready.aside = None
-    ready.clears_aside = False
-    ready.snapshot = None
-    ready.block = None
-    ready.early = 0
-    ready.committed = None
-    ready.reads = None
-    ready.placed = None
-    ready.last = 0
-    ready.applies = 0
     return ready

@@ -71,9 +71,9 @@ class MemoryStorage:
         if (snapshot := ready.snapshot) is not None:
             self._install(snapshot)
         if (block := ready.block) is not None:
-            if block.first <= self._log.last:
+            if block.first <= self._log._c_last():
                 self._log.truncate(block.first)
-            self._log.append_block(block)
+            self._log._c_append_block(block)
         done(ready)
 
     def _receive(self, chunk: SnapshotChunk) -> None:

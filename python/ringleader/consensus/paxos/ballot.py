@@ -21,13 +21,15 @@ from ringleader.limits import TERM_MAX
 
 NUMBER_BITS = 32
 _NUMBERS = 2**32
+#: The same as a Python integer, which a compiled comparison with an id need not create.
+_NUMBERS_END = 2**32
 ROUND_MAX = (TERM_MAX >> NUMBER_BITS) - 1
 
 
 def number_of(node: NodeId) -> int:
     """A node's proposer number: its id if that is an int below 2**32, else the id's CRC32C.
     `check_numbers` ensures that the numbers in a group are distinct."""
-    if isinstance(node, int) and node < _NUMBERS:
+    if isinstance(node, int) and node < _NUMBERS_END:
         return node
     data = node.encode() if isinstance(node, str) else node.to_bytes(8, "little")
     return hashing.crc32c(data) or 1

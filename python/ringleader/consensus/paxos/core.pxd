@@ -2,6 +2,7 @@
 cimport cython
 from libc.stdint cimport int64_t
 
+cimport ringleader._native.log as kernel
 from ringleader.consensus.message cimport (
     Message,
     Propose,
@@ -70,6 +71,7 @@ cdef class MultiPaxos(RepairingCore):
     cdef bint _can_elect(self, ids) except -1
     cdef _step(self, Message message)
     cdef _objection(self, Message message)
+    @cython.locals(block=kernel.Block)
     cdef _objection_to_accept(self, Accept message)
     cdef bint _leaps(self, Message message) except -1
     cdef bint _knows(self, node) except -1
@@ -96,24 +98,25 @@ cdef class MultiPaxos(RepairingCore):
     @cython.locals(first=int64_t, slot=int64_t, top=int64_t)
     cdef _refill(self)
     cdef _hear_leader(self, sender)
-    @cython.locals(ballot=int64_t, first=int64_t, last=int64_t)
+    @cython.locals(block=kernel.Block, ballot=int64_t, first=int64_t, last=int64_t)
     cdef _on_accept(self, Accept message)
-    @cython.locals(peer=Progress, round=int64_t, moved=bint)
+    @cython.locals(peer=Progress, round=int64_t, moved=bint, learned=bint)
     cdef _on_accepted(self, Accepted message)
     cdef _send_again(self, Progress peer)
     @cython.locals(peer=Progress, index=int64_t, is_boundary=bint)
     cdef _advance_commit(self)
     @cython.locals(peer=Progress)
     cdef _replicate_all(self)
+    @cython.locals(block=kernel.Block)
     cdef _replicate(self, Progress peer)
     @cython.locals(done=int64_t)
     cdef int64_t _inflight_bytes(self, CoreProgress peer) except? -1
     @cython.locals(round=int64_t)
-    cdef _accept_to(self, Progress peer, block)
+    cdef _accept_to(self, Progress peer, kernel.Block block)
     @cython.locals(first=int64_t, last=int64_t)
-    cdef bint _take(self, block) except -1
+    cdef bint _take(self, kernel.Block block) except -1
     @cython.locals(first=int64_t, last=int64_t, ballot=int64_t, replaces=bint, continues=bint)
-    cdef _write(self, block)
+    cdef _write(self, kernel.Block block)
     @cython.locals(at=int64_t)
     cdef list _tail(self, int64_t after)
     cdef _set_aside(self, block)
@@ -123,6 +126,7 @@ cdef class MultiPaxos(RepairingCore):
     cdef bint _holds_run(self, int64_t ballot) except -1
     cdef _find_run(self)
     cdef _find_controls(self, int64_t first)
+    @cython.locals(is_under_way=bint)
     cdef _learn_from_leader(self, int64_t commit, sender)
     cdef _fetch(self, sender)
     cdef _fetch_elsewhere(self)
@@ -133,7 +137,7 @@ cdef class MultiPaxos(RepairingCore):
     cdef _on_fetch(self, Fetch message)
     cdef _on_learn(self, Learn message)
     cdef _learn(self, block)
-    @cython.locals(moves=bint)
+    @cython.locals(moves=bint, newest=int64_t)
     cdef _commit_to(self, int64_t index)
     cdef _send_parts(self, Fetch message)
     cdef _on_snapshot_part(self, SnapshotPart message)

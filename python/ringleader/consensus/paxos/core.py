@@ -900,7 +900,7 @@ class MultiPaxos(RepairingCore):
             peer.next = self._base + 1  # compacted: the peer will fetch those slots
         while peer.next <= self._last and self._has_room(peer):
             block = self._encode(peer.next)
-            peer.next = (self._block_last if block is self._block else block.last) + 1
+            peer.next = block.last + 1
             self._accept_to(peer, block)
         if peer.round_sent < self.round or (
             self._eager_commit and peer.commit < self.commit and peer.commit < peer.next - 1
@@ -971,8 +971,8 @@ class MultiPaxos(RepairingCore):
                 self._set_aside(tail)
             self.log.truncate(first)
             self._forget_stable(first - 1)
-        continues = self.log.last_term == ballot
-        self.log.append_block(block)
+        continues = self.log._c_last_term() == ballot
+        self.log._c_append_block(block)
         self._last = last
         if replaces:
             self._find_run()
@@ -1045,7 +1045,7 @@ class MultiPaxos(RepairingCore):
 
     def _holds_run(self, ballot: int) -> bool:
         """Whether the log ends in entries of `ballot`, not all compacted."""
-        return self._run_start <= self._last and self.log.last_term == ballot
+        return self._run_start <= self._last and self.log._c_last_term() == ballot
 
     def _find_run(self) -> None:
         """Set `_run_start` to the first slot of the log's last ballot."""
@@ -1206,7 +1206,8 @@ class MultiPaxos(RepairingCore):
                 return
         else:
             self._ceiling = index + self._window
-        if self._last < self.term_start or self._last + 1 < self.memberships[-1][0]:
+        newest = self.memberships[-1][0]
+        if self._last < self.term_start or self._last + 1 < newest:
             self._refill()
         self._begin_early_reads()
 

@@ -2,6 +2,7 @@
 cimport cython
 from libc.stdint cimport int64_t
 
+cimport ringleader._native.log as kernel
 from ringleader.consensus.message cimport Message, SnapshotChunk
 from ringleader.consensus.paxos.ballot cimport number_of, owner_number
 
@@ -36,6 +37,7 @@ cdef class Accept(Message):
     cdef public int64_t commit
     cdef public int64_t round
     cdef public object block
+    @cython.locals(block=kernel.Block)
     cpdef problem(self)
 
 

@@ -193,11 +193,11 @@ class Accept(Message):
             return "impossible index"
         if self.term <= 0 or owner_number(self.term) != number_of(self.sender):
             return "ballot of another proposer"
-        block = self.block
-        if block is not None:
-            if not isinstance(block, Block):
+        if self.block is not None:
+            if not isinstance(self.block, Block):
                 return "not a block"
-            if block.last_term != self.term or block.term(block.first) != self.term:
+            block = self.block
+            if block.last_term != self.term or block._c_term(block.first) != self.term:
                 return "block of another ballot"
         return Message.problem(self)
 

@@ -2,6 +2,7 @@
 cimport cython
 from libc.stdint cimport int64_t
 
+cimport ringleader._native.log as kernel
 from ringleader.consensus.message cimport (
     Message,
     Propose,
@@ -64,10 +65,11 @@ cdef class Raft(RepairingCore):
     cdef _objection(self, Message message)
     cdef bint _outlasts(self, Message message) except -1
     cdef bint _second_leader(self, Message message)
+    @cython.locals(block=kernel.Block, index=int64_t)
     cdef _objection_to_entries(self, AppendEntries message)
-    @cython.locals(matched=int64_t, last=int64_t, written=int64_t)
+    @cython.locals(block=kernel.Block, matched=int64_t, last=int64_t, written=int64_t)
     cdef _on_append_entries(self, AppendEntries message)
-    @cython.locals(peer=Progress)
+    @cython.locals(peer=Progress, moved=bint)
     cdef _on_append_reply(self, AppendReply message)
     cpdef bint beat(
         self, sender, int64_t term, int64_t prev_index, int64_t commit, int64_t round
@@ -82,12 +84,12 @@ cdef class Raft(RepairingCore):
     cdef _replicate_all(self)
     @cython.locals(peer=Progress, last=int64_t)
     cdef int64_t _witness_last(self) except? -1
-    @cython.locals(last=int64_t)
+    @cython.locals(block=kernel.Block, last=int64_t)
     cdef _replicate(self, Progress peer)
-    cdef _entries_for(self, Progress peer)
+    cdef kernel.Block _entries_for(self, Progress peer)
     cdef int64_t _inflight_bytes(self, CoreProgress peer) except? -1
     @cython.locals(prev=int64_t, prev_term=int64_t, round=int64_t)
-    cdef _append_to(self, Progress peer, block)
+    cdef _append_to(self, Progress peer, kernel.Block block)
     @cython.locals(peer=Progress)
     cdef int64_t _unneeded(self, int64_t index) except? -1
     cdef _begin_snapshot(self, Progress peer)

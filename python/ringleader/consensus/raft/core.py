@@ -572,7 +572,7 @@ class Raft(RepairingCore):
                 self._reject("block that contradicts what is committed")
                 return
         try:
-            found = self.log.try_append(message.prev_index, message.prev_term, block)
+            found = self.log._c_try_append(message.prev_index, message.prev_term, block)
         except (LogError, FormatError, LimitError):
             self._reject("block that breaks the log's rules")
             return
@@ -785,7 +785,7 @@ class Raft(RepairingCore):
         while peer.next <= last and self._has_room(peer):
             block = self._entries_for(peer)
             self._append_to(peer, block)
-            peer.next = (self._block_last if block is self._block else block.last) + 1
+            peer.next = block.last + 1
         if peer.round_sent < self.round or (
             self._eager_commit and peer.commit < self.commit and peer.commit < peer.next - 1
         ):
@@ -808,7 +808,7 @@ class Raft(RepairingCore):
         round = 0 if block is None and peer.round_sent == self.round else self.round
         peer.round_sent = self.round
         peer.commit = self.commit
-        prev_term = self.term if prev >= self.term_start else self.log.term(prev)
+        prev_term = self.term if prev >= self.term_start else self.log._c_term(prev)
         self._early.append(
             append_entries(self.id, peer.id, self.term, prev, prev_term, self.commit, round, block)
         )

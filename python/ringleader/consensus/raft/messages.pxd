@@ -2,6 +2,7 @@
 cimport cython
 from libc.stdint cimport int64_t
 
+cimport ringleader._native.log as kernel
 from ringleader.consensus.message cimport Message, SnapshotChunk
 
 cdef int64_t TERM_MAX, INDEX_MAX
@@ -26,6 +27,7 @@ cdef class AppendEntries(Message):
     cdef public int64_t commit
     cdef public int64_t round
     cdef public object block
+    @cython.locals(block=kernel.Block)
     cpdef problem(self)
 
 

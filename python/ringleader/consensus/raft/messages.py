@@ -126,14 +126,13 @@ class AppendEntries(Message):
             return "impossible term"
         if (self.prev_index == 0) != (self.prev_term == 0):
             return "impossible term"
-        block = self.block
-        if block is not None:
-            if not isinstance(block, Block):
+        if self.block is not None:
+            if not isinstance(self.block, Block):
                 return "not a block"
-            first = block.first
-            if first != self.prev_index + 1:
+            block = self.block
+            if block.first != self.prev_index + 1:
                 return "block does not follow its predecessor"
-            if block.last_term > self.term or block.term(first) < self.prev_term:
+            if block.last_term > self.term or block._c_term(block.first) < self.prev_term:
                 return "impossible term"
         return Message.problem(self)
 

@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """Encodes and decodes MESSAGES frames, which carry the consensus messages of all groups to a peer.
 
 The control part is one flat array of integers for all groups, encoded by one call of msgspec. Each
@@ -177,7 +178,7 @@ class MessagesWriter:
         if layout.parts:
             self._add_with_parts(group, word, layout, message)
         else:
-            self._ints += (group, word, *layout.numbers(message))
+            self._put(group, word, layout.numbers(message))
             if len(self._ints) > _INTS_MAX:
                 self._close()
         self.count += 1
@@ -196,12 +197,19 @@ class MessagesWriter:
         self.bytes += len(data)
         self.count += 1
 
+    def _put(self, group: int, word: int, numbers: tuple[int, ...]) -> None:
+        """Append the integers with which every consensus message begins."""
+        self._ints.append(group)
+        self._ints.append(word)
+        self._ints.extend(numbers)
+
     def _add_with_block(self, group: int, word: int, layout: MessageLayout, message: Any) -> None:
         """Queue a message that consists of integers and one block of entries: the fast path."""
         block = message.block
         numbers = layout.numbers(message)
         if block is None:
-            self._ints += (group, word, *numbers, 0)
+            self._put(group, word, numbers)
+            self._ints.append(0)
             if len(self._ints) > _INTS_MAX:
                 self._close()
             size = 0
@@ -209,7 +217,8 @@ class MessagesWriter:
             data = bytes(block)  # does not copy a Block
             size = len(data)
             self._make_room(size, layout.count + 3)
-            self._ints += (group, word, *numbers, size)
+            self._put(group, word, numbers)
+            self._ints.append(size)
             self._tail.append(data)
             self._tail_bytes += size
         self.count += 1
@@ -304,7 +313,7 @@ def read_messages(
         if layout is None:
             if word != _NODE_DATA:
                 raise FormatError(f"kind {word} is not a message of this cluster's algorithm")
-            at = reader.bytes(ints, at)
+            at = reader.string(ints, at)
             data.append(reader.value)
             continue
         stop = at + layout.count
@@ -337,7 +346,7 @@ def read_messages(
             elif name == "payloads":
                 at = reader.payloads(ints, at)
             else:
-                at = reader.bytes(ints, at)
+                at = reader.string(ints, at)
             fields.insert(position, reader.value)
         messages.append((group, layout.kind(sender, to, *fields)))
     if reader.at != len(tail):
@@ -361,11 +370,11 @@ class _Tail:
 
     def take(self, size: int) -> bytes:
         """Return the next `size` bytes of the raw byte strings at the end of a frame."""
-        start, end = self.at, self.at + size
-        if size < 0 or end > len(self.data):
+        start = self.at
+        if not 0 <= size <= len(self.data) - start:
             raise FormatError(f"a string of {size} bytes is outside the frame's tail")
-        self.at = end
-        return bytes(self.data[start:end])
+        self.at += size
+        return self.data[start : self.at].tobytes()
 
     def block(self, ints: list[int], at: int) -> int:
         """Read the block of log entries that `ints[at]` describes into `value`; None if it is
@@ -377,7 +386,7 @@ class _Tail:
         self.value = Block(self.take(size)) if size else None
         return at + 1
 
-    def bytes(self, ints: list[int], at: int) -> int:
+    def string(self, ints: list[int], at: int) -> int:
         """Read the byte string that `ints[at:]` describes into `value`, and verify its checksum."""
         if at + 2 > len(ints):
             raise FormatError("a frame ends inside a message")
@@ -395,7 +404,7 @@ class _Tail:
             raise FormatError("a frame ends inside its payloads, or has too many")
         payloads = []
         for _ in range(count):
-            at = self.bytes(ints, at)
+            at = self.string(ints, at)
             payloads.append(self.value)
         self.value = tuple(payloads)
         return at

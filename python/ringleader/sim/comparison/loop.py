@@ -55,9 +55,9 @@ class Columns(Machine):
 
     def apply(self, entries: Entries) -> Sequence[Any]:
         """Count the entries, and add their payloads to the checksum as one buffer."""
-        count = len(entries)
+        count = entries.last - entries.first + 1
         self.count += count
-        self.crc = crc32c(entries.data, self.crc)
+        self.crc = entries._crc32c(self.crc)
         return b"\0" * count  # the cheapest sequence of this length
 
 
@@ -93,9 +93,6 @@ class LoopGroup:
             algorithm.make(number, voters, recovered=Recovered(), config=config, seed=number)
             for number in voters
         ]
-        self._nodes = [
-            (core, machine.apply) for core, machine in zip(self.cores, self.machines, strict=True)
-        ]
         self._by_id = {core.id: core for core in self.cores}
         self.leader = self.cores[0]
         self.leader.campaign()
@@ -107,12 +104,13 @@ class LoopGroup:
         busy = True
         while busy:
             busy = False
-            for core, apply in self._nodes:
-                if core.has_ready:
+            for at, core in enumerate(self.cores):
+                if core._has_ready():
                     busy = True
                     ready = core.ready()
                     if ready.committed is not None:
-                        apply(ready.committed)
+                        machine = self.machines[at]
+                        machine.apply(ready.committed)
                     core.advance(ready)
                     for message in ready.messages:
                         other = self._by_id[message.to]

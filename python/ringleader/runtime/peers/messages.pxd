@@ -1,0 +1,66 @@
+# C types for messages.py, which documents the fields.
+cimport cython
+from libc.stdint cimport int64_t
+
+# Once compiled, these constants are C variables and not module attributes.
+cdef int64_t _JOINED_BYTES, _INTS_MAX, _TAIL_BYTES_MAX, _MESSAGE_BYTES, _NUMBER_MASK, _NODE_DATA
+cdef int64_t PEER_FRAME_BYTES
+
+
+cdef class MessageLayout:
+    cdef readonly object kind
+    cdef readonly int64_t word
+    cdef readonly object numbers
+    cdef readonly Py_ssize_t count
+    cdef readonly tuple flags
+    cdef readonly int64_t mask
+    cdef readonly tuple parts
+    cdef readonly bint ends_with_block
+    cdef readonly tuple inserts
+
+
+cdef class MessagesWriter:
+    cdef object _core
+    cdef dict _layouts
+    cdef list _ints
+    cdef list _tail
+    cdef list _done
+    cdef int64_t _tail_bytes
+    cdef public Py_ssize_t count
+    cdef public int64_t bytes
+
+    @cython.locals(layout=MessageLayout, word=int64_t, bit=int64_t)
+    cpdef add(self, group, message)
+    cdef _put(self, group, int64_t word, tuple numbers)
+    @cython.locals(size=int64_t)
+    cdef _add_with_block(self, group, int64_t word, MessageLayout layout, message)
+    cdef _add_with_parts(self, group, int64_t word, MessageLayout layout, message)
+    cdef _make_room(self, int64_t size, int64_t ints)
+    cdef _close(self)
+    cpdef list take(self)
+
+
+cdef class _Tail:
+    cdef object data
+    cdef Py_ssize_t at
+    cdef object value
+
+    @cython.locals(start=Py_ssize_t)
+    cdef take(self, int64_t size)
+    cdef Py_ssize_t block(self, list ints, Py_ssize_t at) except -1
+    cdef Py_ssize_t string(self, list ints, Py_ssize_t at) except -1
+    cdef Py_ssize_t payloads(self, list ints, Py_ssize_t at) except -1
+
+
+@cython.locals(
+    ints=list,
+    at=Py_ssize_t,
+    end=Py_ssize_t,
+    stop=Py_ssize_t,
+    position=Py_ssize_t,
+    word=int64_t,
+    bit=int64_t,
+    layout=MessageLayout,
+    reader=_Tail,
+)
+cpdef tuple read_messages(dict layouts, ends, control, tail)
