@@ -4,15 +4,21 @@
  *   load PROTOCOL ENDPOINTS CONNECTIONS 0     probe     VALUE_BYTES KEYS
  *   load PROTOCOL ENDPOINTS CONNECTIONS RATE  steady    VALUE_BYTES KEYS RANGES
  *
- * PROTOCOL   grpc, zookeeper, resp, or readonly (resp after a READONLY)
- * ENDPOINTS  a.b.c.d:port, with commas; connections are dealt out to them in turn
+ * PROTOCOL   grpc, zookeeper, resp, readonly (resp after a READONLY), or wait (resp with a WAIT 1
+ *            after each pipeline of puts, which count only when a replica has them)
+ * ENDPOINTS  a.b.c.d:port, with commas; connections are dealt out to them in turn.  An endpoint with
+ *            ranges of slots, as in a.b.c.d:port/0-99/200-299, gets only the keys of those slots
+ * COUNT      requests in all, or the seconds for which requests are sent, as in 0.5s
  * OPERATION  put, get (linearizable), local (a read that may be stale), fill (put of every key, in
  *            order), probe, steady
- * DEPTH      requests in flight on each connection (1); gRPC answers out of order, so 1 there
+ * DEPTH      requests in flight on each connection (1)
  *
- * Every connection sends its next request when an answer to one of its own has come, COUNT in all.
- * At the end a line goes to the standard output:
+ * A RESP connection sends DEPTH requests at once and waits for all answers, as redis-benchmark does.
+ * The others send a request whenever an answer has come, as their asynchronous clients do.  The
+ * clock starts when all connections are ready.  At the end a line goes to the standard output:
  *   {"count": N, "failed": N, "seconds": S, "p50_us": N, "p99_us": N, "max_us": N}
+ *
+ * Every answer is checked.  A value begins with its key, and a get fails unless it returns that value.
  *
  * A probe sends a put on each connection every PROBE_MS, answered or not, connects again when one
  * is lost, and writes the time (CLOCK_MONOTONIC, seconds) of every answer that is no error on a line of
@@ -23,11 +29,9 @@
  * for one.  It follows MOVED and ASK.  The slots move in RANGES equal parts, and one MOVED counts for
  * a whole part, as for a client that then reads CLUSTER SLOTS.  For each request it writes three
  * doubles: when it was due, the seconds from then to its answer, and 1 if it failed.  A request fails
- * on an error, on a missing key in RESP, and if it could not be sent for LATE_S.
- *
- * What a request costs here is next to nothing: gRPC's headers are sent as plain literals, and of
- * an answer no more is read than whether it is one.
+ * on a wrong answer, and if it could not be sent for LATE_S.
  */
+#define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -43,9 +47,10 @@
 
 enum { PROBE_MS = 5, PROBE_OPEN_MAX = 1000, DEPTH_MAX = 1024, ENDPOINTS_MAX = 16 };
 enum { IN_BYTES = 1 << 16, OUT_BYTES = 1 << 20, VALUE_BYTES_MAX = 4096 };
+enum { KEY_BYTES = 12, SILENCE_S = 30 };
 enum { SLOTS = 16384, LATE_S = 10, WAITING_MAX = 1 << 20, POOL_MAX = 1024 };
 
-typedef enum { GRPC, ZOOKEEPER, RESP, READONLY } protocol_t;
+typedef enum { GRPC, ZOOKEEPER, RESP, READONLY, WAIT } protocol_t;
 typedef enum { PUT, GET, LOCAL, FILL, PROBE, STEADY } operation_t;
 
 /* A request of a steady load. */
@@ -55,21 +60,27 @@ typedef struct {
     uint8_t is_put, is_asking;
 } due_t;
 
+/* A request in flight. */
+typedef struct {
+    uint64_t sent_ns;
+    uint32_t key, stream;
+    uint8_t is_put, is_good;
+} request_t;
+
 typedef struct {
     int fd, ready;             /* ready: the protocol's greeting is over */
     struct sockaddr_in to;
     uint8_t *in, *out;
     size_t in_size, out_size, out_sent;
     uint32_t next_id;          /* gRPC: stream; ZooKeeper: xid */
-    uint32_t ended;            /* gRPC: the last stream that was answered */
     uint32_t open;             /* requests in flight */
-    uint64_t sent_ns[DEPTH_MAX];
+    uint32_t unconfirmed;      /* wait: puts that were answered before their WAIT */
+    request_t requests[DEPTH_MAX];
     uint64_t first, last;      /* numbers of the oldest request in flight and of the next */
     uint32_t unacknowledged;   /* gRPC: bytes taken since the last WINDOW_UPDATE */
-    int has_data;              /* gRPC: the open stream has had a DATA frame */
     int is_armed;              /* waits for writability */
     due_t due;                 /* steady: the request in flight */
-    int endpoint;              /* steady: whose pool it is in */
+    int endpoint;              /* the number of the endpoint that it leads to */
 } connection_t;
 
 /* A steady load's connections to one endpoint, and the requests that wait for one. */
@@ -86,7 +97,9 @@ static int epoll_fd, endpoint_count;
 static struct sockaddr_in endpoints[ENDPOINTS_MAX];
 static uint32_t value_size, key_count, depth = 1, ranges = SLOTS;
 static uint64_t to_send, answered, failed, fill_next, rng = 88172645463325252ull;
+static uint64_t in_flight, latencies_max, stop_ns = UINT64_MAX;
 static uint32_t *latencies_us;
+static uint32_t *keys_of[ENDPOINTS_MAX], key_count_of[ENDPOINTS_MAX]; /* none: it gets all keys */
 static uint8_t value[VALUE_BYTES_MAX];
 static pool_t pools[ENDPOINTS_MAX];
 static uint8_t endpoint_of_range[SLOTS];
@@ -138,8 +151,9 @@ static void frame(connection_t *c, size_t size, int type, int flags, uint32_t st
     put_u32(c, stream);
 }
 
-static void literal(connection_t *c, const char *name, const char *text) {
-    put_u8(c, 0);
+/* A header of HPACK.  One that `is_kept` enters the server's table, and is sent as an index later. */
+static void literal(connection_t *c, const char *name, const char *text, int is_kept) {
+    put_u8(c, is_kept ? 0x40 : 0);
     put_u8(c, (uint32_t)strlen(name));
     put_text(c, name);
     put_u8(c, (uint32_t)strlen(text));
@@ -157,12 +171,15 @@ static void request_grpc(connection_t *c, int is_put, int is_local, const char *
     size_t begin = c->out_size;
     frame(c, 0, 1, 4, c->next_id); /* HEADERS, END_HEADERS; the size is filled in below */
     size_t at = c->out_size;
-    literal(c, ":method", "POST");
-    literal(c, ":scheme", "http");
-    literal(c, ":path", is_put ? "/etcdserverpb.KV/Put" : "/etcdserverpb.KV/Range");
-    literal(c, ":authority", "localhost");
-    literal(c, "content-type", "application/grpc");
-    literal(c, "te", "trailers");
+    put_text(c, "\x83\x86"); /* :method POST and :scheme http */
+    const char *path = is_put ? "/etcdserverpb.KV/Put" : "/etcdserverpb.KV/Range";
+    if (c->next_id == 1 || operation == STEADY) {
+        int is_kept = operation != STEADY; /* only a steady load changes its path */
+        literal(c, ":path", path, is_kept);
+        literal(c, ":authority", "localhost", is_kept);
+        literal(c, "content-type", "application/grpc", is_kept);
+        literal(c, "te", "trailers", is_kept);
+    } else put_text(c, "\xc1\xc0\xbf\xbe");
     size_t size = c->out_size - at;
     c->out[begin] = (uint8_t)(size >> 16);
     c->out[begin + 1] = (uint8_t)(size >> 8);
@@ -240,24 +257,42 @@ static void request_resp(connection_t *c, int is_put, const char *key) {
     put_text(c, "\r\n");
 }
 
-static char *key_of(uint64_t number) {
-    static char key[32];
-    snprintf(key, sizeof key, "key:%08llu", (unsigned long long)number);
+static char *key_of(uint32_t number) {
+    static char key[] = "key:00000000";
+    for (int at = KEY_BYTES - 1; at >= 4; at--, number /= 10) key[at] = (char)('0' + number % 10);
     return key;
 }
 
-static void request_key(connection_t *c, int is_put, const char *key) {
+/* Make `value` that of this key. */
+static const uint8_t *value_of(uint32_t number) { return memcpy(value, key_of(number), KEY_BYTES); }
+
+static void request_key(connection_t *c, int is_put, uint32_t number) {
     int is_local = operation == LOCAL;
-    if (protocol == GRPC) request_grpc(c, is_put, is_local, key);
-    else if (protocol == ZOOKEEPER) request_zookeeper(c, is_put, is_local, key);
-    else request_resp(c, is_put, key);
-    c->sent_ns[c->last++ % DEPTH_MAX] = now_ns();
+    c->requests[c->last++ % DEPTH_MAX] = (request_t){now_ns(), number, c->next_id, is_put, 0};
+    value_of(number);
+    if (protocol == GRPC) request_grpc(c, is_put, is_local, key_of(number));
+    else if (protocol == ZOOKEEPER) request_zookeeper(c, is_put, is_local, key_of(number));
+    else request_resp(c, is_put, key_of(number));
     c->open++;
 }
 
+static int is_writing(void) { return operation == PUT || operation == FILL || operation == PROBE; }
+
 static void request(connection_t *c) {
-    uint64_t number = operation == FILL ? fill_next++ : next_random() % key_count;
-    request_key(c, operation == PUT || operation == FILL || operation == PROBE, key_of(number));
+    const uint32_t *own = keys_of[c->endpoint];
+    uint64_t number = operation == FILL ? fill_next++
+                      : own             ? own[next_random() % key_count_of[c->endpoint]]
+                                        : next_random() % key_count;
+    request_key(c, is_writing(), (uint32_t)number);
+}
+
+/* Bring the requests in flight up to `depth`. */
+static void refill(connection_t *c) {
+    if (protocol != GRPC && protocol != ZOOKEEPER && c->open) return;
+    if (now_ns() >= stop_ns) to_send = 0;
+    for (; c->open < depth && to_send; to_send--, in_flight++) request(c);
+    if (protocol == WAIT && is_writing() && c->open)
+        put_text(c, "*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n");
 }
 
 /* --- connections ----------------------------------------------------------------------------- */
@@ -288,8 +323,10 @@ static void greet(connection_t *c) {
     if (protocol == GRPC) {
         put_text(c, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
         frame(c, 0, 4, 0, 0);
+        frame(c, 4, 8, 0, 0); /* a wide window, so that no answer waits for it or is cut by it */
+        put_u32(c, 1u << 30);
         c->next_id = 1;
-        c->ready = 1;
+        c->ready = 0;
     } else if (protocol == ZOOKEEPER) {
         static const uint8_t zeros[16];
         put_u32(c, 45);
@@ -304,7 +341,11 @@ static void greet(connection_t *c) {
     } else if (protocol == READONLY) {
         put_text(c, "READONLY\r\n");
         c->ready = 0;
-    } else c->ready = 1;
+    } else if (operation == STEADY) c->ready = 1;
+    else {
+        put_text(c, "PING\r\n");
+        c->ready = 0;
+    }
 }
 
 static void dial(connection_t *c) {
@@ -312,8 +353,7 @@ static void dial(connection_t *c) {
     c->open = 0;
     c->first = c->last = 0;
     c->unacknowledged = 0;
-    c->has_data = 0;
-    c->ended = 0;
+    c->unconfirmed = 0;
     c->fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK, 0);
     if (c->fd < 0) die("socket");
     int on = 1;
@@ -372,10 +412,21 @@ static int redirects(connection_t *c, const uint8_t *reply, size_t size) {
     return 1;
 }
 
+/* The request in flight that has `older` ones before it. */
+static request_t *asked(connection_t *c, uint32_t older) {
+    if (older >= c->open) die("an answer that nobody asked for");
+    return &c->requests[(c->first + older) % DEPTH_MAX];
+}
+
+static int is_value(const request_t *of, const uint8_t *p, size_t size) {
+    return size == value_size && !memcmp(p, value_of(of->key), size);
+}
+
+/* The oldest request in flight has its answer. */
 static void done(connection_t *c, int is_good) {
-    if (!c->open) die("an answer that nobody asked for");
     uint64_t at = now_ns();
-    uint64_t took = (at - c->sent_ns[c->first++ % DEPTH_MAX]) / 1000;
+    uint64_t took = (at - asked(c, 0)->sent_ns) / 1000;
+    c->first++;
     c->open--;
     if (operation == STEADY) {
         record(c->due, is_good);
@@ -390,11 +441,14 @@ static void done(connection_t *c, int is_good) {
         return;
     }
     if (!is_good) failed++;
-    latencies_us[answered++] = (uint32_t)took;
-    if (to_send) {
-        to_send--;
-        request(c);
+    if (answered == latencies_max) {
+        latencies_max = 2 * latencies_max + 4096;
+        latencies_us = realloc(latencies_us, latencies_max * sizeof *latencies_us);
+        if (!latencies_us) die("memory");
     }
+    latencies_us[answered++] = (uint32_t)took;
+    in_flight--;
+    refill(c);
 }
 
 static uint32_t get_u32(const uint8_t *p) {
@@ -408,28 +462,35 @@ static long take_grpc(connection_t *c, const uint8_t *p, size_t size) {
     int type = p[3], flags = p[4];
     if (size < 9 + length) return 0;
     if (type == 0) {
-        c->has_data = 1;
         c->unacknowledged += (uint32_t)length;
-        if (c->unacknowledged > 16384) {
+        if (c->unacknowledged > 1 << 20) {
             frame(c, 4, 8, 0, 0);
             put_u32(c, c->unacknowledged);
             c->unacknowledged = 0;
         }
     }
-    if (type == 4 && !(flags & 1)) frame(c, 0, 4, 1, 0);
+    if (type == 4 && !(flags & 1)) {
+        frame(c, 0, 4, 1, 0);
+        c->ready = 1;
+    }
     if (type == 6 && !(flags & 1)) {
         frame(c, 8, 6, 1, 0);
         put(c, p + 9, 8);
     }
     if (type == 7) return -1;
     uint32_t stream = get_u32(p + 5) & 0x7fffffffu;
-    /* gRPC's server may reset a stream that it has just answered, should it not know of its end. */
-    if (type == 3 && stream == c->ended) return (long)(9 + length);
+    uint32_t older = 0;
+    while (older < c->open && asked(c, older)->stream != stream) older++;
+    /* The frame concerns the connection, or resets a stream that has its answer already. */
+    if (older == c->open) return (long)(9 + length);
+    request_t *of = asked(c, older);
+    if (type == 0 && length) /* an error has no DATA frame */
+        of->is_good = of->is_put || memmem(p + 9, length, value_of(of->key), value_size);
     if (((type == 0 || type == 1) && (flags & 1)) || type == 3) {
-        int is_good = c->has_data && type != 3;
-        c->has_data = 0;
-        c->ended = stream;
-        done(c, is_good);
+        request_t ended = *of; /* answers come in any order, so it swaps places with the oldest */
+        *of = *asked(c, 0);
+        *asked(c, 0) = ended;
+        done(c, ended.is_good && type != 3);
     }
     return (long)(9 + length);
 }
@@ -439,9 +500,14 @@ static long take_zookeeper(connection_t *c, const uint8_t *p, size_t size) {
     size_t length = get_u32(p);
     if (size < 4 + length) return 0;
     if (!c->ready) c->ready = 1;
-    else if (!(get_u32(p + 4) & 0x40000000u)) {
+    else if (get_u32(p + 4) & 0x40000000u) asked(c, 0)->is_good = !get_u32(p + 16); /* of a sync */
+    else {
+        const request_t *of = asked(c, 0);
         int error = (int)get_u32(p + 16);
-        done(c, error == 0 || (operation == FILL && error == -110));
+        if (of->is_put) done(c, error == 0 || (operation == FILL && error == -110));
+        else
+            done(c, !error && (of->is_good || operation == LOCAL) && length >= 20 + value_size &&
+                        is_value(of, p + 24, get_u32(p + 20)));
     }
     return (long)(4 + length);
 }
@@ -449,20 +515,27 @@ static long take_zookeeper(connection_t *c, const uint8_t *p, size_t size) {
 static long take_resp(connection_t *c, const uint8_t *p, size_t size) {
     const uint8_t *end = memchr(p, '\n', size);
     if (!end) return 0;
-    size_t used = (size_t)(end - p) + 1;
+    size_t head = (size_t)(end - p) + 1, used = head;
     if (*p == '$' && p[1] != '-') {
         used += (size_t)atol((const char *)p + 1) + 2;
         if (size < used) return 0;
     }
-    if (operation == STEADY) {
-        if (c->due.is_asking) c->due.is_asking = 0; /* the answer to ASKING */
-        else if (*p != '-' || !redirects(c, p, used)) {
-            if (*p == '-') fprintf(stderr, "%.*s\n", (int)used - 2, (const char *)p);
-            done(c, *p != '-' && p[1] != '-');
-        }
-    } else if (c->ready) done(c, *p != '-');
-    else if (*p == '-') die("READONLY was refused");
-    c->ready = 1;
+    if (!c->ready) {
+        if (*p != '+') die("the greeting was refused");
+        c->ready = 1;
+    } else if (c->due.is_asking) c->due.is_asking = 0; /* the answer to ASKING */
+    else if (c->unconfirmed && c->unconfirmed == c->open) { /* the answer to WAIT */
+        int is_replicated = *p == ':' && atol((const char *)p + 1) >= 1;
+        for (; c->unconfirmed; c->unconfirmed--) done(c, is_replicated && asked(c, 0)->is_good);
+    } else if (operation != STEADY || *p != '-' || !redirects(c, p, used)) {
+        request_t *of = asked(c, c->unconfirmed);
+        of->is_good = of->is_put ? used == 5 && !memcmp(p, "+OK\r\n", 5)
+                                 : used > head && is_value(of, p + head, used - head - 2);
+        if (*p == '-' && operation != PROBE && !failed)
+            fprintf(stderr, "%.*s\n", (int)used - 2, (const char *)p);
+        if (protocol == WAIT && of->is_put) c->unconfirmed++;
+        else done(c, of->is_good);
+    }
     return (long)used;
 }
 
@@ -476,15 +549,12 @@ static int take(connection_t *c) {
     while (at < c->in_size) {
         const uint8_t *p = c->in + at;
         size_t size = c->in_size - at;
-        int was_ready = c->ready;
         long used = protocol == GRPC        ? take_grpc(c, p, size)
                     : protocol == ZOOKEEPER ? take_zookeeper(c, p, size)
                                             : take_resp(c, p, size);
         if (used < 0) return 0;
         if (!used) break;
         at += (size_t)used;
-        if (!was_ready && c->ready && operation != PROBE)
-            for (uint32_t i = 0; i < depth && to_send; i++, to_send--) request(c);
     }
     memmove(c->in, c->in + at, c->in_size - at);
     c->in_size -= at;
@@ -498,7 +568,8 @@ static int by_size(const void *a, const void *b) {
     return (x > y) - (x < y);
 }
 
-static void turn(int wait_ms) {
+/* 0 when nothing happened. */
+static int turn(int wait_ms) {
     struct epoll_event events[256];
     int count = epoll_wait(epoll_fd, events, 256, wait_ms);
     for (int i = 0; i < count; i++) {
@@ -509,21 +580,25 @@ static void turn(int wait_ms) {
         if (alive && (c->out_size || c->is_armed)) alive = flush(c);
         if (!alive) hang_up(c);
     }
+    return count;
 }
 
-static void measure(connection_t *all, int connections, uint64_t count) {
-    latencies_us = malloc(count * sizeof *latencies_us);
-    if (!latencies_us) die("memory");
-    to_send = count;
-    uint64_t began = now_ns();
+static void measure(connection_t *all, int connections, const char *amount) {
     for (int i = 0; i < connections; i++)
-        if (all[i].ready)
-            for (uint32_t k = 0; k < depth && to_send; k++, to_send--) request(&all[i]);
-    while (answered < count) {
-        if (now_ns() - began > 600ull * 1000000000ull) die("no answers");
-        turn(1000);
+        while (!all[i].ready)
+            if (!turn(SILENCE_S * 1000)) die("no greeting");
+    uint64_t began = now_ns();
+    if (strchr(amount, 's')) stop_ns = began + (uint64_t)(atof(amount) * 1e9);
+    to_send = stop_ns == UINT64_MAX ? strtoull(amount, NULL, 10) : UINT64_MAX;
+    for (int i = 0; i < connections; i++) {
+        refill(&all[i]);
+        if (!flush(&all[i])) hang_up(&all[i]);
     }
+    while (in_flight)
+        if (!turn(SILENCE_S * 1000)) die("no answers");
     double seconds = (double)(now_ns() - began) / 1e9;
+    uint64_t count = answered;
+    if (!count) die("nothing was sent");
     qsort(latencies_us, count, sizeof *latencies_us, by_size);
     printf("{\"count\": %llu, \"failed\": %llu, \"seconds\": %.6f, \"p50_us\": %u, \"p99_us\": %u, "
            "\"max_us\": %u}\n",
@@ -560,6 +635,21 @@ static uint32_t slot_of(const char *key) {
     return crc % SLOTS;
 }
 
+/* Give an endpoint the keys of these ranges of slots, as in /0-99/200-299. */
+static void assign_keys(int endpoint, const char *text) {
+    uint8_t is_own[SLOTS] = {0};
+    unsigned first, last;
+    for (; text; text = strchr(text + 1, '/')) {
+        if (sscanf(text, "/%u-%u", &first, &last) != 2 || first > last || last >= SLOTS) die("slots");
+        memset(is_own + first, 1, last - first + 1);
+    }
+    uint32_t *own = keys_of[endpoint] = malloc(key_count * sizeof *own);
+    if (!own) die("memory");
+    for (uint32_t key = 0; key < key_count; key++)
+        if (is_own[slot_of(key_of(key))]) own[key_count_of[endpoint]++] = key;
+    if (!key_count_of[endpoint]) die("an endpoint has no keys");
+}
+
 static void connect_to(connection_t *c, int endpoint) {
     c->endpoint = endpoint;
     c->to = endpoints[endpoint];
@@ -588,7 +678,7 @@ static void send_waiting(int endpoint, int connections) {
         connection_t *c = pool->idle[--pool->idle_count];
         c->due = due;
         if (due.is_asking) put_text(c, "*1\r\n$6\r\nASKING\r\n");
-        request_key(c, due.is_put, key_of(due.key));
+        request_key(c, due.is_put, due.key);
         if (!flush(c)) hang_up(c);
     }
 }
@@ -619,7 +709,9 @@ int main(int argc, char **argv) {
     protocol = !strcmp(argv[1], "grpc")        ? GRPC
                : !strcmp(argv[1], "zookeeper") ? ZOOKEEPER
                : !strcmp(argv[1], "readonly")  ? READONLY
+               : !strcmp(argv[1], "wait")      ? WAIT
                                                : RESP;
+    key_count = (uint32_t)atoi(argv[7]);
     for (char *at = strtok(argv[2], ","); at; at = strtok(NULL, ",")) {
         char *colon = strchr(at, ':');
         if (!colon || endpoint_count == ENDPOINTS_MAX) die("endpoints");
@@ -628,9 +720,9 @@ int main(int argc, char **argv) {
         to->sin_family = AF_INET;
         to->sin_port = htons((uint16_t)atoi(colon + 1));
         if (!inet_aton(at, &to->sin_addr)) die("an endpoint's address");
+        if (strchr(colon + 1, '/')) assign_keys(endpoint_count - 1, strchr(colon + 1, '/'));
     }
     int connections = atoi(argv[3]);
-    uint64_t count = strtoull(argv[4], NULL, 10);
     operation = !strcmp(argv[5], "put")     ? PUT
                 : !strcmp(argv[5], "get")   ? GET
                 : !strcmp(argv[5], "local") ? LOCAL
@@ -638,21 +730,20 @@ int main(int argc, char **argv) {
                 : !strcmp(argv[5], "steady") ? STEADY
                                             : PROBE;
     value_size = (uint32_t)atoi(argv[6]);
-    key_count = (uint32_t)atoi(argv[7]);
     if (argc > 8) *(operation == STEADY ? &ranges : &depth) = (uint32_t)atoi(argv[8]);
     if (!endpoint_count || connections < 1 || value_size > VALUE_BYTES_MAX || !key_count || !depth ||
-        depth > DEPTH_MAX || (protocol == GRPC && depth > 1))
+        depth > DEPTH_MAX || value_size < KEY_BYTES)
         die("arguments");
     memset(value, 'x', sizeof value);
     epoll_fd = epoll_create1(0);
     if (operation == STEADY) {
-        steady(connections, count);
+        steady(connections, strtoull(argv[4], NULL, 10));
         return 0;
     }
     connection_t *all = calloc((size_t)connections, sizeof *all);
     if (epoll_fd < 0 || !all) die("memory");
     for (int i = 0; i < connections; i++) connect_to(&all[i], i % endpoint_count);
     if (operation == PROBE) probe(all, connections);
-    else measure(all, connections, count);
+    else measure(all, connections, argv[4]);
     return 0;
 }
