@@ -23,11 +23,14 @@ import numpy as np
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests"))
 
+from bench.cluster.generator import KEY_BYTES, load_program
 from bench.cluster.growing import NEW, OLD, EtcdCluster, Growing, Ours, RedisCluster, Size
-from bench.cluster.services import load_program, real_disk
+from bench.cluster.machine import real_disk
 
 #: To each server.
 CONNECTIONS_MAX = 256
+#: As in bench/cluster/load.c.
+VALUE_BYTES_MAX = 4096
 
 
 def memory_mb(pid: int, field: str) -> float:
@@ -113,6 +116,8 @@ def main() -> None:
     chosen = parser.parse_args()
     if min(chosen.megabytes, chosen.value_bytes, chosen.rate, chosen.calm, chosen.shards) <= 0:
         parser.error("sizes, rates and times must be positive")
+    if not KEY_BYTES <= chosen.value_bytes <= VALUE_BYTES_MAX:
+        parser.error(f"--value-bytes must be from {KEY_BYTES} to {VALUE_BYTES_MAX}")
     size = Size(int(chosen.megabytes * 1e6), chosen.value_bytes)
     ours = Ours(size, chosen.shards, chosen.consensus, chosen.plain)
     columns = {}

@@ -25,8 +25,8 @@ SUITES = sorted(path.stem.removeprefix("bench_") for path in (ROOT / "bench").gl
 
 def no_load() -> str | None:
     """Why the suites of whole clusters cannot run here."""
-    if shutil.which("redis-benchmark") is None:
-        return "Programs are missing: sudo apt-get install redis-tools"
+    if sys.platform != "linux":
+        return "they read /proc"
     if not any(map(shutil.which, ("cc", "gcc", "clang"))):
         return "there is no C compiler"
     return None

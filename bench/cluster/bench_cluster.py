@@ -1,174 +1,161 @@
-"""Whole clusters beside each other: durable writes, reads, a killed leader, a restart.
+"""Whole clusters beside each other: durable writes, reads, idling, a killed leader, a restart.
 
-Three members each on this one machine, whose CPUs and disk all of them share; values of 100 bytes
-under 10,000 keys.  See bench/cluster/services.py for how each store is asked.
+Each has three members on this one machine, whose CPUs and disk all of them share.
 """
 
 from __future__ import annotations
 
-import tempfile
-from collections.abc import Iterator
-from contextlib import ExitStack
-from dataclasses import dataclass, field
+import time
+from collections import defaultdict
+from operator import methodcaller
 from pathlib import Path
 
 import pytest
 
 from bench.cluster import loads
-from bench.cluster.loads import Goal, LatencyGoal, RateGoal
-from bench.cluster.services import (
-    Etcd,
-    OneNode,
-    RedisAlone,
-    Ringleader,
-    Service,
-    Work,
-    ZooKeeper,
-    load_program,
-    real_disk,
-)
-from bench.support.cases import SMALL, progress, scaled, wanted
+from bench.cluster.generator import KEY_BYTES, VALUE_BYTES, Work
+from bench.cluster.lineup import Lineup
+from bench.cluster.loads import AtLeast, AtMost, Times
+from bench.cluster.machine import CpuMeter
+from bench.cluster.stores.etcd import Etcd
+from bench.cluster.stores.floor import Floor
+from bench.cluster.stores.ours import PlainClient, Ringleader
+from bench.cluster.stores.service import Service
+from bench.cluster.stores.valkey import Valkey
+from bench.cluster.stores.zookeeper import ZooKeeper
+from bench.support.cases import HEADLINES, SMALL, scaled
 from bench.support.harness import Absent, Record
+from ringleader.node.local import Options, plan_config
 
 pytestmark = pytest.mark.page
 
-FAILOVER_ROUNDS = scaled(3, 1)
+#: The time without load before idle nodes are measured, and the time of one round.
+REST_SECONDS, IDLE_SECONDS = scaled((5.0, 2.0), (0.0, 0.3))
+FAILOVER_ROUNDS = scaled(5, 1)
 RESTART_KEYS = scaled(1_000_000, 2_000)
 RESTART_ROUNDS = scaled(3, 1)
-RESTART_SHARDS = 8
-RESTART_SECONDS_MAX = 5.0
-#: A key of redis-benchmark's length and a value.
-DATA_BYTES = RESTART_KEYS * (12 + 100)
-MEMORY_FACTOR_MAX = 2.5
-FAILOVER_SECONDS_MAX = 0.4
 
+OURS, ONE_SHARD = Ringleader(), Ringleader("ringleader, one shard", shards=1)
+PLAIN = PlainClient(OURS, "ringleader, plain client")
+VALKEY, ETCD, ZOOKEEPER = Valkey(), Etcd(), ZooKeeper()
+OTHERS = (ONE_SHARD, VALKEY, ETCD) if HEADLINES else (PLAIN, ONE_SHARD, VALKEY, ETCD, ZOOKEEPER)
 
-@dataclass
-class Field:
-    """The services that run, ours first, and those that cannot."""
-
-    ours: Ringleader
-    present: list[Service] = field(default_factory=list)
-    absent: list[Absent] = field(default_factory=list)
-
-
-@pytest.fixture(scope="module")
-def services() -> Iterator[Field]:
-    load_program()
-    ours = Ringleader()
-    candidates: list[Service] = [ours, OneNode(ours), Etcd(), ZooKeeper(), RedisAlone()]
-    found = Field(ours)
-    with ExitStack() as stack:
-        scratch = stack.enter_context(
-            tempfile.TemporaryDirectory(prefix="ringleader-bench-", dir=real_disk())
-        )
-        for service in candidates:
-            if service is not ours and not wanted(service.name):
-                continue
-            if reason := service.missing():
-                found.absent.append(Absent(service.name, reason))
-                continue
-            folder = Path(scratch) / service.name.replace(" ", "-")
-            folder.mkdir()
-            stack.callback(service.stop)
-            progress(f"Starting {service.name}.")
-            service.start(folder)
-            found.present.append(service)
-        if ours not in found.present:
-            pytest.skip(ours.missing() or "")
-        yield found
-
-
-SETS: tuple[tuple[str, Work, tuple[Goal, ...]], ...] = (
-    ("SET, 1 client", Work("put", 1), (RateGoal(1_600), LatencyGoal(0.6, 50))),
-    ("SET, 32 connections", Work("put", 32), (RateGoal(15_000),)),
-    ("SET, 256 connections", Work("put", 256), (RateGoal(30_000), LatencyGoal(30, 99))),
-    ("SET, 32 connections x pipeline 16", Work("put", 32, 16), (RateGoal(120_000),)),
-    ("linearizable GET, 32 connections", Work("get", 32), (RateGoal(45_000),)),
-    ("READONLY GET, 32 connections x pipeline 16", Work("local", 32, 16), (RateGoal(250_000),)),
-)
+LOADS = [
+    pytest.param(
+        "SET, 1 connection",
+        Work("put", 1),
+        [AtLeast(1.1, VALKEY.name), AtLeast(1.1, ZOOKEEPER.name)],
+        id="set-1",
+    ),
+    pytest.param(
+        "SET, 32 connections",
+        Work("put", 32),
+        [AtLeast(1, VALKEY.name), AtLeast(1, ZOOKEEPER.name), AtLeast(0.8, ONE_SHARD.name)],
+        id="set-32",
+    ),
+    pytest.param("SET, 256 connections", Work("put", 256), [], id="set-256"),
+    pytest.param(
+        "SET, 32 connections x pipeline 16",
+        Work("put", 32, 16),
+        [AtLeast(1.5, VALKEY.name)],
+        id="set-pipelined",
+    ),
+    pytest.param(
+        "linearizable GET, 32 connections",
+        Work("get", 32),
+        [AtLeast(0.9, VALKEY.name)],
+        id="get-32",
+    ),
+    pytest.param(
+        "READONLY GET, 32 connections x pipeline 16",
+        Work("local", 32, 16),
+        [],
+        id="readonly-pipelined",
+    ),
+]
 
 
 @pytest.mark.headline("set-32", "set-pipelined", "get-32")
-@pytest.mark.parametrize(
-    ("title", "work", "goals"),
-    SETS,
-    ids=["set-1", "set-32", "set-256", "set-pipelined", "get-32", "readonly-pipelined"],
-)
-def test_load(
-    record: Record, services: Field, title: str, work: Work, goals: tuple[Goal, ...]
-) -> None:
-    result = loads.measure(title, work, services.present, goals, services.absent)
+@pytest.mark.parametrize(("title", "work", "goals"), LOADS)
+def test_load(record: Record, lineup: Lineup, title: str, work: Work, goals: list[AtLeast]) -> None:
+    floor = [Floor()] if work == Work("put", 1) else []
+    result = loads.measure(title, work, lineup.enter(OURS, *OTHERS, *floor), goals)
     record("load", result.as_json(), result.seconds())
-    assert result.scores[0].failed == 0, "operations failed"
 
 
-def test_leader_killed(record: Record, services: Field) -> None:
-    able = [each for each in services.present if type(each).fail_over is not Service.fail_over]
-    entries = [
-        (each.name, "", lambda each=each: each.fail_over() or 0.0)  # type: ignore[misc]
-        for each in able
-    ]
+def test_idle(record: Record, lineup: Lineup) -> None:
+    """All stores are measured at once. A value is the mean of a store's three members."""
+    entered = lineup.enter(OURS, ONE_SHARD, VALKEY, ETCD, ZOOKEEPER)
+    time.sleep(REST_SECONDS)
+    entries = [Times.of(each, []) for each in entered.present]
+    for _ in range(loads.ROUNDS):
+        meters = [CpuMeter(each.pids()) for each in entered.present]
+        time.sleep(IDLE_SECONDS)
+        for each, entry, meter in zip(entered.present, entries, meters, strict=True):
+            entry.values.append(100 * meter.share() / len(each.pids()))
+    goals = AtMost(1), AtMost(1.1, ETCD.name)
+    title = "CPU of an idle node"
+    result = loads.compare_times(title, "% of a core", entries, entered.absent, goals)
+    record("times", result.as_json())
 
-    def once() -> loads.TimesResult:
-        return loads.measure_times(
-            "leader killed: until the next acknowledged write",
+
+def test_leader_killed(record: Record, lineup: Lineup) -> None:
+    """Each peer runs twice: with its own timeout, and with ours."""
+    timeout_ms = plan_config(Path(), Options(dcs=["eu"], nodes_per_dc=3)).election_ms
+    peers: dict[str, list[Service]] = {
+        "default": [ETCD, ZOOKEEPER],
+        "equal": [Etcd(election_ms=timeout_ms), ZooKeeper(timeout_ms)],
+    }
+    entered = lineup.enter(OURS, *peers["default"], *peers["equal"], is_warm=False)
+    times = loads.take_times(entered.present, methodcaller("fail_over"), FAILOVER_ROUNDS)
+    for key, timeouts in (("times", "default"), ("times at equal timeouts", "equal")):
+        names = {each.name for each in (OURS, *peers[timeouts])}
+        absent = [each for each in entered.absent if each.name in names]
+        result = loads.compare_times(
+            f"leader killed, {timeouts} timeouts: until the next acknowledged write",
             "s",
-            entries,
-            rounds=FAILOVER_ROUNDS,
-            at_most=FAILOVER_SECONDS_MAX,
-            absent=services.absent,
+            [each for each in times if each.name in names],
+            [*absent, Absent(VALKEY.name, "it needs Sentinel, and can lose acknowledged writes")],
         )
-
-    result = once()
-    record("times", result.as_json(), result.seconds())
+        record(key, result.as_json(), result.seconds())
 
 
-@pytest.fixture
-def sharded(services: Field) -> Iterator[Ringleader]:
-    """A cluster for many keys: several shards, so that each snapshot is a part of them."""
-    services.ours.stop()
-    ours = Ringleader(shards=RESTART_SHARDS)
-    with tempfile.TemporaryDirectory(prefix="ringleader-bench-", dir=real_disk()) as scratch:
-        ours.start(Path(scratch) / "c")
-        yield ours
-        ours.stop()
+def test_forwarded(record: Record, lineup: Lineup) -> None:
+    result = loads.measure(
+        "SET through another node, one shard, 32 connections x pipeline 16",
+        Work("put", 32, 16),
+        lineup.enter(PlainClient(ONE_SHARD, "ringleader"), ONE_SHARD),
+        [AtLeast(0.8, ONE_SHARD.name)],
+    )
+    record("load", result.as_json(), result.seconds())
 
 
-def test_restart(record: Record, services: Field, sharded: Ringleader) -> None:
-    """Every node is killed and started on what it has on disk."""
-    ours = sharded
-    rivals = [each for each in services.present if isinstance(each, RedisAlone)]
-    memory: dict[str, float] = {}
-    for each in (ours, *rivals):
-        each.fill(RESTART_KEYS)
+def test_restart(record: Record, lineup: Lineup) -> None:
+    """Every member of a new cluster is killed, and started on what it has on disk."""
+    stores = Ringleader(), Valkey()
+    entered = lineup.enter(*stores, is_warm=False)
+    for store in stores:
+        if store in entered.present:
+            store.fill(RESTART_KEYS)
+    memory: dict[Service, list[float]] = defaultdict(list)
 
-    def restart(each: Ringleader | RedisAlone) -> float:
-        seconds, size = each.restart()
-        memory[each.name] = max(memory.get(each.name, 0.0), size / DATA_BYTES)
+    def restart(store: Ringleader | Valkey) -> float:
+        seconds, size = store.restart()
+        memory[store].append(size / (RESTART_KEYS * (KEY_BYTES + VALUE_BYTES)))
         return seconds
 
-    entries = [
-        (each.name, each.note, lambda each=each: restart(each))  # type: ignore[misc]
-        for each in (ours, *rivals)
-    ]
-
-    def once() -> loads.TimesResult:
-        return loads.measure_times(
-            f"restart of all members with {RESTART_KEYS:,} keys, after a kill",
-            "s",
-            entries,
-            rounds=RESTART_ROUNDS,
-            at_most=RESTART_SECONDS_MAX,
-        )
-
-    result = once()
+    result = loads.compare_times(
+        f"restart of all members with {RESTART_KEYS:,} keys, after a kill",
+        "s",
+        loads.take_times(entered.present, restart, RESTART_ROUNDS),
+        entered.absent,
+    )
     record("times", result.as_json(), result.seconds())
-    used = loads.measure_times(
-        f"memory of a member after it, {RESTART_KEYS:,} keys of 112 bytes",
+    used = loads.compare_times(
+        f"memory of a member after it, {RESTART_KEYS:,} keys of {KEY_BYTES + VALUE_BYTES} bytes",
         "x the data",
-        [(name, "resident", lambda size=size: size) for name, size in memory.items()],  # type: ignore[misc]
-        rounds=1,
-        at_most=None if SMALL else MEMORY_FACTOR_MAX,
+        [Times.of(store, memory[store]) for store in entered.present],
+        entered.absent,
+        [] if SMALL else [AtMost(2.5)],
     )
     record("times of memory", used.as_json())

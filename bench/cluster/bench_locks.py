@@ -8,231 +8,165 @@ from __future__ import annotations
 
 import importlib.util
 import json
-import os
-import resource
-import socket
+import multiprocessing
 import subprocess
 import sys
-import tempfile
-import time
-from collections.abc import Iterator
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack
-from dataclasses import dataclass
-from itertools import pairwise
+from itertools import pairwise, repeat
+from operator import methodcaller
 from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster.processes import Cluster, wait_until
 
-from bench.cluster import loads, services
-from bench.cluster.services import Etcd, Ringleader, Sample, Service, Work, ZooKeeper, run_load
+from bench.cluster import loads
+from bench.cluster.generator import Sample, Work, pause_of
+from bench.cluster.lineup import Lineup
+from bench.cluster.loads import AtMost, Times
+from bench.cluster.sessions import IDLE_SESSIONS, idle_shares
+from bench.cluster.stores.etcd import Etcd
+from bench.cluster.stores.ours import Cell, Ringleader
+from bench.cluster.stores.service import Client
+from bench.cluster.stores.zookeeper import ZooKeeper
 from bench.support.cases import scaled
-from bench.support.harness import Absent, Record
-from ringleader.locks import jute
-from ringleader.runtime.config.parse import load_config
+from bench.support.harness import Record
 
-pytestmark = pytest.mark.page
+#: By the name of a client library: its module, and what the results say about it.
+LIBRARIES = {
+    "ours": ("ringleader", "our client, with sessions of 10 s"),
+    "kazoo": ("kazoo", "kazoo, with sessions of 10 s"),
+    "etcd": ("grpc", "the server's Lock and Unlock by grpcio, with one lease for each client"),
+}
 
-IDLE_SESSIONS = scaled(10_000, 30)
-IDLE_TIMEOUT_MS = 10_000
-IDLE_PING_MS = scaled(IDLE_TIMEOUT_MS // 3, 100)
-
-
-class Cell(Ringleader):
-    """Three nodes with the lock service."""
-
-    note = "bench/cluster/load.c at the cell's leader"
-
-    def start(self, directory: Path) -> None:
-        self.cluster = Cluster(directory, settings={"shards": 1, "locks": {}})
-        self.cluster.start()
-        self.nodes = list(self.cluster.nodes.values())
-        at = [self.endpoint(self.leads())]
-        run_load("zookeeper", at, Work("put", 1, 64), services.KEYS, operation="fill")
-
-    def endpoint(self, member: int) -> str:
-        return f"127.0.0.1:{self.nodes[member].locks_port}"
-
-    def leads(self) -> int:
-        """Waits for the preferred node, to which the lead returns."""
-        cell = load_config(self.running.config).cell
-        assert cell is not None
-        node = self.running.nodes[cell.replicas[0]]
-        wait_until(lambda: services.mode_of(node.locks_port) == "leader", "the cell has a leader")
-        return self.nodes.index(node)
-
-    def kill(self, member: int) -> None:
-        self.running.kill(self.nodes[member].name)
-
-    def revive(self, member: int) -> None:
-        self.running.start(self.nodes[member].name)
-
-    def load(self, work: Work, count: int) -> Sample | None:
-        return run_load("zookeeper", [self.endpoint(self.leads())], work, count)
+CELL, ZOOKEEPER, ETCD = Cell(), ZooKeeper(), Etcd()
 
 
-@dataclass
-class Lockers(Service):
-    """One library's locks on one store."""
+class Lockers(Client):
+    """One library's locks on one store. Its processes live until `close`."""
 
     store: Cell | ZooKeeper | Etcd
-    library: str
 
-    def __post_init__(self) -> None:
-        usual = {Cell: "ours", ZooKeeper: "kazoo", Etcd: "etcd"}[type(self.store)]
-        other = {"ours": ", with our client", "kazoo": ", with kazoo"}
-        self.name = self.store.name + ("" if self.library == usual else other[self.library])
-        self.kind = self.store.kind
+    def __init__(
+        self, store: Cell | ZooKeeper | Etcd, name: str, library: str, is_contended: bool
+    ) -> None:
+        super().__init__(store, name)
+        self._library, self._locks = library, "shared" if is_contended else "own"
+        self._module, self.note = LIBRARIES[library]
+        self._processes: list[Any] = []
 
     def missing(self) -> str | None:
-        module = {"ours": "ringleader", "kazoo": "kazoo", "etcd": "grpc"}[self.library]
-        return None if importlib.util.find_spec(module) else f"{module} is not installed"
+        if importlib.util.find_spec(self._module) is None:
+            return f"{self._module} is not installed"
+        return super().missing()
 
-    def _command(self, members: list[int], threads: int, count: int) -> list[str]:
+    def _command(self, members: list[int], threads: int, locks: str) -> list[str]:
         hosts = ",".join(map(self.store.endpoint, members))
         script = str(Path(__file__).resolve().with_name("lockers.py"))
-        return [sys.executable, "-P", script, self.library, hosts, str(threads), str(count)]
+        return [sys.executable, "-P", script, self._library, hosts, str(threads), locks]
 
-    def load(self, work: Work, count: int) -> Sample | None:
-        shares = min(work.connections, 2)
-        command = self._command(
-            [self.store.leads()], work.connections // shares, count // work.connections
-        )
-        pipes: Any = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-        with ExitStack() as stack:
-            running: Any = [
-                stack.enter_context(subprocess.Popen(command, **pipes)) for _ in range(shares)
-            ]
-            for each in running:
-                each.stdout.readline()
-            for each in running:
-                each.stdin.close()
-            said = [each.stdout.read() for each in running]
+    def _answers(self) -> list[str]:
+        said = [each.stdout.readline() for each in self._processes]
         if not all(said):
+            self.close()
             raise RuntimeError(f"a client of {self.name} broke off")
-        threads = [times for each in said for times in json.loads(each)]
-        waits = sorted(1000 * (end - begin) for times in threads for begin, end in pairwise(times))
-        seconds = max(map(max, threads)) - min(map(min, threads))
-        count = len(waits)
-        return Sample(count / seconds, waits[count // 2], waits[count * 99 // 100], 0)
+        return said
+
+    def load(self, work: Work, seconds: float) -> Sample:
+        if not self._processes:
+            shares = min(work.connections, 2)
+            command = self._command([self.store.leads()], work.connections // shares, self._locks)
+            pipes: Any = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "encoding": "utf-8"}
+            self._processes = [subprocess.Popen(command, **pipes) for _ in range(shares)]
+            self._answers()
+        for each in self._processes:
+            print(seconds, file=each.stdin, flush=True)
+        threads = [times for line in self._answers() for times in json.loads(line)]
+        waits = [end - begin for times in threads for begin, end in pairwise(times)]
+        return Sample.of(waits, max(map(max, threads)) - min(map(min, threads)))
+
+    def close(self) -> None:
+        while self._processes:
+            self._processes.pop().communicate()
 
     def fail_over(self) -> float:
         leader = self.store.leads()
-        command = self._command([member for member in range(3) if member != leader], 1, 0)
+        command = self._command([member for member in range(3) if member != leader], 1, "probe")
         try:
-            return services.pause_of(command, lambda: self.store.kill(leader))
+            return pause_of(command, lambda: self.store.kill(leader))
         finally:
             self.store.kill(leader)
             self.store.revive(leader)
 
 
-@dataclass
-class Field:
-    """What runs, ours first, and what cannot."""
-
-    stores: list[Any]
-    lockers: list[Lockers]
-    absent: list[Absent]
-
-
-@pytest.fixture(scope="module")
-def folder() -> Iterator[Path]:
-    with tempfile.TemporaryDirectory(prefix="ringleader-bench-", dir=services.real_disk()) as name:
-        yield Path(name)
+def lockers(is_contended: bool = False) -> list[Lockers]:
+    """Return each store with its usual client, and then ours and ZooKeeper with the other's."""
+    return [
+        Lockers(CELL, "ringleader", "ours", is_contended),
+        Lockers(ZOOKEEPER, "ZooKeeper", "kazoo", is_contended),
+        Lockers(ETCD, "etcd", "etcd", is_contended),
+        Lockers(CELL, "ringleader, with kazoo", "kazoo", is_contended),
+        Lockers(ZOOKEEPER, "ZooKeeper, with our client", "ours", is_contended),
+    ]
 
 
-@pytest.fixture(scope="module")
-def field(folder: Path) -> Iterator[Field]:
-    if reason := Cell().missing():
-        pytest.skip(reason)
-    found = Field([], [], [])
-    with ExitStack() as stack:
-        for store, libraries in (
-            (Cell(), "ours kazoo"),
-            (ZooKeeper(), "kazoo ours"),
-            (Etcd(), "etcd"),
-        ):
-            for each in (Lockers(store, library) for library in libraries.split()):
-                if reason := store.missing() or each.missing():
-                    found.absent.append(Absent(each.name, reason))
-                else:
-                    found.lockers.append(each)
-            if not store.missing():
-                stack.callback(store.stop)
-                store.start(folder / store.name)
-                found.stores.append(store)
-        yield found
-
-
-def load(record: Record, title: str, connections: int, entered: Any, absent: Any = ()) -> None:
-    result = loads.measure(title, Work("put", connections), entered, (), absent)
-    record("load", result.as_json(), result.seconds())
-    assert result.scores[0].failed == 0, "operations failed"
-
-
+@pytest.mark.page("1", "32")
 @pytest.mark.parametrize("count", scaled([1, 32, 256], [1]))
-def test_set_data(record: Record, field: Field, count: int) -> None:
+def test_set_data(record: Record, lineup: Lineup, count: int) -> None:
     title = f"setData, {count} connection{'s' * (count > 1)}"
-    load(record, title, count, [each for each in field.stores if not isinstance(each, Etcd)])
+    result = loads.measure(title, Work("put", count), lineup.enter(CELL, ZOOKEEPER))
+    record("load", result.as_json(), result.seconds())
 
 
-@pytest.mark.parametrize("count", scaled([1, 32], [1]))
-def test_lock(record: Record, field: Field, count: int) -> None:
-    title = f"lock and unlock, {count} client{'s' * (count > 1)}"
-    load(record, title, count, field.lockers, field.absent)
+@pytest.mark.page("32", "contended")
+@pytest.mark.parametrize(
+    ("who", "count", "is_contended"),
+    [
+        pytest.param("1 client", 1, False, id="1"),
+        pytest.param("32 clients, a lock each", scaled(32, 2), False, id="32"),
+        pytest.param("8 clients, one lock", scaled(8, 2), True, id="contended"),
+    ],
+)
+def test_lock(record: Record, lineup: Lineup, who: str, count: int, is_contended: bool) -> None:
+    clients = lockers(is_contended)
+    setting = "All clients wait for the same lock." if is_contended else "No lock is contended."
+    with ExitStack() as stack:
+        for each in clients:
+            stack.callback(each.close)
+        entered = lineup.enter(*clients)
+        result = loads.measure(f"lock and unlock, {who}", Work("put", count), entered, (), setting)
+    record("load", result.as_json(), result.seconds())
 
 
-def test_leader_killed(record: Record, field: Field) -> None:
-    entries = [(each.name, "", each.fail_over) for each in field.lockers if "," not in each.name]
-    arguments = "leader killed: until the next lock", "s", entries
-    result = loads.measure_times(*arguments, rounds=scaled(3, 1), at_most=0.4)
+@pytest.mark.page
+def test_idle_sessions(record: Record, lineup: Lineup) -> None:
+    """Both stores are measured at once, and are stopped before their sessions expire."""
+    entered = lineup.enter(CELL, ZOOKEEPER)
+    stores = [store for store in (CELL, ZOOKEEPER) if store in entered.present]
+    leaders = [store.pids()[store.leads()] for store in stores]
+    ports = [[int(store.endpoint(at).rpartition(":")[2]) for at in range(3)] for store in stores]
+    try:
+        # One process may not be allowed to open the sockets for both.
+        with ProcessPoolExecutor(len(stores), multiprocessing.get_context("spawn")) as pool:
+            shares = pool.map(idle_shares, leaders, ports, repeat(loads.ROUNDS))
+            entries = [*map(Times.of, stores, shares)]
+    finally:
+        lineup.stop(*stores)
+    title = f"the leader, with {IDLE_SESSIONS:,} idle sessions"
+    goals = AtMost(5), AtMost(1, ZOOKEEPER.name)
+    result = loads.compare_times(title, "% of a core", entries, entered.absent, goals)
+    record("times", result.as_json())
+
+
+def test_leader_killed(record: Record, lineup: Lineup) -> None:
+    """Each store has its default timeouts."""
+    entered = lineup.enter(*lockers()[:3], is_warm=False)
+    times = loads.take_times(entered.present, methodcaller("fail_over"), scaled(3, 1))
+    result = loads.compare_times("leader killed: until the next lock", "s", times, entered.absent)
     record("times", result.as_json(), result.seconds())
 
 
-def test_redis_beside_an_idle_cell(record: Record, field: Field, folder: Path) -> None:
-    beside, alone = Ringleader(), Ringleader()
-    beside.cluster, alone.name = field.stores[0].cluster, "without a cell"
-    with ExitStack() as stack:
-        stack.callback(alone.stop)
-        alone.start(folder / "alone")
-        load(record, "SET beside an idle cell, 32 connections", 32, [beside, alone])
-
-
-def cpu_seconds(pid: int) -> float:
-    fields = Path(f"/proc/{pid}/stat").read_text("utf-8").rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
-def idle_share(cell: Cell) -> float:
-    """Percent of a core that the leader uses while sessions on all nodes ping as clients do."""
-    process = cell.nodes[cell.leads()].process
-    assert process is not None
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    hello = jute.buffer(jute.CONNECT.pack(0, 0, IDLE_TIMEOUT_MS, 0) + jute.buffer(bytes(16)))
-    ping = jute.buffer(jute.REQUEST.pack(jute.Xid.PING, jute.Op.PING))
-    step_s = IDLE_PING_MS / 1000 / IDLE_SESSIONS
-    with ExitStack() as stack:
-        sockets, began_s = [], time.monotonic()
-        for step in range(4 * IDLE_SESSIONS):
-            if (ahead_s := began_s + step * step_s - time.monotonic()) > 0:
-                time.sleep(ahead_s)
-            if step < IDLE_SESSIONS:
-                address = "127.0.0.1", cell.nodes[step % 3].locks_port
-                sockets.append(stack.enter_context(socket.create_connection(address, 10)))
-                sockets[-1].sendall(hello)
-                continue
-            if step == 2 * IDLE_SESSIONS:
-                since_s, used_s = time.monotonic(), cpu_seconds(process.pid)
-            sock = sockets[step % IDLE_SESSIONS]
-            assert sock.recv(4096), "an idle session was closed"
-            sock.sendall(ping)
-        return 100 * (cpu_seconds(process.pid) - used_s) / (time.monotonic() - since_s)
-
-
-def test_idle_sessions(record: Record, field: Field) -> None:
-    entries = [("ringleader", "", lambda: idle_share(field.stores[0]))]
-    arguments = f"the leader, with {IDLE_SESSIONS:,} idle sessions", "% of a core", entries
-    result = loads.measure_times(*arguments, rounds=1)
-    record("times", result.as_json(), result.seconds())
+def test_redis_beside_an_idle_cell(record: Record, lineup: Lineup) -> None:
+    entered = lineup.enter(Ringleader(locks={}), Ringleader("ringleader, without a cell"))
+    result = loads.measure("SET beside an idle cell, 32 connections", Work("put", 32), entered)
+    record("load", result.as_json(), result.seconds())

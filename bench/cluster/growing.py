@@ -17,12 +17,14 @@ from typing import Any
 from cluster.processes import Cluster, wait_until
 from support.ports import free_ports
 
-from bench.cluster.services import Etcd, Members, _needs, load_program
+from bench.cluster.generator import KEY_BYTES, load_program
+from bench.cluster.stores.etcd import Etcd
+from bench.cluster.stores.service import Members
 from bench.stalls import connect
 from bench.support import yardstick
 from bench.support.programs import compiled
+from bench.support.servers import needs
 
-KEY_BYTES = len("key:00000000")
 OLD, NEW = range(3), range(3, 6)
 GROW_SECONDS_MAX = 900.0
 #: Of one MSET.
@@ -101,7 +103,8 @@ class Growing:
         """Write each key once.  Returns how many were taken."""
         words = (connections, self.keys, "fill", self.size.value_bytes, self.keys, depth)
         command = [str(load_program()), self.protocol, ",".join(endpoints), *map(str, words)]
-        return self.keys - int(json.loads(subprocess.check_output(command))["failed"])
+        done = subprocess.run(command, capture_output=True, check=True)
+        return self.keys - int(json.loads(done.stdout)["failed"])
 
 
 class Ours(Growing):
@@ -124,12 +127,12 @@ class Ours(Growing):
         )
         cluster.start()
         self.endpoints = [f"{node.host}:{node.port}" for node in cluster.nodes.values()]
-        value = b"x" * self.size.value_bytes
-        step = max(1, FILL_BYTES // (KEY_BYTES + len(value)))
+        padding = b"x" * (self.size.value_bytes - KEY_BYTES)  # a value begins with its key
+        step = max(1, FILL_BYTES // (KEY_BYTES + self.size.value_bytes))
 
         def write(first: int) -> None:
-            numbers = range(first, min(first + step, self.keys))
-            pairs = [item for number in numbers for item in (b"key:%08d" % number, value)]
+            keys = [b"key:%08d" % number for number in range(first, min(first + step, self.keys))]
+            pairs = [item for key in keys for item in (key, key + padding)]
             wait_until(lambda: cluster.call("eu-1", "MSET", *pairs), "keys are written")
 
         with ThreadPoolExecutor(4) as pool:
@@ -179,9 +182,6 @@ class _Servers(Members):
         super().__init__()
         self.directory, self.command = directory, command  # type: ignore[assignment]
 
-    def pids(self) -> list[int]:
-        return [process.pid for process in self._processes.values()]
-
 
 class _Peer(Growing):
     servers: _Servers
@@ -204,7 +204,7 @@ class RedisCluster(_Peer):
         self._ports = free_ports(12)
 
     def missing(self) -> str | None:
-        return _needs("redis-server", "redis-server") or _needs("redis-cli", "redis-tools")
+        return needs("redis-server", "redis-server") or needs("redis-cli", "redis-tools")
 
     def _command(self, member: int) -> list[str]:
         environment = timed(self.servers.directory / "turns")

@@ -598,6 +598,13 @@ static void measure(connection_t *all, int connections, const char *amount) {
         if (!turn(SILENCE_S * 1000)) die("no answers");
     double seconds = (double)(now_ns() - began) / 1e9;
     uint64_t count = answered;
+    /* Close the sessions, or they would expire during another store's turn. */
+    for (int i = 0; i < connections && protocol == ZOOKEEPER; i++) {
+        put_u32(&all[i], 8);
+        put_u32(&all[i], all[i].next_id);
+        put_u32(&all[i], (uint32_t)-11);
+        flush(&all[i]);
+    }
     if (!count) die("nothing was sent");
     qsort(latencies_us, count, sizeof *latencies_us, by_size);
     printf("{\"count\": %llu, \"failed\": %llu, \"seconds\": %.6f, \"p50_us\": %u, \"p99_us\": %u, "

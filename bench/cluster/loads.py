@@ -1,68 +1,78 @@
 """Measuring services that run in processes of their own, in turns, and how their results look.
 
-As in `bench.support.harness`: every contestant has a turn in every round, the rounds begin with
-another one each time, and what is reported are medians over the rounds, and of ratios within a
-round.  A turn loads one service for about `TURN_SECONDS`; the others run, and are idle.
+As in `bench.support.harness`, every contestant has a turn in every round, and the rounds begin with
+another one each time. A result has the medians over the rounds, and those of the ratios within a
+round. A turn begins when all services have become idle.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from statistics import median
 from typing import Any
 
-from bench.cluster.services import Sample, Service, Work
-from bench.support.cases import SMALL
-from bench.support.harness import Absent, Seconds, Spread, Verdict
+from bench.cluster.generator import KEYS, VALUE_BYTES, Sample, Work
+from bench.cluster.lineup import Field
+from bench.cluster.machine import CpuMeter, wait_until_idle
+from bench.cluster.stores.service import Service
+from bench.support.cases import HEADLINES, scaled
+from bench.support.harness import Absent, Seconds, Spread, Verdict, factor
 
-ROUNDS = 2 if SMALL else 3
-TURN_SECONDS = 0.1 if SMALL else 1.0
-#: Few: far from the other members, one client gets only some dozen answers a second.
-COUNT_MIN = 20
+ROUNDS = scaled(5, 2)
+TURN_SECONDS = scaled(0.3 if HEADLINES else 0.5, 0.1)
 TRIES = 3
+UNIFORM_KEYS = f"Values have {VALUE_BYTES} bytes, and keys are chosen uniformly from {KEYS:,}."
 
 
 @dataclass(frozen=True)
-class RateGoal:
-    """At least so many operations a second."""
+class AtLeast:
+    """Our rate is at least so many times that of `peer`."""
 
-    rate: float
-    of: str = "ringleader"
+    times: float
+    peer: str
 
 
 @dataclass(frozen=True)
-class LatencyGoal:
-    """At most so many milliseconds; `quantile` is 50 or 99."""
+class AtMost:
+    """Our value is at most so many times that of `peer`. Without a peer, the unit is a ratio."""
 
-    ms: float
-    quantile: int
-    of: str = "ringleader"
-
-
-Goal = RateGoal | LatencyGoal
+    times: float
+    peer: str = ""
 
 
 @dataclass(frozen=True)
 class Score:
+    """One contestant's part of a result.
+
+    Attributes:
+        rates: operations a second in each round.
+        ratio: our rate divided by its rate, within a round.
+        idle_percent: the share of a core that the other stores took during its turns.
+    """
+
     name: str
     kind: str
     note: str
+    version: str
+    settings: str
+    guarantee: str
     rate: Spread
+    rates: list[float]
+    ratio: Spread
     p50_ms: float
     p99_ms: float
-    ratio: float  # of our rate to its rate, within a round
-    failed: int
-    rates: list[float]  # in the order of the rounds
+    idle_percent: float
 
 
 @dataclass(frozen=True)
 class Result:
     title: str
+    setting: str
     scores: list[Score]
     absent: list[Absent]
-    verdicts: list[Verdict] = field(default_factory=list)
+    verdicts: list[Verdict]
 
     def as_json(self) -> dict[str, Any]:
         return asdict(self)
@@ -71,97 +81,92 @@ class Result:
         return {score.name: [1 / rate for rate in score.rates] for score in self.scores}
 
 
+def in_turns(count: int, rounds: int) -> Iterator[int]:
+    """Yield the numbers of `count` contestants in the order of their turns."""
+    return ((turn + first) % count for first in range(rounds) for turn in range(count))
+
+
 def measure(
     title: str,
     work: Work,
-    services: Sequence[Service],
-    goals: Sequence[Goal] = (),
-    absent: Sequence[Absent] = (),
+    entered: Field,
+    goals: Sequence[AtLeast] = (),
+    setting: str = UNIFORM_KEYS,
 ) -> Result:
-    """Load each service in turns.  The first one is ours.  A turn of another's that broke off is
-    taken again.
+    """Load each service in turns, after one turn that does not count. The first one is ours.
 
     Raises:
-        RuntimeError: a load generator broke off: ours, or another's `TRIES` times.
+        RuntimeError: a load broke off or got a wrong reply: ours once, or another's `TRIES` times.
     """
-    entered: list[Service] = []
-    counts: list[int] = []
-    left_out = list(absent)
-    count_min = max(COUNT_MIN, 2 * work.connections * work.depth)
+    services = entered.present
+    pids = sorted({pid for service in services for pid in service.pids()})
     for service in services:
-        count = count_min
-        # The first operations pay for connections, so that later estimates are better.
-        for share in (0.1, 0.2, 1.0):
-            found = _loaded(service, work, count)
-            if found is None:
-                break
-            # redis-benchmark counts whole milliseconds: the rate of a short run may be infinite.
-            count = max(count_min, int(min(found.rate * TURN_SECONDS * share, 50 * count)))
-        else:
-            entered.append(service)
-            counts.append(count)
-            continue
-        left_out.append(Absent(service.name, "has no such thing"))
-    samples: list[list[Sample]] = [[] for _ in entered]
-    for round_number in range(ROUNDS):
-        for turn in range(len(entered)):
-            at = (turn + round_number) % len(entered)
-            sample = _loaded(entered[at], work, counts[at])
-            assert sample is not None
-            samples[at].append(sample)
-    scores = [
-        _score(service, own, samples[0]) for service, own in zip(entered, samples, strict=True)
-    ]
-    by_name = {score.name: score for score in scores}
-    return Result(title, scores, left_out, [_verdict(goal, by_name) for goal in goals])
+        _turn(service, work, pids)
+    turns: list[list[tuple[Sample, float]]] = [[] for _ in services]
+    for at in in_turns(len(services), ROUNDS):
+        turns[at].append(_turn(services[at], work, pids))
+    ours = [sample.rate for sample, _ in turns[0]]
+    scores = [_score(service, own, ours) for service, own in zip(services, turns, strict=True)]
+    ratios = {score.name: score.ratio.median for score in scores}
+    absent = {each.name for each in entered.absent}
+    verdicts = []
+    for goal in goals:
+        text = f"≥ {goal.times:g}x {goal.peer}"
+        if ratio := ratios.get(goal.peer):
+            verdicts.append(Verdict(text, factor(ratio), ratio >= goal.times))
+        elif goal.peer in absent:
+            verdicts.append(Verdict(text, "not measured", None))
+    return Result(title, setting, scores, entered.absent, verdicts)
 
 
-def _loaded(service: Service, work: Work, count: int) -> Sample | None:
+def _turn(service: Service, work: Work, pids: Sequence[int]) -> tuple[Sample, float]:
+    """Return what a load measured, and the share of a core that the other stores took."""
+    wait_until_idle(pids)
+    others = CpuMeter(set(pids) - set(service.pids()))
     for _ in range(0 if service.kind == "ours" else TRIES - 1):
         with suppress(RuntimeError):
-            return service.load(work, count)
-    return service.load(work, count)
+            return service.load(work, TURN_SECONDS), others.share()
+    return service.load(work, TURN_SECONDS), others.share()
 
 
-def _score(service: Service, own: Sequence[Sample], ours: Sequence[Sample]) -> Score:
+def _score(service: Service, turns: list[tuple[Sample, float]], ours: list[float]) -> Score:
+    rates = [sample.rate for sample, _ in turns]
     return Score(
-        service.name,
-        service.kind,
-        service.note,
-        Spread.of([sample.rate for sample in own]),
-        median(sample.p50_ms for sample in own),
-        median(sample.p99_ms for sample in own),
-        median(first.rate / sample.rate for first, sample in zip(ours, own, strict=True)),
-        sum(sample.failed for sample in own),
-        [sample.rate for sample in own],
+        name=service.name,
+        kind=service.kind,
+        note=service.note,
+        version=service.store.version(),
+        settings=service.store.settings(),
+        guarantee=service.guarantee,
+        rate=Spread.of(rates),
+        rates=rates,
+        ratio=Spread.of([first / own for first, own in zip(ours, rates, strict=True)]),
+        p50_ms=median(sample.p50_ms for sample, _ in turns),
+        p99_ms=median(sample.p99_ms for sample, _ in turns),
+        idle_percent=100 * median(share for _, share in turns),
     )
 
 
-def _verdict(goal: Goal, scores: dict[str, Score]) -> Verdict:
-    who = "" if goal.of == "ringleader" else f"{goal.of}: "
-    score = scores.get(goal.of)
-    if isinstance(goal, RateGoal):
-        text = f"{who}≥ {goal.rate:,.0f} /s"
-        if score is None:
-            return Verdict(text, "not measured", None)
-        return Verdict(text, f"{score.rate.median:,.0f} /s", score.rate.median >= goal.rate)
-    text = f"{who}p{goal.quantile} ≤ {goal.ms:g} ms"
-    if score is None:
-        return Verdict(text, "not measured", None)
-    value = score.p50_ms if goal.quantile == 50 else score.p99_ms
-    return Verdict(text, f"{value:.3g} ms", value <= goal.ms)
-
-
-# --- times that are measured a few times each -----------------------------------------------------
+# --- times and amounts, of which less is better --------------------------------------------------
 
 
 @dataclass(frozen=True)
 class Times:
-    """How long something took each time, in seconds; or how much it took, in another unit."""
+    """How long something took in each round, or how much it took.
+
+    Attributes:
+        ratio: its value divided by ours, within a round. None if it missed a round.
+    """
 
     name: str
     values: list[float]
     note: str = ""
+    kind: str = "peer"
+    ratio: Spread | None = None
+
+    @classmethod
+    def of(cls, service: Service, values: list[float]) -> Times:
+        return cls(service.name, values, service.store.settings(), service.kind)
 
 
 @dataclass(frozen=True)
@@ -184,41 +189,54 @@ class TimesResult:
         return {}
 
 
-def measure_times(
+def take_times(
+    services: Sequence[Service], call: Callable[[Any], float], rounds: int
+) -> list[Times]:
+    """Call with each service in turns. If a peer's call fails in some round, its note says so."""
+    values: list[list[float]] = [[] for _ in services]
+    failures: list[list[str]] = [[] for _ in services]
+    for at in in_turns(len(services), rounds):
+        wait_until_idle([pid for service in services for pid in service.pids()])
+        try:
+            values[at].append(call(services[at]))
+        except RuntimeError as error:
+            if services[at].kind == "ours":
+                raise
+            failures[at].append(str(error))
+    found = [*map(Times.of, services, values)]
+    for at, failed in enumerate(failures):
+        if failed:
+            note = f"{found[at].note}; {len(failed)} of {rounds} rounds: {failed[0]}"
+            found[at] = replace(found[at], note=note)
+    return found
+
+
+def compare_times(
     title: str,
     unit: str,
-    entries: Sequence[tuple[str, str, Callable[[], float]]],
-    *,
-    rounds: int,
-    at_most: float | None = None,
+    entries: Sequence[Times],
     absent: Sequence[Absent] = (),
+    goals: Sequence[AtMost] = (),
 ) -> TimesResult:
-    """Call each (name, note, call) in turns; the first is ours, its median has to be `at_most`.
-
-    When another's call fails in some round, its note says so.
-    """
-    values: list[list[float]] = [[] for _ in entries]
-    failures: list[list[str]] = [[] for _ in entries]
-    for round_number in range(rounds):
-        for turn in range(len(entries)):
-            at = (turn + round_number) % len(entries)
-            try:
-                values[at].append(entries[at][2]())
-            except RuntimeError as error:
-                if at == 0:
-                    raise
-                failures[at].append(str(error))
-    found = []
-    missing = list(absent)
-    for (name, note, _), own, failed in zip(entries, values, failures, strict=True):
-        if failed:
-            note = f"{note}; {len(failed)} of {rounds} rounds: {failed[0]}".removeprefix("; ")
-        if own:
-            found.append(Times(name, own, note))
-        else:
-            missing.append(Absent(name, note))
+    """Add the ratios and the verdicts. The first entry is ours."""
+    ours = entries[0].values
+    absent = [*absent, *(Absent(each.name, each.note) for each in entries if not each.values)]
+    measured = {each.name: each for each in entries if each.values}
+    for name, each in measured.items():
+        if len(each.values) == len(ours):
+            ratios = [own / first for first, own in zip(ours, each.values, strict=True)]
+            # Quartiles need two values.
+            measured[name] = replace(each, ratio=Spread.of(ratios if ratios[1:] else ratios * 2))
     verdicts = []
-    if at_most is not None:
-        worst = median(values[0])
-        verdicts.append(Verdict(f"≤ {at_most:g} {unit}", f"{worst:.3g} {unit}", worst <= at_most))
-    return TimesResult(title, unit, found, missing, verdicts)
+    for goal in goals:
+        text, peer = f"≤ {goal.times:g}x {goal.peer}", measured.get(goal.peer)
+        if not goal.peer:
+            value = median(ours)
+            text = f"≤ {goal.times:g} {unit}"
+            verdicts.append(Verdict(text, f"{value:.3g} {unit}", value <= goal.times))
+        elif peer and peer.ratio:
+            value = 1 / peer.ratio.median
+            verdicts.append(Verdict(text, factor(value), value <= goal.times))
+        elif peer or any(each.name == goal.peer for each in absent):
+            verdicts.append(Verdict(text, "not measured", None))
+    return TimesResult(title, unit, [*measured.values()], absent, verdicts)

@@ -1,10 +1,11 @@
 """Python clients that take and release locks: the load of bench_locks.py.
 
-    python lockers.py LIBRARY HOSTS THREADS COUNT
+    python lockers.py LIBRARY HOSTS THREADS own|shared|probe
 
-Each thread has a session and a lock of its own.  The process says "ready", waits for a line, and
-prints the times at which each thread began and finished each of COUNT locks.  With a COUNT of 0,
-it prints the time of each lock at once, until its input ends.
+Each thread has a session. It has a lock of its own, or shares one with the threads of all sibling
+processes. The process says "ready". For each line of its input, it takes locks for that many
+seconds, and prints the times at which each thread began and finished them. A probe prints the time
+of each lock at once. The process ends when its input does.
 """
 
 from __future__ import annotations
@@ -61,7 +62,7 @@ def etcd(hosts: str, path: str, is_probe: bool) -> Once:
     channel = grpc.insecure_channel(hosts.partition(",")[0], own)
     number = random.getrandbits(48) | 2**48
     lease = b"\x10" + bytes(number >> at & 127 | (128 if at < 42 else 0) for at in range(0, 49, 7))
-    channel.unary_unary("/etcdserverpb.Lease/LeaseGrant")(b"\x08\x1e" + lease)  # for 30 s
+    channel.unary_unary("/etcdserverpb.Lease/LeaseGrant")(b"\x08\xd8\x04" + lease)  # for 600 s
     # A request to a dead leader would wait for seconds.
     lock, unlock = (
         partial(channel.unary_unary(f"/v3lockpb.Lock/{name}"), timeout=0.1 if is_probe else None)
@@ -76,9 +77,9 @@ def etcd(hosts: str, path: str, is_probe: bool) -> Once:
     return once
 
 
-def repeat(once: Once, count: int) -> list[float]:
+def repeat(once: Once, seconds: float) -> list[float]:
     times = [time.monotonic()]
-    for _ in range(count):
+    while times[-1] < times[0] + seconds:
         once()
         times.append(time.monotonic())
     return times
@@ -92,22 +93,26 @@ def probe(once: Once) -> None:
         time.sleep(0.002)
 
 
-def main(library: str, hosts: str, threads: int, count: int) -> None:
+def main(library: str, hosts: str, threads: int, locks: str) -> None:
     logging.disable()
     connect: Any = {"ours": ours, "kazoo": kazoo, "etcd": etcd}[library]
-    clients = [connect(hosts, f"/lock-{os.getpid()}-{n}", not count) for n in range(threads)]
+    paths = [f"/lock-{os.getpid()}-{number}" for number in range(threads)]
+    if locks == "shared":
+        paths = [f"/lock-{library}"] * threads
+    clients = [connect(hosts, path, locks == "probe") for path in paths]
     for once in clients:
         once()
-    if count:
-        print("ready", flush=True)
-        sys.stdin.readline()
-        with ThreadPoolExecutor(threads) as pool:
-            print(json.dumps(list(pool.map(repeat, clients, [count] * threads))), flush=True)
-    else:
+    if locks == "probe":
         threading.Thread(target=probe, args=clients, daemon=True).start()
         sys.stdin.read()
+    else:
+        print("ready", flush=True)
+        pool = ThreadPoolExecutor(threads)
+        for line in sys.stdin:
+            times = pool.map(repeat, clients, [float(line)] * threads)
+            print(json.dumps(list(times)), flush=True)
     os._exit(0)  # the sessions expire by themselves
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], sys.argv[2], int(sys.argv[3]), int(sys.argv[4]))
+    main(sys.argv[1], sys.argv[2], int(sys.argv[3]), sys.argv[4])

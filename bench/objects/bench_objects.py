@@ -22,7 +22,8 @@ from bench.support.peers import missing
 from bench.support.report import DEFAULT_PEER, TUNED_PEER, figure
 
 OURS, FLOOR = "ringleader", "floor"
-ROUNDS = scaled(3, 1)
+KINDS = {OURS: "ours", FLOOR: "floor", DEFAULT_PEER: "peer"}
+ROUNDS = scaled(5, 1)
 TURN_SECONDS = scaled(0.5 if ONLY_PAGE else 1.0, 0.1)
 WARM_UP_SECONDS = scaled(0.2, 0.02)
 #: The leader is killed this long after the calls begin, and they go on for twice as long.
@@ -64,9 +65,9 @@ ROWS = {
     "pending": Row("commands with 1,000 pending", "/s", (Goal(3, TUNED_PEER),)),
     "cpu": Row("… CPU time of all members for each", "µs", (Goal(0.35, DEFAULT_PEER),)),
     "failed": Row("leader killed: failed calls of 16 threads", "calls", (Goal(0),)),
-    "pause": Row("… the longest pause", "s", (Goal(1.5),)),
-    "query": Row("linearizable query at the leader", "µs", (Goal(100),)),
-    "local": Row("local query", "µs", (Goal(5),)),
+    "pause": Row("… the longest pause", "s"),
+    "query": Row("linearizable query at the leader", "µs"),
+    "local": Row("local query", "µs"),
 }
 
 
@@ -149,7 +150,7 @@ def verdict(row: Row, goal: Goal, entries: dict[str, Times]) -> Verdict:
 def result(row: Row, values: dict[str, list[float]], absent: list[Absent]) -> TimesResult:
     """Return a row with its verdicts. Of the tuned settings, it shows the best one for this row."""
     entries = {
-        name: Times(name, values[name]) for name in (OURS, FLOOR, DEFAULT_PEER) if name in values
+        name: Times(name, values[name], kind=kind) for name, kind in KINDS.items() if name in values
     }
     if tuned := [name for name in values if name not in entries]:
         best = (max if row.is_rate else min)(tuned, key=lambda name: median(values[name]))

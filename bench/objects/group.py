@@ -15,7 +15,7 @@ from typing import Any
 from cluster.processes import wait_until
 from support.ports import free_ports
 
-from bench.cluster.services import real_disk
+from bench.cluster.machine import real_disk
 from ringleader.replicated import new_secret
 
 

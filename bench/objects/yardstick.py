@@ -83,18 +83,22 @@ class Yardstick:
                 assert acknowledged, "a follower has ended"
                 behind[follower] -= len(acknowledged)
 
+    def waits(self, seconds: float) -> list[float]:
+        """Return for each message the seconds until a majority has synced it."""
+        return _each_seconds(self._replicate, seconds)
+
     def serial(self, seconds: float) -> float:
         """Return the median seconds until a majority has synced a message."""
-        return _median_seconds(self._replicate, seconds)
+        return median(self.waits(seconds))
 
     def sync(self, seconds: float) -> float:
         """Return the median seconds of one write with its `fdatasync`."""
-        return _median_seconds(self._sync, seconds)
+        return median(_each_seconds(self._sync, seconds))
 
 
-def _median_seconds(work: Callable[[], None], seconds: float) -> float:
+def _each_seconds(work: Callable[[], None], seconds: float) -> list[float]:
     times = [perf_counter()]
     while times[-1] < times[0] + seconds:
         work()
         times.append(perf_counter())
-    return median(end - begin for begin, end in pairwise(times))
+    return [end - begin for begin, end in pairwise(times)]

@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 
 import ringleader
-from bench.support import cases, peers, yardstick
+from bench.support import cases, peers, servers, yardstick
 from ringleader import kernels
 
 
@@ -26,7 +26,7 @@ def describe() -> dict[str, object]:
         "ringleader": ringleader.__version__,
         "simd": kernels.simd(),
         "numpy": np.__version__,
-        "peers": peers.versions(),
+        "peers": peers.versions() | servers.versions(),
         "peer_threads": peers.threads(),
         "load": round(os.getloadavg()[0], 1) if hasattr(os, "getloadavg") else None,
     }

@@ -66,7 +66,7 @@ def paired(data: Data) -> list[str]:
 def load(data: Data) -> list[str]:
     rows = [
         [
-            label(score) + (f" ({score['failed']:,} failed)" if score["failed"] else ""),
+            label(score),
             spread(score["rate"], figure),
             *(duration(score[key] * 1e6) for key in ("p50_ms", "p99_ms")),
             spread(score["ratio"], factor) if at else "",

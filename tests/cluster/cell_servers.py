@@ -11,6 +11,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from cluster.processes import Cluster, inside
+from support.listeners import exposed
 from support.needs import needs
 from support.ports import free_ports
 
@@ -52,6 +53,7 @@ def zookeeper_in(directory: Path) -> Iterator[str]:
     with subprocess.Popen(command, cwd=directory) as process:
         try:
             yield f"127.0.0.1:{port}"
+            assert not exposed(process.pid)
         finally:
             process.kill()
 

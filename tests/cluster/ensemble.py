@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from cluster.processes import Cluster, inside, wait_until
+from support.listeners import exposed
 from support.needs import needs
 from support.ports import free_ports
 
@@ -62,6 +63,7 @@ def zookeeper(folder: Path) -> Iterator[int]:
     with subprocess.Popen(command, cwd=folder) as process:
         try:
             wait_until(lambda: b"standalone" in word(port, b"srvr"), "ZooKeeper serves")
+            assert not exposed(process.pid)
             yield port
         finally:
             process.kill()

@@ -1,0 +1,199 @@
+"""Runs bench/cluster/load.c, the load generator that drives all stores and checks each reply."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import subprocess
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import cache
+from itertools import pairwise
+from pathlib import Path
+from typing import Any, Literal
+
+from cluster.processes import START_SECONDS_MAX, inside, socket_in
+from cluster.wan import Wan
+
+from bench.support import yardstick
+from bench.support.cases import scaled
+from bench.support.programs import compiled
+
+KEY_BYTES = len("key:00000000")
+VALUE_BYTES = 100
+KEYS = scaled(10_000, 200)
+#: How long a store may take to get over the loss of its leader.
+PAUSE_SECONDS_MAX = 10.0
+#: How long it is written to before.
+WARM_SECONDS = 0.5
+
+Operation = Literal["put", "get", "local", "fill"]
+
+
+@dataclass(frozen=True)
+class Work:
+    """What clients do: each of `connections` keeps `depth` requests in flight."""
+
+    operation: Operation
+    connections: int
+    depth: int = 1
+
+
+@dataclass(frozen=True)
+class Sample:
+    """What one turn measured."""
+
+    rate: float  # operations a second
+    p50_ms: float
+    p99_ms: float
+
+    @classmethod
+    def of(cls, waits_s: Sequence[float], seconds: float | None = None) -> Sample:
+        """Sum up operations that took `seconds` together, or that ran one after another."""
+        waits_ms, count = sorted(1e3 * wait_s for wait_s in waits_s), len(waits_s)
+        rate = count / (seconds or sum(waits_s))
+        return cls(rate, waits_ms[count // 2], waits_ms[count * 99 // 100])
+
+
+@cache
+def load_program() -> Path:
+    """bench/cluster/load.c, compiled.
+
+    Raises:
+        RuntimeError: it does not compile here.
+    """
+    compiler = yardstick.compiler()
+    if compiler is None:
+        raise RuntimeError("no C compiler (cc, gcc, clang) was found")
+    source = Path(__file__).resolve().with_name("load.c")
+    built = compiled(
+        "load",
+        [source],
+        lambda target: [*compiler, "-O2", "-std=gnu11", str(source), "-o", str(target)],
+    )
+    if isinstance(built, str):
+        raise RuntimeError(built)
+    return Path(built[0])
+
+
+@dataclass(frozen=True)
+class Place:
+    """Where a client is: on this machine's loopback, or in a datacenter of an emulated network."""
+
+    network: Wan | None = None
+    dc: str = ""
+
+    @property
+    def namespace(self) -> int:
+        return self.network.namespace(self.dc) if self.network else -1
+
+    def popen(self, command: Sequence[str], **options: Any) -> subprocess.Popen[Any]:
+        """Start a process here. It is killed when this process ends."""
+        fds = [self.namespace] if self.network else []
+        return subprocess.Popen([*inside(self.namespace), *command], pass_fds=fds, **options)
+
+    def socket(self) -> socket.socket:
+        return socket_in(self.namespace) if self.network else socket.socket()
+
+
+HERE = Place()
+
+
+def run_load(
+    protocol: str, endpoints: Sequence[str], work: Work, seconds: float, place: Place = HERE
+) -> Sample:
+    """Load a store for so many seconds.
+
+    Raises:
+        RuntimeError: the generator broke off, or a reply was wrong.
+    """
+    return _run(protocol, endpoints, work, f"{seconds:f}s", KEYS, place)
+
+
+def fill(protocol: str, endpoint: str, keys: int = KEYS, place: Place = HERE) -> None:
+    """Write each key once, so that reads find their values."""
+    _run(protocol, [endpoint], Work("fill", 8, 64), str(keys), keys, place)
+
+
+def _run(
+    protocol: str, endpoints: Sequence[str], work: Work, amount: str, keys: int, place: Place
+) -> Sample:
+    words = (work.connections, amount, work.operation, VALUE_BYTES, keys, work.depth)
+    command = [str(load_program()), protocol, ",".join(endpoints), *map(str, words)]
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "encoding": "utf-8"}
+    with place.popen(command, **pipes) as process:
+        output, complaint = process.communicate()
+    if process.returncode != 0:
+        raise RuntimeError(complaint.strip() or f"load ended with {process.returncode}")
+    said = json.loads(output)
+    if said["failed"]:
+        raise RuntimeError(f"{said['failed']} of {said['count']} replies were wrong. {complaint}")
+    return Sample(said["count"] / said["seconds"], said["p50_us"] / 1e3, said["p99_us"] / 1e3)
+
+
+def pause_after(
+    protocol: str,
+    endpoints: Sequence[str],
+    strike: Callable[[], object],
+    *,
+    place: Place | None = None,
+    gap_seconds: float = 0.06,
+) -> float:
+    """`pause_of` the writes of one key at `endpoints`."""
+    command = [
+        *(str(load_program()), protocol, ",".join(endpoints), str(len(endpoints))),
+        *("0", "probe", str(VALUE_BYTES), "1"),
+    ]
+    return pause_of(command, strike, place, gap_seconds)
+
+
+def pause_of(
+    command: Sequence[str],
+    strike: Callable[[], object],
+    place: Place | None = None,
+    gap_seconds: float = 0.06,
+) -> float:
+    """Seconds from `strike` until the writes of a probe go on.
+
+    The probe prints the time of each acknowledgement.  The result is the end of the first gap of
+    `gap_seconds`, because the old leader's last answers may arrive after the strike.
+
+    Raises:
+        RuntimeError: no write was acknowledged before it, or none for a long time after, or they
+            never paused.
+    """
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "encoding": "utf-8"}
+    with (place or HERE).popen(command, **pipes) as probe:
+        assert probe.stdout is not None
+        assert probe.stdin is not None
+        os.set_blocking(probe.stdout.fileno(), False)
+        times: list[float] = []
+
+        def read() -> None:
+            assert probe.stdout is not None
+            while line := probe.stdout.readline():
+                times.append(float(line))
+
+        until = time.monotonic() + START_SECONDS_MAX
+        while time.monotonic() < (times[0] + WARM_SECONDS if times else until):
+            read()
+            time.sleep(0.02)
+        if not times:
+            probe.stdin.close()
+            raise RuntimeError("no write was acknowledged before the strike")
+        struck = time.monotonic()  # a strike may return when the pause is over
+        strike()
+        while time.monotonic() < struck + PAUSE_SECONDS_MAX:
+            read()
+            for before, at in pairwise([struck, *(at for at in times if at > struck)]):
+                if at - before > gap_seconds:
+                    probe.stdin.close()
+                    return at - struck
+            time.sleep(0.02)
+        probe.stdin.close()
+    raise RuntimeError(
+        f"no end of a pause within {PAUSE_SECONDS_MAX:g} s of the strike; "
+        f"{sum(at > struck for at in times)} writes were acknowledged in that time"
+    )

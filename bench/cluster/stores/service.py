@@ -1,0 +1,110 @@
+"""What the suites ask of a contestant."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+from bench.cluster.generator import HERE, Place, Sample, Work
+
+
+class Service:
+    """A store that runs on this machine, with the way in which its clients reach it."""
+
+    name = ""
+    kind = "peer"
+    #: How its clients reach it.
+    note = ""
+    #: What its clients can rely on.
+    guarantee = ""
+
+    @property
+    def store(self) -> Service:
+        """The service that has to be started for this one."""
+        return self
+
+    def missing(self) -> str | None:
+        """Return why it cannot run here."""
+        return None
+
+    def version(self) -> str:
+        return ""
+
+    def settings(self) -> str:
+        """Return the settings that matter for a comparison. It must have been started."""
+        return ""
+
+    def start(self, directory: Path) -> None:
+        """Start it in an empty folder, and write the keys that the loads read."""
+        raise NotImplementedError
+
+    def warm_up(self) -> None:
+        """Do what it needs once, before the first load that counts."""
+
+    def stop(self) -> None:
+        raise NotImplementedError
+
+    def pids(self) -> list[int]:
+        raise NotImplementedError
+
+    def load(self, work: Work, seconds: float) -> Sample:
+        raise NotImplementedError
+
+    def fail_over(self) -> float:
+        """Kill the leader and start it again. Return the seconds until a write was acknowledged."""
+        raise NotImplementedError
+
+
+class Client(Service):
+    """Another way to reach a store, which may also be a contestant itself."""
+
+    def __init__(self, store: Service, name: str) -> None:
+        self._store, self.name = store, name
+        self.kind, self.guarantee = store.kind, store.guarantee
+
+    @property
+    def store(self) -> Service:
+        return self._store
+
+    def missing(self) -> str | None:
+        return self._store.missing()
+
+    def pids(self) -> list[int]:
+        return self._store.pids()
+
+
+class Members(Service):
+    """A store of several processes, each started by a command of its own."""
+
+    member_count = 3
+
+    def __init__(self) -> None:
+        self.directory = Path()
+        self._processes: dict[int, subprocess.Popen[bytes]] = {}
+
+    def command(self, member: int) -> list[str]:
+        raise NotImplementedError
+
+    def place(self, member: int) -> Place:
+        return HERE
+
+    def launch(self, member: int) -> None:
+        folder = self.directory / f"member-{member}"
+        folder.mkdir(parents=True, exist_ok=True)
+        with (folder / "log").open("ab") as log:
+            self._processes[member] = self.place(member).popen(
+                self.command(member), stdout=log, stderr=subprocess.STDOUT, cwd=folder
+            )
+
+    def stop(self) -> None:
+        for process in self._processes.values():
+            process.kill()
+        for process in self._processes.values():
+            process.wait()
+
+    def kill(self, member: int) -> None:
+        self._processes[member].kill()
+        self._processes[member].wait()
+
+    def pids(self) -> list[int]:
+        return [process.pid for process in self._processes.values()]
