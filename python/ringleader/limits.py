@@ -158,6 +158,8 @@ PEER_CONTROL_BYTES_MAX: Final = 2**22
 PEER_READ_BYTES: Final = 2**18
 #: Requests or responses in one frame.
 PEER_REQUESTS_MAX: Final = 2**16
+#: Writes in one forwarded pipeline.
+PEER_PIPELINE_COMMANDS_MAX: Final = 2**8
 REQUEST_ARGS_MAX: Final = 2**20
 #: Requests to one peer that wait for a response.
 PEER_CALLS_MAX: Final = 2**16

@@ -355,9 +355,10 @@ def _check(value: Any, depth: int) -> None:
     elif depth == 0:
         raise FormatError(f"a reply nested deeper than {REPLY_DEPTH_MAX}")
     elif kind is list or kind is set:
-        if _BULKS.issuperset(map(type, value)):
+        kinds = set(map(type, value))
+        if kinds <= _BULKS:
             return
-        for item in value:
+        for item in set(value) if kinds == {str} else value:  # a pipeline's replies are all "OK"
             _check(item, depth - 1)
     elif kind is dict:
         if {*map(type, value), *map(type, value.values())} == {bytes}:

@@ -292,7 +292,7 @@ class Replica(GroupMember):
         return self.sequence
 
     def enqueue_all(
-        self, commands: list[Args], waiters: Sequence[ReplyWaiter], origin: Origin
+        self, commands: list[Args], waiters: Sequence[ReplyWaiter], origin: Origin | None
     ) -> int:
         """Queue all of one caller's commands or, if the queue has no room for them all, none.
 

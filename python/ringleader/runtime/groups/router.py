@@ -9,7 +9,9 @@ leader is lost before it answers, the outcome depends on the command:
                                     flight with it
     a write that may have run       -UNCERTAIN: never a false OK, never a false failure
 
-A command travels to another node as a `PeerRequest`. The requests of one turn share a frame.
+A command travels to another node as a `PeerRequest`. The requests of one turn share a frame. A
+pipeline of writes travels as one request (`pipelines.py`). Those of its writes that get no reply
+continue as single commands.
 
 On each shard, the commands of one connection take effect in order, however often they are refused.
 A command is held back while an older one of its connection is parked, or is on another node and may
@@ -28,15 +30,17 @@ from typing import Any, Literal, TypeAlias
 
 from ringleader.consensus.constants import LEADER
 from ringleader.errors import FormatError
-from ringleader.limits import PENDING_COMMANDS_MAX
+from ringleader.limits import PEER_CALLS_MAX, PEER_PIPELINE_COMMANDS_MAX, PENDING_COMMANDS_MAX
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.replies import CommandError, ReplyError, ReplyStream
 from ringleader.runtime.base.scheduler import Job, Scheduler
 from ringleader.runtime.datadir.level import Level
+from ringleader.runtime.groups import pipelines
 from ringleader.runtime.groups.expiry import KeyExpiry
 from ringleader.runtime.groups.interfaces import ReplicaClock
 from ringleader.runtime.groups.leader_cache import LeaderCache, PeerCalls
 from ringleader.runtime.groups.machine import CommandTable, RoutedCommand
+from ringleader.runtime.groups.pipelines import PIPELINE, PipelineWaiter, ServedPipeline
 from ringleader.runtime.groups.relay import ARRAY, NO_SHARD, RemoteWaiter, StreamRelay
 from ringleader.runtime.groups.replica import BUSY, Args, Replica
 from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
@@ -138,6 +142,14 @@ class _PendingCommand:
         count, peer, epoch = remote.pop(self.number)
         if count > 1:
             remote[self.number] = count - 1, peer, epoch
+        self.settle(peer, response, count > 1)
+
+    def settle(self, peer: str, response: PeerResponse, has_others: bool) -> None:
+        """Reply to the client, or queue the command for a retry, as the response of `peer` demands.
+
+        `has_others` says whether the connection has more forwarded commands for this shard.
+        """
+        router = self.router
         status = response.status
         if status == "done":
             try:
@@ -156,7 +168,7 @@ class _PendingCommand:
         elif self.command.is_write:
             router.uncertain += 1
             self.waiter.resolve(UNCERTAIN)
-        elif count > 1:
+        elif has_others:
             self.waiter.resolve(UNANSWERED)  # a retry could see later writes
         else:
             router.park(self)
@@ -184,6 +196,60 @@ class _PendingCommand:
         self.waiter.resolve(reply)
 
 
+class _PendingPipeline(_PendingCommand):
+    """Tracks several writes of one connection that are forwarded in one request.
+
+    The inherited attributes describe the first write. The others have the next numbers of `order`.
+    """
+
+    __slots__ = ("commands", "waiters")
+
+    def __init__(
+        self,
+        router: Router,
+        origin: Origin,
+        commands: list[Args],
+        number: int,
+        waiters: Sequence[ReplyWaiter],
+    ) -> None:
+        first, now_s = commands[0], router.clock.now_s()
+        command = router.commands.find(first[0])
+        super().__init__(router, origin, command, first, number, waiters[0], now_s)
+        router.next_order(len(commands) - 1)
+        router.pipelined_count += len(commands)
+        self.commands = commands
+        self.waiters = waiters
+
+    def settle(self, peer: str, response: PeerResponse, has_others: bool) -> None:
+        """Deliver the replies of the writes, and settle each of the others as a single command."""
+        count = len(self.commands)
+        self.router.pipelined_count -= count
+        answers: list[Any] = []
+        if response.status == "done":
+            try:
+                answers, failures = pipelines.unpack_outcomes(response.reply, count)
+                failed = {at: PeerResponse(0, how, b"", leader) for at, how, leader in failures}
+            except FormatError:
+                response = PeerResponse(0, "unknown")
+        if not answers:
+            failed = dict.fromkeys(range(count), response)
+        for at, waiter in enumerate(self.waiters):
+            if at in failed:
+                self._single(at).settle(peer, failed[at], has_others)
+            else:
+                waiter.resolve(answers[at])
+
+    def _single(self, at: int) -> _PendingCommand:
+        """Return the write at position `at` as it would be if it had been forwarded alone."""
+        router, args = self.router, self.commands[at]
+        command = router.commands.find(args[0])
+        single = _PendingCommand(
+            router, self.origin, command, args, self.number, self.waiters[at], 0.0
+        )
+        single.order, single.deadline_s, single.epoch = self.order + at, self.deadline_s, self.epoch
+        return single
+
+
 class Router(LeaderCache):
     """Routes commands to the leaders of their shards, and retries them when leaders change.
 
@@ -197,12 +263,13 @@ class Router(LeaderCache):
         peers: the connections to other nodes.
         timeout_s: how long a command waits for a leader before it is refused.
         scheduler: runs long jobs. By default they run at once.
-        level: the feature level, which decides whether long replies go to other nodes as streams.
-            By default they do not.
+        level: the feature level, which decides whether long replies go to other nodes as streams,
+            and pipelines as one request. By default they do not.
 
     Attributes:
         uncertain: the number of commands that were answered with UNCERTAIN.
-        forwarded: the number of requests that were sent to other nodes.
+        forwarded: the number of commands that were sent to other nodes.
+        pipelined_count: the number of unanswered commands that were forwarded in pipelines.
     """
 
     def __init__(
@@ -238,6 +305,7 @@ class Router(LeaderCache):
         self.is_removed = False
         self.uncertain = 0
         self.forwarded = 0
+        self.pipelined_count = 0
         #: The forwarded commands that are not answered yet, by node and by order.
         self.in_flight: dict[str, dict[int, _PendingCommand]] = {}
         self._parked: dict[int, list[_PendingCommand]] = {}
@@ -375,25 +443,40 @@ class Router(LeaderCache):
     def begin_writes(
         self, origin: Origin, commands: list[Args], number: int, waiters: Sequence[ReplyWaiter]
     ) -> bool:
-        """Try to queue several writes at once on the local leader of a shard.
+        """Try to begin several writes with short replies at once, on the leader of a shard.
 
         After True, each write's reply goes to its entry in `waiters` later. After False, nothing
         was done, and the caller must call `execute` for each write.
         """
+        if number in self._parked:
+            return False
         replica = self.local_replicas[number]
-        if (
-            replica is None
-            or replica.core.role_number != LEADER
-            or number in self._parked
-            or number in origin.remote
-            or self.is_full
-            or number in self.disk_full_errors
-        ):
+        if replica is None or replica.core.role_number != LEADER:
+            return self._forward_pipeline(origin, commands, number, waiters)
+        if number in origin.remote or self.is_full or number in self.disk_full_errors:
             return False
         sequence = replica.enqueue_all(commands, waiters, origin)
         if sequence:
             origin.pending[number] = sequence
         return sequence > 0
+
+    def _forward_pipeline(
+        self, origin: Origin, commands: list[Args], number: int, waiters: Sequence[ReplyWaiter]
+    ) -> bool:
+        """Send several writes to their shard's leader in one request, if they can leave now."""
+        count = len(commands)
+        if (
+            self.relay.level.active < pipelines.LEVEL
+            or count > PEER_PIPELINE_COMMANDS_MAX
+            or self.pipelined_count + count > PEER_CALLS_MAX
+            or self._parked_count >= PENDING_COMMANDS_MAX
+            or (leader := self._remote_leader(origin, number)) is None
+        ):
+            return False
+        self.forwarded += count
+        pending = _PendingPipeline(self, origin, commands, number, waiters)
+        self._forward(pending, leader, pipelines.pack_commands(commands))
+        return True
 
     def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: ReplyWaiter) -> Any:
         """Execute WAIT: return how many followers hold a connection's writes, or `PENDING`."""
@@ -415,9 +498,8 @@ class Router(LeaderCache):
             if reply is not PENDING:
                 pending.waiter.resolve(reply)
             return
-        in_flight, last_peer, epoch = origin.remote.get(number, _NONE_IN_FLIGHT)
         if replica is not None and replica.leads:
-            if in_flight or replica.has_wrong_generation:
+            if number in origin.remote or replica.has_wrong_generation:
                 self.park(pending)
                 return
             if command.is_write:
@@ -435,26 +517,42 @@ class Router(LeaderCache):
                 else:
                     pending.waiter.resolve(reply)
             return
+        leader = self._remote_leader(origin, number)
+        if leader is None:
+            self.park(pending)
+        else:
+            self.forwarded += 1
+            self._forward(pending, leader, pending.args)
+
+    def _remote_leader(self, origin: Origin, number: int) -> str | None:
+        """Return the node to which a connection's next command for a shard can be forwarded now,
+        or None if the command must wait."""
+        replica = self.local_replicas[number]
+        in_flight, last_peer, epoch = origin.remote.get(number, _NONE_IN_FLIGHT)
         leader = self.leader_of(number)
-        current = self._epochs.get((leader or "", number), 0)
         if (
             leader is None
             or leader == self.name
-            or (in_flight and (last_peer != leader or epoch != current))
+            or (in_flight and (last_peer, epoch) != (leader, self._epochs.get((leader, number), 0)))
             or (replica is not None and replica.has_unanswered(origin.pending.get(number, 0)))
             or not self.peers.connected(leader)
         ):
-            self.park(pending)
-            return
+            return None
+        return leader
+
+    def _forward(self, pending: _PendingCommand, leader: str, args: Args) -> None:
+        """Send the request for a command or a pipeline, with the arguments `args`, to `leader`."""
+        origin, number = pending.origin, pending.number
+        in_flight = origin.remote.get(number, _NONE_IN_FLIGHT)[0]
+        current = self._epochs.get((leader, number), 0)
         origin.remote[number] = in_flight + 1, leader, current
-        mode: Mode = "write" if command.is_write else "ordered" if in_flight else "read"
+        mode: Mode = "write" if pending.command.is_write else "ordered" if in_flight else "read"
         budget_ms = max(1, int((pending.deadline_s - self.clock.now_s()) * 1000))
-        self.forwarded += 1
         pending.peer, pending.epoch = leader, current
         pending.attempt += 1
         self.in_flight.setdefault(leader, {})[pending.order] = pending
         epoch = self._generations[number] << _GENERATION_SHIFT | current
-        request = PeerRequest(0, number, mode, pending.args, budget_ms, epoch)
+        request = PeerRequest(0, number, mode, args, budget_ms, epoch)
         if not self.peers.call(leader, request, partial(pending.answered, pending.attempt)):
             origin.remote[number] = in_flight + 1, leader, _BROKEN  # until "unsent" is reported
 
@@ -470,9 +568,9 @@ class Router(LeaderCache):
             and not self._is_unaware(replica)
         )
 
-    def next_order(self) -> int:
-        """Return the next number for ordering the retries of commands awaiting a leader."""
-        self._last_order += 1
+    def next_order(self, count: int = 1) -> int:
+        """Take the next `count` numbers that order the retries of commands, and return the last."""
+        self._last_order += count
         return self._last_order
 
     def park(self, pending: _PendingCommand) -> None:
@@ -578,6 +676,9 @@ class Router(LeaderCache):
             if type(waiter) is RemoteWaiter:
                 waiter.respond.refuse(waiter.id, number, waiter.epoch, hint)
                 continue
+            if type(waiter) is PipelineWaiter:
+                waiter.refuse(hint)
+                continue
             if type(waiter) is _PendingCommand:
                 pending = waiter
             else:
@@ -595,6 +696,8 @@ class Router(LeaderCache):
             command = self.commands.find(args[0])
             if type(waiter) is RemoteWaiter:
                 waiter.respond(PeerResponse(waiter.id, "unknown", b"", ""))
+            elif type(waiter) is PipelineWaiter:
+                waiter.give_up()
             elif command is None or command.is_write:
                 self.uncertain += 1
                 waiter.resolve(UNCERTAIN)
@@ -614,9 +717,10 @@ class Router(LeaderCache):
             replica = self.local_replicas[number] if 0 <= number < self.shard_count else None
             args = request.args
             command = self.commands.find(args[0]) if args else None
+            writes = self._writes_in(args) if command is None else None
             if (
                 replica is None
-                or command is None
+                or (command is None and not writes)
                 or not replica.leads
                 or epoch >> _GENERATION_SHIFT != replica.generation
                 or stalled_ms > request.budget_ms
@@ -628,17 +732,43 @@ class Router(LeaderCache):
                 leader = replica.leader if replica is not None else None
                 respond.refuse(request.id, number, epoch, "" if leader is None else str(leader))
                 continue
+            if writes:
+                self._serve_pipeline(replica, writes, ServedPipeline(request, respond, len(writes)))
+                continue
             waiter = RemoteWaiter(request.id, epoch, respond, pack)
             if request.mode == "read" and not command.is_write:
                 reply = replica.read(command, args, waiter)
                 if reply is not PENDING:
                     waiter.resolve(reply)
-            elif (self.is_full or self.disk_full_errors) and (
-                refusal := self._no_space_error(number, command, args)
-            ):
-                waiter.resolve(refusal)
-            elif not replica.enqueue(args, waiter):
-                waiter.resolve(BUSY)
+            else:
+                self._enqueue_forwarded(replica, args, waiter)
+
+    def _writes_in(self, args: Args) -> list[Args] | None:
+        """Return the commands of a request that is a valid pipeline of writes, or else None."""
+        if not args or args[0] != PIPELINE:
+            return None
+        writes = pipelines.unpack_commands(args)
+        for name in {write[0] for write in writes}:
+            command = self.commands.find(name)
+            if command is None or not command.is_write:
+                return None
+        return writes or None
+
+    def _serve_pipeline(self, replica: Replica, writes: list[Args], served: ServedPipeline) -> None:
+        """Queue the writes of a forwarded pipeline: all at once, unless some may find no room."""
+        waiters = [PipelineWaiter(served, at) for at in range(len(writes))]
+        if self.is_full or self.disk_full_errors or not replica.enqueue_all(writes, waiters, None):
+            for args, waiter in zip(writes, waiters, strict=True):
+                self._enqueue_forwarded(replica, args, waiter)
+
+    def _enqueue_forwarded(self, replica: Replica, args: Args, waiter: ReplyWaiter) -> None:
+        """Queue another node's command for the log, or answer that there is no room for it."""
+        if (self.is_full or self.disk_full_errors) and (
+            refusal := self._no_space_error(replica.number, self.commands.find(args[0]), args)
+        ):
+            waiter.resolve(refusal)
+        elif not replica.enqueue(args, waiter):
+            waiter.resolve(BUSY)
 
     def _no_space_error(self, number: int, command: RoutedCommand, args: Args) -> ReplyError | None:
         """Return the error for a command that adds data while memory or disk is full, or None."""

@@ -157,7 +157,7 @@ class CommandRouter(Protocol):
         number: int,
         waiters: Sequence[ReplyWaiter],
     ) -> bool:
-        """Queue several writes on one shard at once, and return whether that was possible.
+        """Begin several writes with short replies on one shard at once, if that is possible.
 
         After True, each write's reply goes to its entry in `waiters` later. After False, nothing
         was done, and the caller must call `execute` for each write.

@@ -202,9 +202,13 @@ class Responder:
         Later commands for the same shard must be refused too, which keeps their order, until the
         peer has seen this refusal and raised its counter `epoch`.
         """
+        self.end_epoch(shard, epoch)
+        self(PeerResponse(id, "refused", b"", leader))
+
+    def end_epoch(self, shard: int, epoch: int) -> None:
+        """Note that a command was refused, so that `refuses` is true for the rest of its epoch."""
         if epoch > self._refused.get(shard, -1) and shard < SHARDS_MAX:
             self._refused[shard] = epoch
-        self(PeerResponse(id, "refused", b"", leader))
 
     def refuses(self, shard: int, epoch: int) -> bool:
         """Return whether a peer's forwarded command must be refused, as an earlier one was.

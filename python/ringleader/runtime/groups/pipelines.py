@@ -1,0 +1,120 @@
+"""Carries a pipeline of writes to a shard's leader in one request, and their outcomes back in one
+response. Nodes do this from feature level 5 on (docs/formats/wire.md).
+
+The leader queues the writes in order, as if each had come in a request of its own. They may end in
+different log entries, and so have different outcomes. The response leaves when all have one. It
+holds their replies, and the status of each write that has no reply.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, Literal, TypeAlias, final
+
+import msgspec
+
+from ringleader.errors import FormatError
+from ringleader.limits import NODE_ID_BYTES_MAX, PEER_PIPELINE_COMMANDS_MAX, REQUEST_ARGS_MAX
+from ringleader.runtime.base import replies
+from ringleader.runtime.base.replies import Reply
+from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
+from ringleader.runtime.peers.peer import Responder
+
+#: The feature level from which all nodes know pipelines.
+LEVEL: Final = 5
+#: The first argument of the request. The second holds the commands.
+PIPELINE: Final = b"PIPELINE"
+
+#: A write without a reply: its position, its status, and the node to ask instead or "".
+Failure: TypeAlias = tuple[
+    int, Literal["refused", "unknown"], Annotated[str, msgspec.Meta(max_length=NODE_ID_BYTES_MAX)]
+]
+_Command: TypeAlias = Annotated[
+    list[bytes], msgspec.Meta(min_length=1, max_length=REQUEST_ARGS_MAX)
+]
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode_commands = msgspec.msgpack.Decoder(
+    Annotated[list[_Command], msgspec.Meta(min_length=1, max_length=PEER_PIPELINE_COMMANDS_MAX)]
+).decode
+_decode_outcomes = msgspec.msgpack.Decoder(tuple[bytes, list[Failure]]).decode
+
+
+def pack_commands(commands: list[list[bytes]]) -> list[bytes]:
+    """Return the arguments of the request that carries these commands."""
+    return [PIPELINE, _encode(commands)]
+
+
+def unpack_commands(args: list[bytes]) -> list[list[bytes]]:
+    """Return the commands in the arguments of a pipeline's request, or [] if they are invalid."""
+    try:
+        return _decode_commands(args[1]) if len(args) == 2 else []
+    except msgspec.DecodeError:
+        return []
+
+
+def unpack_outcomes(data: bytes, count: int) -> tuple[list[Reply], list[Failure]]:
+    """Decode the response to a pipeline of `count` writes into their replies and failures.
+
+    Raises:
+        FormatError: the bytes are not the outcomes of that many writes.
+    """
+    try:
+        packed, failures = _decode_outcomes(data)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise FormatError(f"invalid outcomes of a pipeline: {error}") from None
+    answers = replies.unpack(packed)
+    if type(answers) is not list or len(answers) != count:
+        raise FormatError(f"the response to a pipeline does not have {count} replies")
+    if failures and not all(0 <= at < count for at, _, _ in failures):
+        raise FormatError("the response to a pipeline names a write that is not in it")
+    return answers, failures
+
+
+@final
+class ServedPipeline:
+    """Collects the outcomes of a forwarded pipeline's writes, and responds when it has all."""
+
+    __slots__ = ("failures", "missing_count", "replies", "request", "respond")
+
+    def __init__(self, request: PeerRequest, respond: Responder, count: int) -> None:
+        self.request = request
+        self.respond = respond
+        self.missing_count = count
+        self.replies: list[Reply] = [None] * count
+        self.failures: list[Failure] = []
+
+    def finish(self) -> None:
+        """Send the response."""
+        outcomes = _encode((replies.pack(self.replies), self.failures))
+        self.respond(PeerResponse(self.request.id, "done", outcomes))
+
+
+@final
+class PipelineWaiter:
+    """Receives the outcome of the write at position `at` of a forwarded pipeline."""
+
+    __slots__ = ("_at", "_pipeline")
+
+    def __init__(self, pipeline: ServedPipeline, at: int) -> None:
+        self._pipeline = pipeline
+        self._at = at
+
+    def resolve(self, reply: Reply) -> None:
+        """Record the write's reply."""
+        pipeline = self._pipeline
+        pipeline.replies[self._at] = reply
+        pipeline.missing_count -= 1
+        if not pipeline.missing_count:
+            pipeline.finish()
+
+    def refuse(self, leader: str) -> None:
+        """Record that the write was not executed. From now on, later requests are refused too."""
+        pipeline = self._pipeline
+        pipeline.respond.end_epoch(pipeline.request.shard, pipeline.request.epoch)
+        pipeline.failures.append((self._at, "refused", leader))
+        self.resolve(None)
+
+    def give_up(self) -> None:
+        """Record that the write may have taken effect, or still may."""
+        self._pipeline.failures.append((self._at, "unknown", ""))
+        self.resolve(None)
