@@ -190,6 +190,13 @@ COMPILED = (
     "ringleader.consensus.driver",
     "ringleader.storage.memory",
     "ringleader.runtime.peers.messages",
+    "ringleader.services.store.redis.requests",
+    "ringleader.services.store.redis.stats",
+    "ringleader.services.store.redis.waiters",
+    "ringleader.services.store.redis.client_state",
+    "ringleader.services.store.redis.reply_queue",
+    "ringleader.services.store.redis.session",
+    "ringleader.services.store.redis.connection",
     "ringleader.sim.comparison.loop",
 )
 
@@ -235,6 +242,7 @@ def _warn_if_outdated() -> None:
             *(core.with_suffix(".py") for core in cores),
             *package.glob("_native/*.pxd"),
             *(core.with_suffix(".pxd") for core in cores),
+            *(path for path in package.glob("**/*.pxd") if cores),
         ]
     )
     if changed_at > built_at:

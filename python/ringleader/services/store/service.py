@@ -111,7 +111,9 @@ class StoreService(Service):
                 limits.command_args_max, limits.value_bytes_max, limits.command_bytes_max
             ),
         )
-        self.server = RedisServer(settings, runtime.router, self, logger=runtime.logger)
+        self.server = RedisServer(
+            settings, runtime.router, self, logger=runtime.logger, flush_soon=runtime.wake
+        )
 
     def _is_protected(self) -> bool:
         """Return whether only clients on this machine are served while no password is set.

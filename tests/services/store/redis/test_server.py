@@ -418,10 +418,10 @@ class TestLimits:
             asyncio.get_running_loop().set_exception_handler(lambda *_: None)
             async with serving(**settings) as server, wire(server) as one:
                 await until(lambda: bool(server.connections))
-                [faulty] = server.connections.values()
-                session, faulty.session = faulty.session, Any  # type: ignore[assignment]
+                [(number, faulty)] = server.connections.items()
+                server.connections[number] = Any  # type: ignore[assignment]
                 await asyncio.sleep(0.2)
-                faulty.session = session
+                server.connections[number] = faulty
                 assert await one.rest() == b""
 
         run_here(main())

@@ -33,19 +33,21 @@ class TestOrder:
         assert talk.read() == []
         assert talk.commit() == [b"OK", b"PONG", None, b"OK", b"x"]
 
-    @pytest.mark.parametrize("other", ["", "GET", "{b}", "set", "SET k v NX"])
+    @pytest.mark.parametrize("other", ["", "GET", "{b}", "set", "SET k v NX", "GETDEL {a}9"])
     @pytest.mark.parametrize("shards", [1, 4])
-    def test_a_pipeline_of_one_write_begins_at_once(self, other: str, shards: int) -> None:
-        """Unless one command of it is another, or goes elsewhere."""
+    def test_a_pipeline_of_writes_begins_at_once_on_each_shard(
+        self, other: str, shards: int
+    ) -> None:
+        """Unless one of its commands has options, or may have a long reply."""
         talk = Talk(FakeRouter(shards, deferred=True))
         begun: list[int] = []
-        begin_writes = talk.session._begin_writes
+        begin_writes = talk.router.begin_writes
 
         def counted(*args: Any) -> bool:
             begun.append(len(args[1]))
             return begin_writes(*args)
 
-        talk.session._begin_writes = counted
+        talk.router.begin_writes = counted  # type: ignore[method-assign, assignment]
         commands = [["SET", "{a}1", "1"], ["SET", "{a}2", "2"], ["SET", "{a}3", "3"]]
         replies: list[Any] = [b"OK"] * 4
         if other == "GET":
@@ -56,7 +58,10 @@ class TestOrder:
         else:
             commands.insert(1, other.split() if " " in other else [other or "SET", "{a}4", "4"])
         talk.session.receive(b"".join(encoded(*command) for command in commands))
-        assert begun == ([4] if not other or (other, shards) == ("{b}", 1) else [])
+        together = {"": [4], "set": [4], "{b}": [4 if shards == 1 else 3]}
+        assert begun == together.get(other, [])
+        if other.startswith("GETDEL"):
+            replies[1] = None
         assert talk.commit() == replies
 
     def test_a_later_reply_waits_behind_an_earlier_one(self) -> None:

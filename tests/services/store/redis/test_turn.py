@@ -222,16 +222,26 @@ class TestFloods:
             pass
         assert anonymous_clients[-1].read().endswith(b"-NOAUTH Authentication required.\r\n+OK\r\n")
 
-    def test_many_clients_are_looked_at_in_several_turns(self, monkeypatch: Any) -> None:
+    def test_many_clients_are_looked_at_in_several_turns(self) -> None:
         crowd = Crowd(idle_s_max=10)
         clients = [crowd.client() for _ in range(3 * CLIENTS_CHECKED_PER_TURN)]
         for client in clients:
             client.send(b"*2\r\n$4\r\nECHO\r\n$1000\r\n" + b"x" * 500)
         checked: list[RedisConnection] = []
-        check = RedisConnection.check
-        monkeypatch.setattr(
-            RedisConnection, "check", lambda one, now_s: (checked.append(one), check(one, now_s))
-        )
+
+        class Spy:
+            """Records the checks of a connection, whose compiled methods cannot be replaced."""
+
+            def __init__(self, connection: RedisConnection) -> None:
+                self.connection = connection
+
+            def __getattr__(self, name: str) -> Any:
+                if name == "check":
+                    checked.append(self.connection)
+                return getattr(self.connection, name)
+
+        connections: dict[int, Any] = crowd.server.connections
+        connections.update({number: Spy(one) for number, one in connections.items()})
         for _ in range(5):
             crowd.server._sweep()
             assert len(checked) <= CLIENTS_CHECKED_PER_TURN

@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """The settings of one Redis connection, which its client changes with commands."""
 
 from __future__ import annotations

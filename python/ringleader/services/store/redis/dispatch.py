@@ -156,6 +156,14 @@ class LocalCommand(Generic[S]):
 #: by the keys.
 Entry: TypeAlias = tuple[Any, int, LocalCommand[Any] | None]
 
+#: The writes whose reply is short if they have the minimum number of arguments, because it holds no
+#: stored value. The replies to a pipeline of them can travel between nodes in one response.
+SHORT_WRITES: Final = frozenset(
+    command
+    for command in COMMANDS.values()
+    if command.is_write and command.name not in (b"GETDEL", b"GETEX", b"GETSET")
+)
+
 
 def wrong_arity(name: bytes) -> CommandError:
     """Return Redis's error for a wrong number of arguments. `name` may be "client|setname"."""

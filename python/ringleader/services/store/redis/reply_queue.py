@@ -1,8 +1,8 @@
+# cython: auto_pickle=False
 """The output side of a Redis connection: orders its replies, and encodes them."""
 
 from __future__ import annotations
 
-from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
@@ -18,14 +18,16 @@ from ringleader.runtime.base.replies import OK, CommandError, Reply, encode
 from ringleader.runtime.base.streams import room_after
 from ringleader.runtime.groups.routing import PENDING
 from ringleader.services.store.redis.client_state import ClientState
+from ringleader.services.store.redis.long_reply import LongReply
 from ringleader.services.store.redis.state import ServerState
-from ringleader.services.store.redis.waiters import NO_REPLY, LongReply, ReplySlot
+from ringleader.services.store.redis.waiters import NO_REPLY, ReplySlot
 
 #: A string below this size is a short reply, which does not count against the output limit.
 SHORT_BYTES: Final = 1025
+_HEADS: Final = [b"$%d\r\n" % size for size in range(SHORT_BYTES)]
 
 
-class ReplyQueue(ClientState, ABC):
+class ReplyQueue(ClientState):
     """Encodes a connection's replies in the order of its commands, and limits its reads in flight.
 
     `RedisSession` inherits from this class instead of holding one, so that its hot loop reaches
@@ -68,9 +70,9 @@ class ReplyQueue(ClientState, ABC):
         #: The limit of reads in flight, and how many more may begin now.
         self._reads_max = self._reads_left = CLIENT_READS_FIRST
 
-    @abstractmethod
     def finish(self) -> None:
         """Begin no more commands, answer those in flight, and then close the connection."""
+        raise NotImplementedError
 
     def take(self) -> bytes:
         """Remove and return the encoded replies, which the caller writes to the socket."""
@@ -89,18 +91,17 @@ class ReplyQueue(ClientState, ABC):
         pending = self._pending
         if not pending:
             return
-        out = self._out
-        protocol = self.protocol
         count = len(pending)
         bytes_before = self._out_bytes
         while pending and not self.blocked_output:
-            reply = pending[0].reply
+            slot = pending[0]
+            reply = slot.reply
             if reply is PENDING:
                 break
             pending.popleft()
-            if reply is OK:
-                out.append(b"+OK\r\n")
-            elif reply is not NO_REPLY and not self._encode(reply, protocol):
+            if type(reply) is str and reply == OK:
+                self._out.append(b"+OK\r\n")
+            elif reply is not NO_REPLY and not self._encode(reply, self.protocol):
                 break
         answered = count - len(pending)
         if answered:
@@ -129,6 +130,23 @@ class ReplyQueue(ClientState, ABC):
         else:
             self._encode(reply, self.protocol)
 
+    def _encode_short(self, reply: Reply) -> bool:
+        """Append a short string, a null or an integer to the output. Return False, and do nothing,
+        for any other reply."""
+        if type(reply) is bytes:
+            size = len(reply)
+            if size >= SHORT_BYTES:
+                return False
+            out = self._out
+            out.append(_HEADS[size])
+            out.append(reply)
+            out.append(b"\r\n")
+        elif reply is None or type(reply) is int:
+            encode(reply, self.protocol, self._out)
+        else:
+            return False
+        return True
+
     def _encode(self, reply: Reply, protocol: int) -> bool:
         """Append a reply's bytes to the output, and return whether more replies may follow in this
         iteration of the event loop.
@@ -136,10 +154,13 @@ class ReplyQueue(ClientState, ABC):
         If the reply is long, its rest goes back to the front of the queue.
         """
         out = self._out
-        kind = reply.__class__
+        kind = type(reply)
         if reply is None or kind is str or kind is int:
             encode(reply, protocol, out)
             return True
+        if kind is bytes and self._encode_short(reply):
+            self._out_bytes += len(reply)
+            return self._out_bytes <= CLIENT_OUTPUT_TURN_BYTES
         start = len(out)
         if kind is bytes or (kind is not LongReply and room_after(reply) >= 0):
             encode(reply, protocol, out)

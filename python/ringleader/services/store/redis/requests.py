@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """Parses a client's bytes into commands.
 
 `RequestParser.feed` takes received bytes and returns the first complete commands, each a non-empty
@@ -157,7 +158,8 @@ class RequestParser:
         if self._buffer or self._missing or not self.trusted or self.error is not None:
             self.hold(data)
             return self.take()
-        commands, end, longest = _cut(data, *self._step_limits)
+        count_max, arguments_max, bulk_max, command_max = self._step_limits
+        commands, end, longest = _cut(data, count_max, arguments_max, bulk_max, command_max)
         self.large = longest > STORE_KEY_BYTES_MAX
         if end < len(data):
             self._buffer += memoryview(data)[end:]

@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """Runs one Redis connection without I/O: takes bytes, and returns replies in command order.
 
     session = RedisSession(state, wake)
@@ -25,17 +26,18 @@ Rules:
 Two base classes hold the rest: `ClientState` has the connection's settings, and `ReplyQueue`
 orders and encodes its replies.
 
-The loop of `_run` is the node's hottest Python code. Its fast path takes commands with one key,
-the minimum number of arguments, and a name all in upper or lower case. The connection must be
-*plain*: authenticated, outside a transaction, with replies on. Everything else takes `_begin`. A
-pipeline of the same write for one shard begins with one call (`_begin_same_writes`).
+The loop of `_run` is the node's hottest code, so the session and its base classes are compiled. Its
+fast path takes commands with one key, the minimum number of arguments, and a name all in upper or
+lower case. The connection must be *plain*: authenticated, outside a transaction, with replies on.
+Everything else takes `_begin`. A pipeline of such writes begins with one call to the router for
+each shard (`_begin_pipeline`).
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import Final, final
+from typing import TYPE_CHECKING, Final
 
 from ringleader.errors import MisuseError
 from ringleader.limits import (
@@ -44,13 +46,14 @@ from ringleader.limits import (
     CLIENT_UNANSWERED_BYTES_MAX,
     SLOWLOG_SECONDS,
 )
-from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError, encode
+from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
 from ringleader.runtime.base.scheduler import Job
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.routing import PENDING, ReplyWaiter, execute_deferred
 from ringleader.services.store.machine.commands import DataCommand, check_sizes, has_arity, keys_of
 from ringleader.services.store.machine.cross_shard import CROSSSLOT
 from ringleader.services.store.redis.dispatch import (
+    SHORT_WRITES,
     Entry,
     LocalCommand,
     unknown_command,
@@ -65,9 +68,6 @@ from ringleader.services.store.redis.waiters import (
     ReplySlot,
 )
 
-_new = object.__new__
-_CRLF: Final = b"\r\n"
-_HEADS: Final = [b"$%d\r\n" % size for size in range(SHORT_BYTES)]
 _MANY: Final = frozenset((list, dict))
 #: The "commands" in a browser's HTTP request to this port, in upper case.
 _HTTP: Final = frozenset({b"POST", b"HOST:"})
@@ -75,7 +75,6 @@ _NO_ENTRY: Final[Entry] = (None, -1, None)
 NOAUTH: Final = ReplyError("NOAUTH Authentication required.")
 
 
-@final
 class RedisSession(ReplyQueue):
     """Parses one Redis client's input, begins its commands, and applies backpressure.
 
@@ -95,7 +94,6 @@ class RedisSession(ReplyQueue):
     __slots__ = (
         "_backlog",
         "_backlog_bytes",
-        "_begin_writes",
         "_chunks",
         "_ending",
         "_execute",
@@ -113,7 +111,8 @@ class RedisSession(ReplyQueue):
         "taken_count",
     )
 
-    state: ServerState[RedisSession]
+    if TYPE_CHECKING:
+        state: ServerState[RedisSession]
 
     def __init__(
         self,
@@ -129,7 +128,6 @@ class RedisSession(ReplyQueue):
         )
         self._table: dict[bytes, Entry] = state.table
         self._execute = state.router.execute
-        self._begin_writes = state.router.begin_writes
         self._shards = state.router.shard_of_slot
         #: The slot for the next command, which is reused until a reply has to wait in it.
         self._spare = ReplySlot(self)
@@ -202,7 +200,7 @@ class RedisSession(ReplyQueue):
         """
         parser = self._parser
         turn = self.state.turn
-        while parser.more and not self._backlog and self._has_room:
+        while parser.more and not self._backlog and self._has_room():
             self._begin_all(parser.take())
             if turn.is_over():
                 break
@@ -211,7 +209,6 @@ class RedisSession(ReplyQueue):
             self._put(ReplyError(f"ERR {parser.error}"))
             self.closing = True
 
-    @property
     def _has_room(self) -> bool:
         """Return whether the connection's limits allow more commands to begin."""
         return not (
@@ -248,7 +245,7 @@ class RedisSession(ReplyQueue):
         over."""
         backlog = self._backlog
         is_over = False
-        while backlog and self._has_room and not is_over:
+        while backlog and self._has_room() and not is_over:
             count = min(len(backlog), CLIENT_STEP_COMMANDS)
             left = self._run([backlog.popleft() for _ in range(count)])
             backlog.extendleft(reversed(left))
@@ -293,7 +290,7 @@ class RedisSession(ReplyQueue):
             return False
         if self._pending and self._pending[0].reply is not PENDING:
             return True
-        if not self.is_full or self._is_blocked or not self._has_room:
+        if not self.is_full or self._is_blocked or not self._has_room():
             return False
         return bool(self._backlog) or self._parser.more
 
@@ -358,31 +355,53 @@ class RedisSession(ReplyQueue):
 
     # --- the hot loop ---------------------------------------------------------------------------
 
-    def _begin_same_writes(self, commands: list[list[bytes]]) -> bool:
-        """Begin a pipeline of the same write command on one shard with one call to the router.
+    def _begin_pipeline(self, commands: list[list[bytes]]) -> bool:
+        """Begin a pipeline of writes with short replies, with one call to the router per shard.
 
         Most pipelines are like this. Return False, and do nothing, if this one is not.
         """
-        first = commands[0]
-        name = first[0]
-        command, count, _ = self._table.get(name, _NO_ENTRY)
-        if command is None or not command.is_write or not count == len(first) == len(commands[-1]):
-            return False
-        shards = self._shards
-        number = shards[slot_of(first[1])]
-        if shards[slot_of(commands[-1][1])] != number:
-            return False  # early exit: keys of several shards are usually mixed
-        has_others = self.state.router.shard_count > 1
+        name, count = None, 0
         for args in commands:
-            if args[0] != name or len(args) != count:
+            if name is None or args[0] != name:
+                name = args[0]
+                command, count, _ = self._table.get(name, _NO_ENTRY)
+                if command not in SHORT_WRITES:
+                    return False
+            if len(args) != count:
                 return False
-            if has_others and shards[slot_of(args[1])] != number:
-                return False
-        waiters = [ReplySlot(self) for _ in commands]
-        if not self._begin_writes(self.origin, commands, number, waiters):
-            return False
-        self._pending += waiters
+        was_idle = not self._pending
+        by_shard: dict[int, tuple[list[list[bytes]], list[ReplySlot]]] = {}
+        for args in commands:
+            number = self._shards[slot_of(args[1])]
+            part = by_shard.get(number)
+            if part is None:
+                part = by_shard[number] = [], []
+            slot = ReplySlot(self)
+            self._pending.append(slot)
+            part[0].append(args)
+            part[1].append(slot)
+        for number, part in by_shard.items():
+            self._begin_writes(number, part[0], part[1])
+        if was_idle:
+            self._answer()  # some may have been refused at once
         return True
+
+    def _begin_writes(
+        self, number: int, commands: list[list[bytes]], slots: list[ReplySlot]
+    ) -> None:
+        """Begin writes on one shard: together if the router can do that, or else one by one."""
+        if (
+            len(commands) > 1
+            and number not in self._redirects.shards
+            and self.state.router.begin_writes(self.origin, commands, number, slots)
+        ):
+            return
+        execute = self._redirects.execute if self._redirects.shards else self._execute
+        for at, args in enumerate(commands):
+            slot = slots[at]
+            reply = execute(self.origin, self._table[args[0]][0], args, number, slot)
+            if reply is not PENDING:
+                slot.reply = reply
 
     def _run(self, commands: list[list[bytes]]) -> list[list[bytes]]:
         """Begin commands until one must wait, and encode the immediate replies.
@@ -391,60 +410,43 @@ class RedisSession(ReplyQueue):
         """
         stats = self.state.stats
         began_s = last_s = stats.clock_s()
-        if (
-            len(commands) > 1
-            and self.is_plain
-            and not self._large
-            and self._begin_same_writes(commands)
-        ):
-            stats.count_by_name(commands[0][0], len(commands), stats.clock_s() - began_s)
+        is_plain = self.is_plain and not self._large
+        if len(commands) > 1 and is_plain and self._begin_pipeline(commands):
+            stats.count(commands, stats.clock_s() - began_s)
             return []
-        left: list[list[bytes]] = []
         pending = self._pending
-        out = self._out
-        find = self._table.get
         shards = self._shards
         execute = self._redirects.execute if self._redirects.shards else self._execute
         origin = self.origin
         spare = self._spare
-        protocol = self.protocol
-        is_plain = self.is_plain and not self._large
         reply: Reply
         is_slow = False
-        remaining = iter(commands)
-        for args in remaining:
-            entry = find(args[0]) if is_plain else None
+        begun = 0
+        for args in commands:
+            begun += 1
+            entry = self._table.get(args[0]) if is_plain else None
             if entry is not None:
                 command, count, local = entry
                 if len(args) == count:
                     reply = execute(origin, command, args, shards[slot_of(args[1])], spare)
-                    if reply.__class__ is bytes and not pending:
-                        size = len(reply)
-                        if size < SHORT_BYTES:
-                            out += (_HEADS[size], reply, _CRLF)
-                            continue
-                    elif reply is PENDING:
+                    if reply is PENDING:
                         pending.append(spare)
-                        spare = _new(ReplySlot)  # faster than a call of `__init__`
-                        spare.session, spare.reply = self, PENDING
+                        spare = ReplySlot(self)
                         if not command.is_write:
                             self._reads_left = 0 if origin.is_paused else self._reads_left - 1
                             if self._reads_left <= 0:
                                 break
                         continue
-                    elif (reply is None or reply.__class__ is int) and not pending:
-                        encode(reply, protocol, out)
+                    if not pending and self._encode_short(reply):
                         continue
                 else:
                     is_slow = local is not None and local.is_slow
                     reply = self._begin(command, local, args, spare)
                     is_plain = self.is_plain and not self._large
-                    protocol = self.protocol
             else:
                 is_slow = True
                 reply = self._begin_slow_path(args, spare)
                 is_plain = self.is_plain and not self._large
-                protocol = self.protocol
             if reply is PENDING:
                 pending.append(spare)
                 spare = ReplySlot(self)
@@ -453,7 +455,7 @@ class RedisSession(ReplyQueue):
                 self._is_blocked = True
                 if not pending:  # nothing would ever end its wait
                     raise MisuseError(f"{args[0][:64]!r} waits for earlier commands, but has none")
-                left.append(args)
+                begun -= 1
                 break
             elif reply is NO_REPLY:
                 pass
@@ -461,28 +463,27 @@ class RedisSession(ReplyQueue):
                 spare.reply = reply
                 pending.append(spare)
                 spare = ReplySlot(self)
-                if reply.__class__ is bytes and len(reply) < SHORT_BYTES and not is_slow:
+                if type(reply) is bytes and len(reply) < SHORT_BYTES and not is_slow:
                     continue
                 self._reads_left -= 1  # it is held like the reply to a forwarded read
             else:
-                self._encode(reply, protocol)
+                self._encode(reply, self.protocol)
             now_s = stats.clock_s()
             if now_s - last_s >= SLOWLOG_SECONDS:
                 stats.log(self, args, now_s - last_s)
             last_s = now_s
             if self.closing or self._reads_left <= 0 or self._out_bytes > CLIENT_OUTPUT_TURN_BYTES:
                 break
-            if is_slow or reply.__class__ in _MANY or len(args) > CLIENT_STEP_COMMANDS:
+            if is_slow or type(reply) in _MANY or len(args) > CLIENT_STEP_COMMANDS:
                 is_slow = False
                 if self.state.turn.is_over():
                     break
         self._spare = spare
-        if len(commands) == 1 and not left:
-            stats.count_by_name(args[0], 1, stats.clock_s() - began_s)
-            return left
-        left += remaining
-        stats.count(commands[: -len(left)] if left else commands, stats.clock_s() - began_s)
-        return [] if self.closing else left
+        if begun == len(commands):
+            stats.count(commands, stats.clock_s() - began_s)
+            return []
+        stats.count(commands[:begun], stats.clock_s() - began_s)
+        return [] if self.closing else commands[begun:]
 
     # --- all other commands ---------------------------------------------------------------------
 

@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """Counts the commands of this node's clients, for INFO commandstats and SLOWLOG.
 
 As in Redis, times leave out the disk and the client's network. They also leave out applying a
@@ -12,7 +13,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import Final, Protocol, final
+from typing import Final, Protocol
 
 from ringleader.limits import (
     SLOWLOG_ARGUMENT_BYTES,
@@ -34,7 +35,6 @@ class CommandSender(Protocol):
     is_authenticated: bool
 
 
-@final
 class _Total:
     """The number of calls of one command, and the time that they took together."""
 
@@ -45,7 +45,6 @@ class _Total:
         self.seconds = 0.0
 
 
-@final
 class CommandStats:
     """Keeps the calls and total time of each command, and a log of slow ones, newest first."""
 
@@ -59,14 +58,20 @@ class CommandStats:
 
     def count(self, commands: list[list[bytes]], seconds: float) -> None:
         """Count commands that took `seconds` together, and share that time evenly among them."""
-        names = [args[0] for args in commands]
-        for name in set(names):
-            calls = names.count(name)
-            self.count_by_name(name, calls, seconds * calls / len(names))
+        each_s = seconds / max(len(commands), 1)
+        name, calls = b"", 0
+        for args in commands:
+            if calls and args[0] != name:
+                self.count_by_name(name, calls, calls * each_s)
+                calls = 0
+            name = args[0]
+            calls += 1
+        self.count_by_name(name, calls, calls * each_s)
 
     def count_by_name(self, name: bytes, calls: int, seconds: float) -> None:
         """Add calls and their total time to the statistics of one command name."""
-        if total := self._totals.get(name) or self._totals.get(name.upper()):
+        total = self._totals.get(name) or self._totals.get(name.upper())
+        if total is not None:
             total.calls += calls
             total.seconds += seconds
 

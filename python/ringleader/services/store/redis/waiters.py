@@ -1,45 +1,20 @@
-"""The items in a Redis connection's queue of replies: placeholders (slots) for replies that are not
-ready, and partly sent long replies."""
+# cython: auto_pickle=False
+"""The placeholders (slots) in a Redis connection's queue for replies that are not ready."""
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable, Iterator
-from functools import partial
+from collections.abc import Callable
 from typing import Any, Final, Protocol, final
 
-from ringleader.limits import (
-    CLIENT_OUTPUT_PAUSE_BYTES,
-    CLIENT_OUTPUT_TURN_BYTES,
-    STREAM_PIECE_BYTES,
-)
-from ringleader.runtime.base.replies import Reply, ReplyStream, encoded
-from ringleader.runtime.base.scheduler import DeferredReply
-from ringleader.runtime.base.streams import bytes_of, held_bytes, in_pieces, parts_of, too_large
+from ringleader.runtime.base.replies import Reply
 from ringleader.runtime.groups.routing import PENDING
-from ringleader.services.store.redis.stats import CommandSender, CommandStats
-from ringleader.services.store.redis.turn import TurnBudget
 
 
-class ReplyContext(Protocol):
-    """The part of the `ServerState` that long replies use."""
-
-    stats: CommandStats
-    turn: TurnBudget
-    output_bytes_max: int
-    errors_count: int
-
-
-class SlotOwner(CommandSender, Protocol):
-    """The part of a `RedisSession` that its reply slots and long replies use."""
+class SlotOwner(Protocol):
+    """The part of a `RedisSession` that its reply slots use."""
 
     is_awake: bool
     wake: Callable[[Any], None]
-    long_reply_bytes: int
-
-    @property
-    def state(self) -> ReplyContext:
-        """Return the state that all connections of the node share."""
 
 
 @final
@@ -61,7 +36,6 @@ BLOCKED: Final = _Sentinel("BLOCKED")
 NO_REPLY: Final = _Sentinel("SILENCE")
 
 
-@final
 class ReplySlot:
     """Holds a command's place in the order of its connection's replies, until it is answered.
 
@@ -95,84 +69,3 @@ class MutedSlot:
     def resolve(self, reply: Reply) -> None:
         """Drop the reply, and mark the command as answered."""
         self._waiter.resolve(NO_REPLY)
-
-
-@final
-class LongReply:
-    """Encodes a long reply piece by piece, and advances only while the client reads."""
-
-    __slots__ = ("_args", "_pieces", "_seconds", "_session", "_slept_s")
-
-    def __init__(self, session: SlotOwner, reply: Reply, protocol: int) -> None:
-        self._session = session
-        self._args = reply.args if isinstance(reply, ReplyStream) else []
-        self._pieces = _pieces(session, parts_of(reply, protocol), protocol)
-        self._seconds = self._slept_s = 0.0
-
-    def write_to(self, out: list[bytes]) -> ReplySlot | None:
-        """Append encoded pieces of the reply to `out` until the client's time slice is over. Return
-        a placeholder that queues the rest of the reply, or None if it is complete.
-
-        Raises:
-            CommandError: the reply broke off.
-        """
-        session = self._session
-        stats = session.state.stats
-        since_s = stats.clock_s() - self._seconds
-        waiter = ReplySlot(session)
-        size = 0
-        for piece in self._pieces:
-            if isinstance(piece, bytes):
-                if piece:
-                    out.append(piece)
-                size += len(piece)
-            elif piece is not None and not piece.is_done:
-                piece.wake = partial(self._wake, waiter)
-                break
-            if size > CLIENT_OUTPUT_TURN_BYTES or session.state.turn.is_over():
-                waiter.reply = self
-                break
-        else:
-            if self._args:
-                stats.ended(session, self._args, stats.clock_s() - since_s)
-            return None
-        self._slept_s = stats.clock_s()
-        self._seconds = self._slept_s - since_s
-        return waiter
-
-    def _wake(self, waiter: ReplySlot) -> None:
-        """Continue the reply after the piece that it waited for has arrived."""
-        self._seconds += self._session.state.stats.clock_s() - self._slept_s
-        waiter.resolve(self)
-
-
-def _pieces(
-    session: SlotOwner, parts: Iterator[list[bytes] | ReplyStream], protocol: int
-) -> Iterator[bytes | DeferredReply | None]:
-    """Yield the bytes of a long reply, or an error if it is too large.
-
-    None marks a point where the caller may pause, and a `DeferredReply` must be awaited. The limit
-    applies to what the reply holds in memory, so most streams do not count.
-    """
-    state = session.state
-    held: deque[tuple[list[bytes] | ReplyStream, int]] = deque()
-    total = 0
-    for part in parts:
-        if isinstance(part, list):
-            size = sum(map(len, part))
-            # One string is freed at once, and the garbage collector does not look into it.
-            held.append(([b"".join(part)] if size <= STREAM_PIECE_BYTES else part, size))
-        else:
-            held.append((part, size := held_bytes(part)))
-        total += size
-        yield None
-    # The slack lets values that add up to the limit pass with their framing.
-    if total > state.output_bytes_max + CLIENT_OUTPUT_PAUSE_BYTES:
-        state.errors_count += 1
-        yield encoded(too_large(total, state.output_bytes_max), protocol)
-        return
-    session.long_reply_bytes = total
-    while held:
-        part, size = held.popleft()
-        yield from in_pieces(part) if isinstance(part, list) else bytes_of(part, protocol)
-        session.long_reply_bytes -= size

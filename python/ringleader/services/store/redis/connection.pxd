@@ -1,0 +1,28 @@
+# C types for connection.py, which documents the fields.
+cimport cython
+from libc.stdint cimport int64_t
+
+from ringleader.services.store.redis.session cimport RedisSession
+
+
+@cython.final
+cdef class RedisConnection:
+    cdef public RedisSession session
+    cdef public object _transport
+    cdef object _server
+    cdef object _state
+    cdef object _turn
+    cdef bint _is_paused
+    cdef bint _waits
+    cdef double _since_s
+    cdef double _partial_s
+    cdef int64_t _partial_count
+    cdef int64_t _stalled_bytes
+    cdef double _stalled_s
+
+    cdef _resume(self)
+    cdef _update_transport(self, RedisSession session)
+    cdef _toggle_reading(self, transport)
+    cdef _evict(self, RedisSession session, waiting_bytes)
+    cdef _fail(self, error)
+    cdef _time_out(self, RedisSession session, transport, last_reply)

@@ -1,0 +1,340 @@
+# cython: auto_pickle=False
+"""Connects a Redis client's socket to its session. `server.py` describes the limits that apply."""
+
+from __future__ import annotations
+
+import asyncio
+import traceback
+from typing import Any, Final, TypeAlias, cast
+
+from ringleader.limits import CLIENT_OUTPUT_PAUSE_BYTES, CLIENT_PARTIAL_BYTES_PER_SECOND
+from ringleader.services.store.redis.session import RedisSession
+
+#: A `RedisServer`, which imports this module.
+ConnectionOwner: TypeAlias = Any
+
+_FULL: Final = b"-ERR max number of clients reached\r\n"
+_DENIED: Final = (
+    b"-DENIED ringleader is running in protected mode because no password is set. In this mode "
+    b"only clients on the node's own machine are served. To serve others, set password_file in the "
+    b"cluster file on all nodes and restart them. Only if all who reach this port may read and "
+    b"write everything, set protected_mode = false there instead.\r\n"
+)
+_STOPPING: Final = b"-ERR this node is being stopped\r\n"
+#: The fixed cost of one `data_received`, counted as bytes.
+_RECEIPT_BYTES: Final = 128
+_SLOW: Final = b"-ERR Protocol error: the command was not completed in time\r\n"
+
+
+class RedisConnection:
+    """Connects one client's socket to its `RedisSession`, and enforces the client's timeouts.
+
+    It has the methods of an `asyncio.Protocol`, from which a compiled class cannot inherit.
+    """
+
+    __slots__ = (
+        "_is_paused",
+        "_partial_count",
+        "_partial_s",
+        "_server",
+        "_since_s",
+        "_stalled_bytes",
+        "_stalled_s",
+        "_state",
+        "_transport",
+        "_turn",
+        "_waits",
+        "session",
+    )
+
+    def __init__(self, server: ConnectionOwner) -> None:
+        self._server = server
+        self._transport: asyncio.Transport | None = None
+        self._is_paused = False
+        self._state = server.state
+        self._turn = server.state.turn
+        #: True if the connection is queued for the next turn.
+        self._waits = False
+        #: When the client was accepted, or last seen authenticated.
+        self._since_s = 0.0
+        #: When the incomplete command was first seen, and how many commands came before it.
+        self._partial_s = 0.0
+        self._partial_count = -1
+        #: The unread bytes when the client last read something, and when that was.
+        self._stalled_bytes = -1
+        self._stalled_s = 0.0
+        self.session: RedisSession | None = None
+
+    # --- called by the event loop ---------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Open a session for a new client, or send it an error if the server refuses it."""
+        sock = cast(asyncio.Transport, transport)
+        server = self._server
+        state = server.state
+        state.connections_count += 1
+        if server.denies(sock.get_extra_info("peername"), sock.get_extra_info("sockname")):
+            state.denied_connections += 1
+            sock.write(_DENIED)
+            sock.close()
+            return
+        if server.is_draining or not server.has_room():
+            state.rejected_connections += 1
+            sock.write(_STOPPING if server.is_draining else _FULL)
+            sock.close()
+            return
+        self._transport = sock
+        self._since_s = server.loop.time()
+        sock.set_write_buffer_limits(high=CLIENT_OUTPUT_PAUSE_BYTES)
+        session = RedisSession(
+            state,
+            self._wake,
+            _address(sock.get_extra_info("peername")),
+            _address(sock.get_extra_info("sockname")),
+        )
+        self.session = session
+        state.sessions[session.id] = session
+        server.connections[session.id] = self
+
+    def data_received(self, data: bytes) -> None:
+        """Execute the received commands if this iteration of the event loop has time left for
+        clients, or else buffer them."""
+        session = self.session
+        if session is None:
+            return
+        self._state.bytes_in += len(data)
+        turn = self._turn
+        turn.untimed_bytes -= len(data) + _RECEIPT_BYTES
+        try:
+            if (turn.untimed_bytes < 0 or not session.is_authenticated) and not turn.begin(
+                not session.is_authenticated
+            ):
+                session.hold(data)
+            else:
+                session.receive(data)
+            self._update_transport(session)
+        except Exception as error:
+            self._fail(error)
+
+    def eof_received(self) -> bool:
+        """End the session's input, and return whether the socket stays open for replies."""
+        session = self.session
+        if session is None:
+            return False
+        session.end()
+        self._update_transport(session)
+        # Commands in flight are still answered, but TLS has no half-open connections.
+        return not session.is_finished and self._server.settings.tls is None
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Close the session, and remove the connection from the server."""
+        session, self.session = self.session, None
+        self._transport = None
+        if session is not None:
+            session.close()
+            state = self._state
+            state.closed_commands_count += session.taken_count
+            del state.sessions[session.id]
+            del self._server.connections[session.id]
+            self._server.on_closed(session.unanswered_bytes)
+
+    def pause_writing(self) -> None:
+        """Stop the session's output and new commands, because the socket's buffer is full."""
+        if self.session is not None:
+            self.session.set_blocked_output(True)
+
+    def resume_writing(self) -> None:
+        """Continue the session, because the socket's buffer has drained."""
+        if self.session is not None:
+            self.session.set_blocked_output(False)
+            self._resume()
+
+    # --- called by the session and the server ---------------------------------------------------
+
+    def _wake(self, session: RedisSession) -> None:
+        self._server.schedule_flush(self)
+
+    def flush(self) -> None:
+        """Write the replies that are ready, and begin the commands that waited for them."""
+        session = self.session
+        if session is None:
+            return
+        try:
+            if not session.closing or session.unanswered_count:
+                session.drain(not session.is_full or self._turn.begin(not session.is_authenticated))
+            self._update_transport(session)
+        except Exception as error:
+            self._fail(error)
+
+    def resume_in_turn(self) -> None:
+        """Continue this client's commands and replies, for which the last iteration of the event
+        loop had no time."""
+        self._waits = False
+        self._resume()
+
+    def _resume(self) -> None:
+        session = self.session
+        if session is None:
+            return
+        try:
+            session.resume()
+            self._update_transport(session)
+        except Exception as error:
+            self._fail(error)
+
+    def _update_transport(self, session: RedisSession) -> None:
+        """Write the session's replies to the socket. Then pause reading, resume it or close the
+        socket, as the session's state demands."""
+        transport = self._transport
+        if transport is None:
+            return
+        if session.has_output:
+            transport.write(data := session.take())
+            self._state.bytes_out += len(data)
+            self._stalled_bytes = -1  # a long reply goes on, whatever the buffer shows
+        if session.can_resume and not self._waits:
+            self._waits = True
+            self._server.wait_for_turn(self, session)
+        if session.closing:
+            if session.is_finished:
+                transport.close()
+            elif not self._is_paused:
+                self._toggle_reading(transport)
+            return
+        if session.is_full != self._is_paused:
+            self._toggle_reading(transport)
+
+    def _toggle_reading(self, transport: asyncio.Transport) -> None:
+        """Pause reading from the client's socket, or resume reading if it is paused."""
+        if transport.is_closing():
+            return
+        self._is_paused = not self._is_paused
+        if self._is_paused:
+            transport.pause_reading()
+        else:
+            transport.resume_reading()
+
+    def _evict(self, session: RedisSession, waiting_bytes: int) -> None:
+        """Close a client that has not read its replies for too long."""
+        self._state.evicted_connections += 1
+        self._server.log_info(
+            "closed a client that does not read its replies; check that client",
+            address=session.address,
+            unread_bytes=waiting_bytes,
+        )
+        self.abort()
+
+    @property
+    def waiting_bytes(self) -> int:
+        """Return the bytes that are held until the client sends more input, or reads replies."""
+        if self.session is None or self._transport is None:
+            return 0
+        return self.session.waiting_bytes + self._transport.get_write_buffer_size()
+
+    def evict_for_memory(self) -> None:
+        """Close this client, because clients use too much memory and it is among the largest."""
+        session = self.session
+        if session is not None:
+            self._state.memory_evicted_connections += 1
+            self._server.log_info(
+                "closed a client that holds much memory, because all clients together exceed "
+                "limits.clients_bytes_max; check that client, or raise the limit",
+                address=session.address,
+                held_bytes=self.waiting_bytes,
+            )
+        self.abort()
+
+    def set_throttled(self, is_throttled: bool) -> None:
+        """Pause reading because clients use too much memory, or resume."""
+        session = self.session
+        if session is not None and session.is_throttled != is_throttled:
+            session.set_throttled(is_throttled)
+            self._update_transport(session)
+
+    def _fail(self, error: Exception) -> None:
+        """Close the connection after a bug, which must not reach the event loop or others."""
+        logger = self._server.logger
+        if logger is not None:
+            # As text, so that the client's data cannot get into the log.
+            where = "".join(traceback.format_tb(error.__traceback__))
+            logger.error(
+                "closed a client after an internal error; please report this bug",
+                error=repr(error),
+                where=where,
+            )
+        self._state.failed_connections += 1
+        self.abort()
+
+    def abort(self) -> None:
+        """Close the connection at once, and drop its unsent replies."""
+        if self.session is not None:
+            self.session.close()
+        if self._transport is not None:
+            self._transport.abort()
+
+    def end(self) -> None:
+        """Stop reading, answer the received commands, then close."""
+        session, transport = self.session, self._transport
+        if session is not None and transport is not None:
+            if not self._is_paused:
+                self._toggle_reading(transport)
+            session.end()
+            self._update_transport(session)
+
+    def check(self, now_s: float) -> None:
+        """Close the connection if a timeout has passed."""
+        session, transport = self.session, self._transport
+        if session is None or transport is None:
+            return
+        settings = self._server.settings
+        if session.is_authenticated:
+            self._since_s = now_s  # after RESET, it gets the full time to authenticate again
+        elif now_s - self._since_s > settings.handshake_s_max:
+            self._time_out(session, transport, b"")
+            self.abort()  # even if it has unread replies
+            return
+        if session.blocked_output or session.closing:
+            unread_bytes = transport.get_write_buffer_size()
+            if not 0 <= self._stalled_bytes <= unread_bytes:
+                self._stalled_bytes = unread_bytes
+                self._stalled_s = now_s
+            elif now_s - self._stalled_s > settings.stalled_s_max:
+                self._evict(session, unread_bytes)
+            return
+        self._stalled_bytes = -1
+        if session.is_partial and not self._is_paused:
+            if self._partial_count != session.taken_count:
+                self._partial_count = session.taken_count
+                self._partial_s = now_s
+            allowed_s = settings.partial_s_max
+            allowed_s += session.buffered_bytes / CLIENT_PARTIAL_BYTES_PER_SECOND
+            if now_s - self._partial_s > allowed_s:
+                self._time_out(session, transport, _SLOW)
+        else:
+            self._partial_count = -1
+            idle_s = session.state.clock_s() - session.last_s
+            is_idle = settings.idle_s_max and idle_s > settings.idle_s_max
+            if is_idle and not session.unanswered_count:
+                self._time_out(session, transport, b"")
+
+    def _time_out(
+        self, session: RedisSession, transport: asyncio.Transport, last_reply: bytes
+    ) -> None:
+        """Close a connection that has timed out, after sending `last_reply` if it is not empty."""
+        self._state.timed_out_connections += 1
+        self._server.log_info(
+            "closed a client that was idle, or too slow to authenticate or to send a command",
+            address=session.address,
+        )
+        session.close()
+        if last_reply:
+            transport.write(last_reply)
+        transport.close()
+
+
+def _address(name: Any) -> str:
+    """Format a socket address as CLIENT LIST shows it."""
+    if isinstance(name, tuple) and len(name) >= 2:
+        host = f"[{name[0]}]" if ":" in str(name[0]) else name[0]
+        return f"{host}:{name[1]}"
+    return str(name or "")

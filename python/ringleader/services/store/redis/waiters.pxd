@@ -1,0 +1,8 @@
+# C types for waiters.py, which documents the fields.
+cimport cython
+
+
+@cython.final
+cdef class ReplySlot:
+    cdef public object session
+    cdef public object reply
