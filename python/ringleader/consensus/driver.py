@@ -383,7 +383,8 @@ class Driver:
                 self.take_snapshot()
 
     def _has_ready(self) -> bool:
-        return bool(self._typed._has_ready() if self.core is self._typed else self.core.has_ready)
+        is_typed = self.core is self._typed
+        return bool(self._typed._has_ready() if is_typed else self.core.has_ready)
 
     def _log(self) -> Log:
         return self._typed.log if self.core is self._typed else self.core.log
