@@ -132,9 +132,12 @@ class Client:
     def write(self) -> None:
         self._pairs(("MSET",), (b"key:%d" % at for at in range(5 * self.million)), VALUE)
 
+    def write_many(self) -> None:
+        self._pairs(("MSET",), iter(self.many), VALUE)
+
     def overwrite(self) -> None:
         for _ in range(50):
-            self._pairs(("MSET",), iter(self.many), VALUE)
+            self.write_many()
 
     def keys(self) -> None:
         assert len(self.call("KEYS", "*")) == self.call("DBSIZE")
@@ -177,7 +180,9 @@ class Client:
         count = self.million // 1000
         self.call("MULTI")
         self._pipeline([("SCAN", 0, "COUNT", 1000)] * count, b"QUEUED")
-        assert len(self.call("EXEC")) == count
+        replies = self.call("EXEC")
+        assert len(replies) == count
+        assert all(keys for _, keys in replies), "a SCAN has found no keys"
 
     def pipeline(self) -> None:
         self._pipeline(("SET", b"key:%d" % at, VALUE) for at in range(self.million))
@@ -217,12 +222,15 @@ CASES = {
 
 def measure(servers: Servers, case: Callable[[Client], None], scale: float) -> list[str]:
     """The cells of one row."""
+    client = Client(next(iter(servers.pids)), scale)
+    if case in (Client.keys, Client.scan, Client.costly) and not client.call("DBSIZE"):
+        client.write_many()  # `--only` has left out the cases that write
     near, far = multiprocessing.Pipe()
     others = multiprocessing.Process(target=ping, args=(servers.pids, far), daemon=True)
     others.start()
     far.close()
     near.recv()
-    terms, client, failure = servers.terms(), Client(next(iter(servers.pids)), scale), ""
+    terms, failure = servers.terms(), ""
     began_s = time.monotonic()
     with client.connection:
         try:

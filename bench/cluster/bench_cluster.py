@@ -25,7 +25,7 @@ from bench.cluster.stores.valkey import Valkey
 from bench.cluster.stores.zookeeper import ZooKeeper
 from bench.support.cases import HEADLINES, SMALL, scaled
 from bench.support.harness import Absent, Record
-from ringleader.node.local import Options, plan_config
+from ringleader.node.local import DCS, Options, plan_config
 
 pytestmark = pytest.mark.page
 
@@ -100,10 +100,14 @@ def test_idle(record: Record, lineup: Lineup) -> None:
 
 
 def test_leader_killed(record: Record, lineup: Lineup) -> None:
-    """Each peer runs twice: with its own timeout, and with ours."""
+    """Each peer runs twice: with its own timeout, and with ours for one datacenter.
+
+    Our default is longer for several datacenters, such as the three of `ringleader up`.
+    """
     timeout_ms = plan_config(Path(), Options(dcs=["eu"], nodes_per_dc=3)).election_ms
+    apart = Ringleader("ringleader, three datacenters", dcs=dict.fromkeys(DCS, 1))
     peers: dict[str, list[Service]] = {
-        "default": [ETCD, ZOOKEEPER],
+        "default": [apart, ETCD, ZOOKEEPER],
         "equal": [Etcd(election_ms=timeout_ms), ZooKeeper(timeout_ms)],
     }
     entered = lineup.enter(OURS, *peers["default"], *peers["equal"], is_warm=False)

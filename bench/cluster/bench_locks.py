@@ -122,9 +122,9 @@ def test_set_data(record: Record, lineup: Lineup, count: int) -> None:
 @pytest.mark.parametrize(
     ("who", "count", "is_contended"),
     [
-        pytest.param("1 client", 1, False, id="1"),
-        pytest.param("32 clients, a lock each", scaled(32, 2), False, id="32"),
-        pytest.param("8 clients, one lock", scaled(8, 2), True, id="contended"),
+        pytest.param("client", 1, False, id="1"),
+        pytest.param("clients, a lock each", scaled(32, 2), False, id="32"),
+        pytest.param("clients, one lock", scaled(8, 2), True, id="contended"),
     ],
 )
 def test_lock(record: Record, lineup: Lineup, who: str, count: int, is_contended: bool) -> None:
@@ -134,7 +134,9 @@ def test_lock(record: Record, lineup: Lineup, who: str, count: int, is_contended
         for each in clients:
             stack.callback(each.close)
         entered = lineup.enter(*clients)
-        result = loads.measure(f"lock and unlock, {who}", Work("put", count), entered, (), setting)
+        result = loads.measure(
+            f"lock and unlock, {count} {who}", Work("put", count), entered, (), setting
+        )
     record("load", result.as_json(), result.seconds())
 
 

@@ -45,11 +45,12 @@ class Far(Ringleader):
         expected: dict[str, dict[str, float]] = {}
         for a, b in combinations(DCS, 2):
             expected.setdefault(a, {})[b] = 2e3 * network.links[a, b].delay
-        super().__init__(leaders=["eu"], replicas=dict.fromkeys(DCS, 1), round_trips=expected)
+        one_each = dict.fromkeys(DCS, 1)
+        super().__init__(dcs=one_each, leaders=["eu"], replicas=one_each, round_trips=expected)
         self.network = network
 
     def start(self, directory: Path) -> None:
-        self.cluster = Cluster(directory, dict.fromkeys(DCS, 1), self._settings, self.network)
+        self.cluster = Cluster(directory, self._dcs, self._settings, self.network)
         self.cluster.start()
         self.lead_from(0)
         fill("resp", self.endpoint(0), KEYS, Place(self.network, "eu"))
@@ -77,14 +78,14 @@ class FarEtcd(Etcd):
 
 
 def cut_off(store: Far | FarEtcd) -> float:
-    """Cut eu off and heal. Return the seconds from the cut to the next write from us."""
+    """Cut eu off and heal. Return the seconds from the cut to the next write in us."""
     network = store.network
     assert network is not None
     store.lead_from(0)  # the other store's cut has been one of its own, too
     try:
         return pause_after(
             store.protocol,
-            [store.endpoint(1), store.endpoint(2)],
+            [store.endpoint(1)],
             lambda: network.cut("eu"),
             place=Place(network, "us"),
             gap_seconds=2 * network.links["eu", "us"].delay + GAP_SECONDS,
@@ -95,7 +96,7 @@ def cut_off(store: Far | FarEtcd) -> float:
 
 @contextmanager
 def apart(round_trip_ms: float) -> Iterator[Field]:
-    """Run both stores in one network, which cannot be reached from outside this machine."""
+    """Run both stores in one network. They listen only in its namespaces."""
     if reason := wan.missing():
         pytest.skip(reason)
     with ExitStack() as stack:

@@ -521,7 +521,10 @@ static long take_resp(connection_t *c, const uint8_t *p, size_t size) {
         if (size < used) return 0;
     }
     if (!c->ready) {
-        if (*p != '+') die("the greeting was refused");
+        if (*p != '+') {
+            fprintf(stderr, "%.*s\n", (int)head - 2, (const char *)p);
+            die("the greeting was refused");
+        }
         c->ready = 1;
     } else if (c->due.is_asking) c->due.is_asking = 0; /* the answer to ASKING */
     else if (c->unconfirmed && c->unconfirmed == c->open) { /* the answer to WAIT */

@@ -28,7 +28,9 @@ def address(node: Node) -> str:
 
 
 class Ringleader(Service):
-    """Three nodes in one datacenter, by default with the settings of `ringleader up`."""
+    """Three nodes with default timeouts. By default, they are in one datacenter, and have as many
+    shards as `ringleader up` makes.
+    """
 
     kind = "ours"
     note = "cluster-aware client: each connection sends the keys that its node leads"
@@ -37,8 +39,15 @@ class Ringleader(Service):
         "leader lease, if clocks run at the same rate within 10 %."
     )
 
-    def __init__(self, name: str = "ringleader", shards: int = SHARDS, **more: object) -> None:
-        self.name, self._settings = name, {"shards": shards, **more}
+    def __init__(
+        self,
+        name: str = "ringleader",
+        shards: int = SHARDS,
+        dcs: dict[str, int] | None = None,
+        **more: object,
+    ) -> None:
+        self.name, self._dcs = name, dcs or {"eu": 3}
+        self._settings = {"shards": shards, **more}
         self.cluster: Cluster | None = None
         self._started_s = 0.0
 
@@ -63,7 +72,7 @@ class Ringleader(Service):
         )
 
     def start(self, directory: Path) -> None:
-        self.cluster = Cluster(directory, settings=self._settings)
+        self.cluster = Cluster(directory, self._dcs, self._settings)
         self._start_nodes()
         self.fill()
 
