@@ -128,7 +128,10 @@ def peers_variable(parts: Sequence[str] | None) -> dict[str, str]:
     chosen, known = [part for part in parts if part != NO_PEER], peer_names()
     for part in chosen:
         if not any(part.lower() in name.lower() or name.lower() in part.lower() for name in known):
-            raise UsageError(f"There is no peer {part!r}. {suggestion(part, known)}")
+            raise UsageError(
+                f"There is no peer {part!r}. {suggestion(part, known)} Name another setting of "
+                "ours in full, such as 'ringleader, one shard'."
+            )
     return {"RINGLEADER_BENCH_PEERS": json.dumps(chosen)}
 
 

@@ -125,7 +125,7 @@ def main(arguments: Sequence[str]) -> int:
     add("new", metavar="NEW", nargs="?", help="the same; by default the working tree as it is")
     several = {"nargs": "+", "action": "extend", "metavar": "NAME"}
     add("--case", **several, help="the cases; by default the headlines")
-    add("--peer", **several, help="more contestants, such as other settings of ours")
+    add("--peer", **several, help="more contestants, such as 'ringleader, one shard'")
     add("--rounds", type=count, default=5, help="turns of each version (default: 5)")
     add(
         "--fail-above",
@@ -166,6 +166,8 @@ def main(arguments: Sequence[str]) -> int:
         print(as_text(changes))
     for name in failed:
         print(f"NOT COMPARED: {name}")
+    if not failed:
+        runner.check_peers_took_part(chosen.peer, (each.contestant for each in changes))
     limit = chosen.fail_above
     slower = [each for each in changes if limit is not None and each.is_slower_than(limit)]
     for each in slower:
