@@ -26,7 +26,7 @@ import pytest
 from bench.consensus import raft_peers
 from bench.consensus.raft_loop import DriverGroup
 from bench.consensus.raft_peers import ENV, Built, Program
-from bench.support.cases import ONLY_PAGE, scaled
+from bench.support.cases import HEADLINES, ONLY_PAGE, scaled
 from bench.support.harness import Absent, AtMost, Case, Compare, Contestant, Goal, Kind, Within
 from ringleader.hashing import crc32c
 from ringleader.sim.comparison.algorithms import raft
@@ -133,16 +133,14 @@ def test_propose_to_applied(
             Columns,
             eager=False,
         ),
-        peer(
-            "ringleader, plain Python",
-            [sys.executable, str(raft_peers.HERE / "raft_loop.py")],
-            max(batch, count // 20),
-            {**ENV, "RINGLEADER_PURE": "1"},
-        ),
         peer(LIBRAFT, raft_peers.libraft(), count),
         peer("etcd raft", raft_peers.etcd(), count),
         *raft_peers.UNBUILT,
     ]
+    if not HEADLINES:  # One batch of 1,024 takes it almost a second.
+        command = [sys.executable, str(raft_peers.HERE / "raft_loop.py")]
+        pure = {**ENV, "RINGLEADER_PURE": "1"}
+        contestants.append(peer("ringleader, plain Python", command, max(batch, count // 20), pure))
     goals: list[Goal] = []
     if batch in GOALS and nodes == 3:
         goals = [AtMost(GOALS[batch]), AtMost(GOALS[batch], BYTES_OBJECTS)]
