@@ -198,6 +198,10 @@ COMPILED = (
     "ringleader.services.store.redis.session",
     "ringleader.services.store.redis.connection",
     "ringleader.sim.comparison.loop",
+    "ringleader.storage.directory",
+    "ringleader.storage.group_log",
+    "ringleader.storage.wal",
+    "ringleader.runtime.peers.reader",
 )
 
 

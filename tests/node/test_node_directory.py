@@ -11,6 +11,7 @@ import os
 import shutil
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -41,7 +42,8 @@ TERM = 7
 @pytest.fixture(autouse=True)
 def small_files(monkeypatch: pytest.MonkeyPatch) -> None:
     """Segments that are made in no time."""
-    monkeypatch.setitem(Directory.__init__.__kwdefaults__, "segment_bytes", 2**16)
+    small = partial(Directory, segment_bytes=2**16)
+    monkeypatch.setattr("ringleader.runtime.runtime.Directory", small)
 
 
 class Quiet:
@@ -213,11 +215,12 @@ def test_the_log_of_another_layout_is_refused(used: Path) -> None:
 def test_a_full_disk_is_no_reason_to_give_a_log_up(
     used: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def full(disk: Directory) -> None:
-        error = OSError(errno.ENOSPC, "No space left on device")
-        raise failure(disk.path / "x.log", "it cannot be made durable", error)
+    class Full(Directory):
+        def settle(self) -> None:
+            error = OSError(errno.ENOSPC, "No space left on device")
+            raise failure(self.path / "x.log", "it cannot be made durable", error)
 
-    monkeypatch.setattr(Directory, "settle", full)
+    monkeypatch.setattr("ringleader.runtime.runtime.Directory", Full)
     with pytest.raises(StorageError, match="free some space") as raised:
         Boot(used).run()
     assert "refetch" not in str(raised.value)

@@ -48,12 +48,13 @@ def test_a_port_in_use_names_its_key(config: ClusterConfig, tmp_path: Path, key:
 def test_a_slow_step_is_named_while_it_lasts(
     config: ClusterConfig, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    logger, load = Mock(), Wal.load
+    logger = Mock()
 
-    def slowly(wal: Wal) -> None:
-        wait_until(lambda: "checking the log" in str(logger.info.call_args), "it is said")
-        load(wal)
+    class SlowWal(Wal):
+        def load(self) -> None:
+            wait_until(lambda: "checking the log" in str(logger.info.call_args), "it is said")
+            super().load()
 
     monkeypatch.setattr(start, "PROGRESS_PERIOD_S", 0.01)
-    monkeypatch.setattr(Wal, "load", slowly)
+    monkeypatch.setattr("ringleader.runtime.runtime.Wal", SlowWal)
     asyncio.run(start_and_stop(config, tmp_path, logger))

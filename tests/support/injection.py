@@ -29,6 +29,12 @@ from ringleader import kernels
 
 PACKAGE = Path(ringleader.__file__).parent
 _REFERENCE = "ringleader._reference."
+#: The compiled modules that use each other's private members.
+_CORES = tuple(
+    name
+    for name in kernels.COMPILED
+    if ".consensus." in name or name.endswith((".memory", ".loop"))
+)
 
 Target = str | FunctionType
 Change = tuple[Target, str, str]
@@ -85,7 +91,7 @@ def patched(changes: Changes) -> Iterator[None]:
 
 
 @lru_cache(maxsize=4)
-def load(entry: ModuleType, changes: Changes, cores: tuple[str, ...] = kernels.COMPILED) -> Any:
+def load(entry: ModuleType, changes: Changes, cores: tuple[str, ...] = _CORES) -> Any:
     """Return a copy of the module `entry` that runs with the changed files.
 
     The changed modules are copied, and so is every module through which `entry` imports them. All

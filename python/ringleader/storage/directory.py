@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """A real directory as a `storage.files.Disk`.
 
 Appended bytes stay in memory until their file is synced. A worker thread (`kernels.writer`) then
@@ -606,7 +607,7 @@ def _last(parts: list[Bytes], count: int) -> bytes:
         return b""
     if len(parts[-1]) >= count:
         return bytes(memoryview(parts[-1])[-count:])
-    return b"".join(part[-count:] for part in parts)[-count:]
+    return b"".join([part[-count:] for part in parts])[-count:]
 
 
 def _allocate(fd: int, count: int, path: Path) -> None:

@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """One group's part of a write-ahead log: its queue, its records and its snapshot files.
 
 `ringleader.storage.wal` collects the records of all groups into batches and segments.
@@ -83,6 +84,8 @@ class GroupLog:
     def __init__(self, wal: _Wal, number: int) -> None:
         self.wal = wal
         self.number = number
+        #: Returns whether the group's state may be saved. While it may not, the log is kept whole.
+        self.may_snapshot: Callable[[], bool] = lambda: True
         #: The recovered state, until `load()` returns it.
         self._found: GroupState | None = None
         self._given = False
@@ -142,9 +145,6 @@ class GroupLog:
                 done(ready)
             else:
                 self._enqueue(_Item(ready, done))
-
-    #: Returns whether the group's state may be saved. While it may not, the log is kept whole.
-    may_snapshot: Callable[[], bool] = staticmethod(lambda: True)
 
     @property
     def takes_snapshots(self) -> bool:
@@ -277,7 +277,7 @@ class GroupLog:
             if before is not None and before.file != self._chunk.file:
                 received.pop(layout.part_name(before.file), None)
             name = layout.part_name(self._chunk.file)
-            is_new = any(chunk.offset == 0 for chunk in item.chunks)
+            is_new = 0 in [chunk.offset for chunk in item.chunks]
             received[name] = is_new or received.get(name, False)
             self.wal._encode(parts, record.CHUNK, self.number, self._chunk.to_bytes())
         if ready.block is not None:

@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """The write-ahead log: segments of records that all groups of a node share, and snapshot files.
 
 Each write goes into its group's queue. When the disk is free, all queued writes become one batch
@@ -352,10 +353,13 @@ class Wal:
     def _call_back(self, batch: list[tuple[GroupLog, _Item]]) -> None:
         """Run all callbacks even if one raises, because they belong to different groups."""
         for group, item in batch:
-            if item.done is not None:
-                self._call(item.done, item.ready)
-            elif item.saved is not None:
-                self._call(item.saved)
+            try:
+                if item.done is not None:
+                    item.done(item.ready)
+                elif item.saved is not None:
+                    item.saved()
+            except BaseException as error:
+                self._raised = self._raised or error
             group._pending -= 1
 
     def _tidy(self, witnessed: int) -> None:
@@ -456,7 +460,9 @@ class Wal:
         return True
 
     def _append(self, parts: list[Bytes]) -> None:
-        size = sum(map(len, parts))
+        size = 0
+        for data in parts:
+            size += len(data)
         self._segment_bytes += size
         self.written_bytes += size
         if len(parts) > 1 and size <= WAL_JOIN_BYTES_MAX:

@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """Cuts the byte stream of a connection between nodes into frames, and checks and decodes them."""
 
 from __future__ import annotations
@@ -213,7 +214,7 @@ class FrameReader:
             raise FormatError(f"a message with a damaged block: {error}") from error
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise FormatError(f"a frame of kind {kind} is malformed: {error}") from error
-        if kind == RESPONSES and any(response.status in _LOCAL for response in value):
+        if kind == RESPONSES and not _LOCAL.isdisjoint([response.status for response in value]):
             raise FormatError("a peer sent a status that only this node can set")
         return kind, value
 
