@@ -27,8 +27,6 @@ from bench.support.cases import HEADLINES, SMALL, scaled
 from bench.support.harness import Absent, Record
 from ringleader.node.local import DCS, Options, plan_config
 
-pytestmark = pytest.mark.page
-
 #: The time without load before idle nodes are measured, and the time of one round.
 REST_SECONDS, IDLE_SECONDS = scaled((5.0, 2.0), (0.0, 0.3))
 FAILOVER_ROUNDS = scaled(5, 1)

@@ -110,15 +110,13 @@ def lockers(is_contended: bool = False) -> list[Lockers]:
     ]
 
 
-@pytest.mark.page("1", "32")
-@pytest.mark.parametrize("count", scaled([1, 32, 256], [1]))
+@pytest.mark.parametrize("count", scaled([1, 32, 256], [1, 32]))
 def test_set_data(record: Record, lineup: Lineup, count: int) -> None:
     title = f"setData, {count} connection{'s' * (count > 1)}"
     result = loads.measure(title, Work("put", count), lineup.enter(CELL, ZOOKEEPER))
     record("load", result.as_json(), result.seconds())
 
 
-@pytest.mark.page("32", "contended")
 @pytest.mark.parametrize(
     ("who", "count", "is_contended"),
     [
@@ -140,7 +138,6 @@ def test_lock(record: Record, lineup: Lineup, who: str, count: int, is_contended
     record("load", result.as_json(), result.seconds())
 
 
-@pytest.mark.page
 def test_idle_sessions(record: Record, lineup: Lineup) -> None:
     """Both stores are measured at once, and are stopped before their sessions expire."""
     entered = lineup.enter(CELL, ZOOKEEPER)

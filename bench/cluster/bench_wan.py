@@ -29,7 +29,7 @@ from bench.support.harness import Absent, Record
 
 DCS = ("eu", "us", "ap")
 NEAREST_MS = 30
-CUT_MS = (30,) if SMALL else (30, 80, 150)
+CUT_MS = (80,) if SMALL else (30, 80, 150)
 CUT_ROUNDS = scaled(3, 1)
 #: Writes pause when none is acknowledged for a round trip and so much more.
 GAP_SECONDS = 0.05
@@ -124,7 +124,6 @@ CASES = (
 )
 
 
-@pytest.mark.page
 def test_latency(record: Record) -> None:
     where = f"the client in the leader's datacenter, the nearest other {NEAREST_MS} ms away"
     with apart(NEAREST_MS) as entered:
@@ -133,7 +132,6 @@ def test_latency(record: Record) -> None:
             record(f"load {number}", result.as_json(), result.seconds())
 
 
-@pytest.mark.page(scaled("80", "30"))
 @pytest.mark.parametrize("round_trip_ms", CUT_MS)
 def test_cut_off(record: Record, round_trip_ms: int) -> None:
     with apart(round_trip_ms) as entered:

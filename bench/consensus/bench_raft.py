@@ -26,7 +26,7 @@ import pytest
 from bench.consensus import raft_peers
 from bench.consensus.raft_loop import DriverGroup
 from bench.consensus.raft_peers import ENV, Built, Program
-from bench.support.cases import HEADLINES, ONLY_PAGE, scaled
+from bench.support.cases import HEADLINES, scaled
 from bench.support.harness import Absent, AtMost, Case, Compare, Contestant, Goal, Kind, Within
 from ringleader.hashing import crc32c
 from ringleader.sim.comparison.algorithms import raft
@@ -96,8 +96,6 @@ def test_propose_to_applied(
     nodes: int,
     batch: int,
 ) -> None:
-    if ONLY_PAGE and (nodes != 3 or batch not in GOALS):
-        pytest.skip("not on the page")
     count = COUNT[batch]
 
     def group(

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import pytest
 
-from bench.support.cases import ONLY_PAGE, scaled
+from bench.support.cases import scaled
 from bench.support.harness import AtMost, Case, Compare, Contestant, Goal
 from ringleader.sim.runner import Report, Settings, run
 
@@ -22,8 +22,6 @@ MESSAGE_NS_MAX = 10_000
 
 
 def simulated(profile: str, faults: str) -> Report:
-    if ONLY_PAGE and (profile, faults) != ("lan-3", "none"):
-        pytest.skip("not on the page")
     report = run(Settings(SEED, profile, faults, duration_us=VIRTUAL_US))
     assert report.failure is None, report.failure
     return report

@@ -11,18 +11,18 @@ from collections import defaultdict
 from dataclasses import dataclass
 from statistics import median
 
-import pytest
-
 from bench.cluster.loads import Times, TimesResult
 from bench.objects.group import Group, running
 from bench.objects.member import PYSYNCOBJ
 from bench.support.cases import ONLY_PAGE, progress, scaled, wanted
 from bench.support.harness import Absent, Record, Verdict
 from bench.support.peers import missing
-from bench.support.report import DEFAULT_PEER, TUNED_PEER, figure
+from bench.support.report import figure
 
 OURS, FLOOR = "ringleader", "floor"
-KINDS = {OURS: "ours", FLOOR: "floor", DEFAULT_PEER: "peer"}
+#: PySyncObj at its defaults, and with its best settings.
+DEFAULT_PEER, TUNED_PEER = "PySyncObj", "PySyncObj, tuned"
+KINDS = {OURS: "ours", DEFAULT_PEER: "peer"}
 ROUNDS = scaled(5, 1)
 TURN_SECONDS = scaled(0.5 if ONLY_PAGE else 1.0, 0.1)
 WARM_UP_SECONDS = scaled(0.2, 0.02)
@@ -57,17 +57,24 @@ class Row:
 
 ROWS = {
     "serial": Row(
-        "one caller at the leader, median", "ms", (Goal(0.015, DEFAULT_PEER), Goal(1.3, TUNED_PEER))
+        "One command of a replicated object, called at the leader",
+        "ms",
+        (Goal(0.015, DEFAULT_PEER), Goal(1.3, TUNED_PEER)),
     ),
-    "floor": Row("… three processes that only pass a message and sync it", "ms"),
-    "sync": Row("… one write with `fdatasync`", "ms"),
-    "threads": Row("commands from 32 threads", "/s", (Goal(2, TUNED_PEER),)),
-    "pending": Row("commands with 1,000 pending", "/s", (Goal(3, TUNED_PEER),)),
-    "cpu": Row("… CPU time of all members for each", "µs", (Goal(0.35, DEFAULT_PEER),)),
-    "failed": Row("leader killed: failed calls of 16 threads", "calls", (Goal(0),)),
-    "pause": Row("… the longest pause", "s"),
-    "query": Row("linearizable query at the leader", "µs"),
-    "local": Row("local query", "µs"),
+    "threads": Row("Commands of a replicated object from 32 threads", "/s", (Goal(2, TUNED_PEER),)),
+    "pending": Row("Commands of a replicated object, 1,000 pending", "/s", (Goal(3, TUNED_PEER),)),
+    "cpu": Row(
+        "CPU time of all members for a command, 1,000 pending", "µs", (Goal(0.35, DEFAULT_PEER),)
+    ),
+    "failed": Row("Leader killed: failed calls of 16 threads", "calls", (Goal(0),)),
+    "pause": Row("Leader killed: the longest pause of a caller", "s"),
+    "query": Row("A linearizable query at the leader", "µs"),
+    "local": Row("A local query", "µs"),
+}
+#: What stands beside the row "serial", by the keys of its measures.
+BASELINES = {
+    "floor": "three processes that only pass a message and sync it",
+    "sync": "one write with `fdatasync`",
 }
 
 
@@ -97,7 +104,7 @@ def fail_over(group: Group) -> dict[str, float]:
 
 
 def turn(library: str) -> dict[str, float]:
-    """Take all measures of one contestant once, by the keys of `ROWS`."""
+    """Take all measures of one contestant once, by the keys of `ROWS` and `BASELINES`."""
     with running(library) as group:
         if library == FLOOR:
             leader = group.leader()
@@ -160,7 +167,6 @@ def result(row: Row, values: dict[str, list[float]], absent: list[Absent]) -> Ti
     return TimesResult(row.title, row.unit, [*entries.values()], absent * is_compared, verdicts)
 
 
-@pytest.mark.page
 def test_counter(record: Record) -> None:
     reason = missing("pysyncobj")
     absent = [Absent(DEFAULT_PEER, reason)] if reason else []
@@ -171,4 +177,7 @@ def test_counter(record: Record) -> None:
     for key, row in ROWS.items():
         if values[key]:
             found = result(row, values[key], absent)
+            if key == "serial" and FLOOR in libraries:
+                for measured, name in BASELINES.items():
+                    found.entries.append(Times(name, values[measured][FLOOR], kind="floor"))
             record(f"times of {key}", found.as_json(), found.seconds())

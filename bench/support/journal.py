@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 import ringleader
+from bench.page.contents import is_needed
 from bench.support import cases, terminal
 from bench.support.harness import Seconds
 
@@ -24,7 +25,6 @@ JOURNAL = "RINGLEADER_BENCH_JOURNAL"
 POSITION = "RINGLEADER_BENCH_POSITION"
 #: What a case has passed to the fixture `record`.
 RECORDED = pytest.StashKey[list[tuple[str, dict[str, Any], Seconds]]]()
-MARKS = ("headline", "page")
 
 
 def suite_of(item: pytest.Item) -> str:
@@ -38,11 +38,9 @@ def name_of(item: pytest.Item) -> str:
 def marks_of(item: pytest.Item) -> list[str]:
     """The runs that have this case. A mark with arguments holds for those parameter sets alone."""
     own_id = item.name.partition("[")[2].removesuffix("]")
-    return [
-        name
-        for name in MARKS
-        if any(not mark.args or own_id in mark.args for mark in item.iter_markers(name))
-    ]
+    marks = item.iter_markers("headline")
+    is_headline = any(not mark.args or own_id in mark.args for mark in marks)
+    return ["headline"] * is_headline + ["page"] * is_needed(name_of(item))
 
 
 class Journal:

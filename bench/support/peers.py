@@ -81,8 +81,8 @@ LIBRARIES = {
     ),
     "PySyncObj": Library(
         "Three processes talk over TCP, with a journal and a dump file. It neither syncs nor "
-        "encrypts. Its tuned form is the better one in each row of two: batching off, or ticks "
-        "of 1 ms.",
+        "encrypts. In each row, its tuned form is the better of two settings: batching off, or "
+        "ticks of 1 ms.",
         "pysyncobj",
     ),
     "redis-py": Library("Its `key_slot` gets keys that are already `bytes`.", "redis.crc", "redis"),

@@ -45,8 +45,6 @@ SERVICES = {
 }
 #: In the order in which they run.
 SUITES = (*TITLES, *SERVICES)
-#: The rivals of replicated objects: PySyncObj at its defaults, and with its best settings.
-DEFAULT_PEER, TUNED_PEER = "PySyncObj", "tuned"
 
 
 # --- reading -------------------------------------------------------------------------------------
@@ -68,41 +66,6 @@ def results() -> list[Path]:
     return found
 
 
-def newest_of_each(runs: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
-    """The runs, newest first, each with those suites alone that no newer one has."""
-    kept: list[dict[str, Any]] = []
-    seen: set[str] = set()
-    for run in sorted(runs, key=lambda run: str(run["began"]), reverse=True):
-        benchmarks = [entry for entry in run["benchmarks"] if entry["suite"] not in seen]
-        if benchmarks:
-            kept.append({**run, "benchmarks": benchmarks})
-            seen |= {entry["suite"] for entry in benchmarks}
-    return kept
-
-
-def cases(run: dict[str, Any], suite: str) -> list[dict[str, Any]]:
-    return [
-        benchmark["extra_info"]["paired"]
-        for benchmark in run["benchmarks"]
-        if benchmark["suite"] == suite and "paired" in benchmark["extra_info"]
-    ]
-
-
-def churns(run: dict[str, Any]) -> list[dict[str, Any]]:
-    infos = [benchmark["extra_info"] for benchmark in run["benchmarks"]]
-    return [info["churn"] for info in infos if "churn" in info]
-
-
-def services(run: dict[str, Any], kind: str, suite: str = "") -> list[dict[str, Any]]:
-    """What the suites of services measured, or one of them: "load" or "times"."""
-    infos = [
-        benchmark["extra_info"]
-        for benchmark in run["benchmarks"]
-        if benchmark["suite"] in SERVICES and suite in {"", benchmark["suite"]}
-    ]
-    return [info[key] for info in infos for key in info if key.startswith(kind)]
-
-
 # --- rows ----------------------------------------------------------------------------------------
 
 Row = Sequence[str]
@@ -111,8 +74,3 @@ Row = Sequence[str]
 def figure(value: float) -> str:
     """Three digits, or all digits of a large number."""
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
-
-
-def best_peer(case: dict[str, Any]) -> dict[str, Any] | None:
-    rivals = [score for score in case["scores"] if score["kind"] == "peer"]
-    return min(rivals, key=lambda score: score["ratio"]["median"], default=None)

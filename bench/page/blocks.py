@@ -1,0 +1,218 @@
+"""The generated blocks of the page and of the README, in Markdown."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from math import inf
+
+from bench.page import cells
+from bench.page.comparisons import MARGIN, Comparison, Entry, Outcome, comparisons
+from bench.page.contents import README_ROWS, SECTIONS, Section, suite_of
+from bench.page.run import Refused, Run
+from bench.support.harness import factor
+from bench.support.peers import LIBRARIES
+
+PEER_HEAD = ("Work", "ringleader", "Best peer", "The peer's result", "ringleader is")
+BASELINE_HEAD = ("Work", "ringleader", "Baseline", "The baseline's result", "ringleader is")
+
+Versions = Mapping[str, str]
+
+
+def of_page(run: Run) -> dict[str, str]:
+    """Return the blocks of docs/performance.md, by the names in their markers."""
+    rows = {section: rows_of(run, section) for section in SECTIONS}
+    every = [row for some in rows.values() for row in some]
+    versions = run.machine["peers"]
+    return {
+        "Summary": summary(run, rows),
+        **{section.title: tables(section, some, versions) for section, some in rows.items()},
+        "Contestants": paragraphs(
+            servers(rows, versions), libraries(every, versions), not_measured(every)
+        ),
+    }
+
+
+def of_readme(run: Run) -> dict[str, str]:
+    """Return the block of the README, whose sentences and rows are also on the page."""
+    every = [row for section in SECTIONS for row in rows_of(run, section)]
+    by_name = {(row.case, row.key): row for row in every}
+    lines = []
+    for case, key in README_ROWS:
+        if (case, key) in by_name:
+            row = by_name[case, key]
+            lines.append(beside(row, row.best_peer, run.machine["peers"]))
+        elif run.cases(suite_of(case)):
+            raise Refused(f"README_ROWS names {key!r} of {case}, which is no row of the page.")
+    return {"Figures": paragraphs(table(PEER_HEAD, lines), f"{score(every)} {origin(run)}")}
+
+
+def rows_of(run: Run, section: Section) -> list[Comparison]:
+    return [row for name in section.cases for case in run.cases(name) for row in comparisons(case)]
+
+
+def paragraphs(*parts: str) -> str:
+    return "\n\n".join(part for part in parts if part)
+
+
+def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    """Return a table, or nothing if there are no rows."""
+    lines = [head, ["---"] * len(head), *rows]
+    escaped = ([cell.replace("|", r"\|") for cell in line] for line in lines)
+    return "\n".join(f"| {' | '.join(line)} |" for line in escaped) if lines[2:] else ""
+
+
+# --- the summary ---------------------------------------------------------------------------------
+
+
+def origin(run: Run) -> str:
+    machine = run.machine
+    return (
+        f"All figures are from one run of commit {run.commit} on {run.date}, on {machine['cpus']} "
+        f"cores ({machine['cpu']}, {machine['simd']}) with {machine['python']}."
+    )
+
+
+def score(rows: Sequence[Comparison]) -> str:
+    outcomes = [row.outcome for row in rows if row.outcome]
+    leads, ties, losses = map(outcomes.count, ("lead", "tie", "loss"))
+    return (
+        f"In {len(outcomes)} comparisons with the best peer, ringleader leads in {leads}, ties in "
+        f"{ties} and loses in {losses}."
+    )
+
+
+def summary(run: Run, rows: Mapping[Section, Sequence[Comparison]]) -> str:
+    every = [row for some in rows.values() for row in some]
+    leads = [line for section, some in rows.items() if (line := leads_in(section, some))]
+    skipped = [section.title for section, some in rows.items() if not some]
+    return paragraphs(
+        f"{score(every)} {origin(run)}",
+        f"This run left out: {', '.join(skipped)}." if skipped else "",
+        listed("Where ringleader leads", leads),
+        listed("Where it ties", each_of(rows, "tie")),
+        listed("Where it loses", each_of(rows, "loss")),
+        f"A lead or a loss has to hold in every round, and to be at least {MARGIN - 1:.0%} in the "
+        "median. Everything else is a tie.",
+    )
+
+
+def listed(title: str, lines: Sequence[str]) -> str:
+    return paragraphs(f"**{title}**", "\n".join(f"- {line}" for line in lines)) if lines else ""
+
+
+def link(section: Section) -> str:
+    return f"[{section.title}](#{section.title.lower().replace(' ', '-')})"
+
+
+def leads_in(section: Section, rows: Sequence[Comparison]) -> str:
+    """Return how often ours leads in a section, with its smallest and its largest lead."""
+    compared = [(row.ratio(row.best_peer), row.best_peer.name) for row in rows if row.best_peer]
+    leads = sorted((ratio.median, name) for ratio, name in compared if ratio.outcome == "lead")
+    if not leads:
+        return ""
+    finite = [f"{factor(times)} over {name}" for times, name in leads if times < inf]
+    ends = " to ".join(dict.fromkeys(finite[:1] + finite[-1:]))
+    sizes = f", {'from' if len(set(finite)) > 1 else 'by'} {ends}" if finite else ""
+    return f"{link(section)}: in {len(leads)} of {len(compared)} comparisons{sizes}."
+
+
+def each_of(rows: Mapping[Section, Sequence[Comparison]], outcome: Outcome) -> list[str]:
+    """Return one item for each section, with a list of its rows that have this outcome."""
+    items = []
+    for section, some in rows.items():
+        lines = []
+        for row in some:
+            if row.best_peer and row.outcome == outcome:
+                size = cells.size(row, row.ratio(row.best_peer))
+                how = "tied with" if outcome == "tie" else f"{size} than"
+                lines.append(f"\n  - {row.title}: {how} {row.best_peer.name}.")
+        if lines:
+            items.append(link(section) + "".join(lines))
+    return items
+
+
+# --- the sections --------------------------------------------------------------------------------
+
+
+def beside(row: Comparison, other: Entry | None, versions: Versions) -> list[str]:
+    own = [row.title, cells.value(row, row.ours)]
+    if other is None:
+        return [*own, "none", "", ""]
+    name = cells.with_versions(other.name, versions)
+    return [*own, name, cells.value(row, other), cells.verdict(row, other)]
+
+
+def the_rest(row: Comparison) -> str:
+    return "<br>".join(
+        f"{each.name}{' (baseline)' * (each.kind == 'floor')}: "
+        + cells.value(row, each, with_wait=False)
+        for each in row.others
+        if each is not row.best_peer
+    )
+
+
+def tables(section: Section, rows: Sequence[Comparison], versions: Versions) -> str:
+    if not rows:
+        return "This run did not measure it."
+    if section.lists_all:
+        lines = ([*beside(row, row.best_peer, versions), the_rest(row)] for row in rows)
+        return table((*PEER_HEAD, "Other contestants"), lines)
+    with_peer = (beside(row, row.best_peer, versions) for row in rows if row.best_peer)
+    with_baseline = (
+        beside(row, row.baseline, {}) for row in rows if row.baseline or not row.best_peer
+    )
+    return paragraphs(table(PEER_HEAD, with_peer), table(BASELINE_HEAD, with_baseline))
+
+
+# --- the contestants -----------------------------------------------------------------------------
+
+
+def servers(rows: Mapping[Section, Sequence[Comparison]], versions: Versions) -> str:
+    """Describe each server once for each section and each of its settings."""
+    lines = []
+    first_with: dict[str, str] = {}
+    for section, some in rows.items():
+        entries = [each for row in some for each in (row.ours, *row.others) if each.settings]
+        # Only the entries of loads have versions and guarantees, which hold for their store.
+        entries.sort(key=lambda each: not each.guarantee)
+        stores: dict[str, Entry] = {}
+        described = set()
+        for each in entries:
+            name = each.name.partition(",")[0]
+            store = stores.setdefault(name, each)
+            if name in LIBRARIES or (each.name, each.settings) in described:
+                continue
+            described.add((each.name, each.settings))
+            guarantee = each.guarantee or store.guarantee
+            is_repeated = guarantee and guarantee in first_with
+            first = first_with.setdefault(guarantee, name)
+            lines.append(
+                [
+                    section.title,
+                    each.name,
+                    store.version or versions.get(name, ""),
+                    each.settings,
+                    each.clients,
+                    f"As above for {first}." if is_repeated else guarantee,
+                ]
+            )
+    return table(("Section", "Server", "Version", "Settings", "Clients", "Guarantees"), lines)
+
+
+def libraries(rows: Sequence[Comparison], versions: Versions) -> str:
+    peers = {each.name for row in rows for each in row.others if each.kind == "peer"}
+    used = {found[0] for name in peers for found in cells.named_in(name, LIBRARIES)}
+    lines = ((name, versions[name], it.use) for name, it in LIBRARIES.items() if name in used)
+    return table(("Library", "Version", "How it is used"), lines)
+
+
+def not_measured(rows: Sequence[Comparison]) -> str:
+    """List the peers that took part in no case at all."""
+    entered = {each.name for row in rows for each in row.others}
+    absent = {
+        name: reason
+        for row in rows
+        for name, reason in row.absent.items()
+        if name not in entered and not name.startswith("ringleader")
+    }
+    return table(("Not measured", "Reason"), absent.items())

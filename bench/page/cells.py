@@ -1,0 +1,69 @@
+"""The words for one figure, one ratio or one contestant."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from math import inf
+
+from bench.page.comparisons import NANOSECONDS, RATE, Comparison, Entry, Ratio
+from bench.support.harness import duration, factor
+from bench.support.report import figure
+
+#: Nanoseconds in each unit of time.
+TIMES = {NANOSECONDS: 1, "µs": 1e3, "ms": 1e6, "s": 1e9}
+#: A time says which of these it is for. For other operations, it is the time of the whole work.
+PARTS = {"key", "node", "proposal", "voter", "entry", "message"}
+
+
+def value(row: Comparison, entry: Entry, *, with_wait: bool = True) -> str:
+    """Return a contestant's median, with its unit."""
+    if row.unit in TIMES:
+        text = duration(entry.median * TIMES[row.unit]) + f" per {row.per}" * (row.per in PARTS)
+    elif row.unit.startswith(("/", "x ", "% ")):
+        text = figure(entry.median) + row.unit
+    else:
+        text = f"{figure(entry.median)} {row.unit}"
+    if with_wait and entry.median_wait_ms is not None:
+        text += f", median wait {duration(entry.median_wait_ms * 1e6)}"
+    if missed := len(row.ours.values) - len(entry.values):
+        text += f" (it failed in {missed} of {len(row.ours.values)} rounds)"
+    return text
+
+
+def size(row: Comparison, ratio: Ratio) -> str:
+    """Return how far ours is ahead or behind in the median, such as "5.44x faster"."""
+    is_ahead = ratio.median >= 1
+    is_speed = row.unit in (RATE, *TIMES)
+    word = (("lower", "higher"), ("faster", "slower"))[is_speed][not is_ahead]
+    times = (ratio if is_ahead else ratio.inverse()).median
+    return word if times == inf else f"{factor(times)} {word}"
+
+
+def verdict(row: Comparison, other: Entry) -> str:
+    """Return the outcome against another contestant, with the least and the most of the rounds."""
+    ratio = row.ratio(other)
+    if ratio.outcome == "tie":
+        shown, text = ratio, f"tied at {factor(ratio.median)}" if ratio.most < inf else "tied"
+    else:
+        shown, text = ratio if ratio.outcome == "lead" else ratio.inverse(), size(row, ratio)
+    if ratio.rounds == 1:
+        return f"{text} (one round)"
+    if shown.most == inf:
+        return text
+    return f"{text} ({factor(shown.least)[:-1]} to {factor(shown.most)[:-1]})"
+
+
+def named_in(contestant: str, names: Mapping[str, object]) -> list[re.Match[str]]:
+    """Find the names of libraries and servers in the name of a contestant."""
+    longest_first = "|".join(map(re.escape, sorted(names, key=len, reverse=True)))
+    return (
+        list(re.finditer(rf"(?<![\w-])(?:{longest_first})(?![\w-])", contestant)) if names else []
+    )
+
+
+def with_versions(contestant: str, versions: Mapping[str, str]) -> str:
+    """Put its version after the name of each library or server."""
+    for found in reversed(named_in(contestant, versions)):
+        contestant = f"{contestant[: found.end()]} {versions[found[0]]}{contestant[found.end() :]}"
+    return contestant

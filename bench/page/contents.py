@@ -1,0 +1,153 @@
+"""Which cases the page shows, and in which section.
+
+To add a row, add the name of its case here; `python -m bench --list` prints the names. To add a
+section, also give docs/performance.md a heading and the two markers of the section's name.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+PLOT_SUITE = "curve"
+
+
+@dataclass(frozen=True)
+class Section:
+    """A part of the page.
+
+    Attributes:
+        title: the heading, which is also the name in the markers.
+        cases: each names one case, all cases of a test, or a whole suite.
+        lists_all: whether its table lists all contestants, and not only the best peer.
+    """
+
+    title: str
+    cases: tuple[str, ...]
+    lists_all: bool = False
+
+
+SECTIONS = (
+    Section(
+        "Lookups",
+        (
+            "scalar/subscript[arriving]",
+            "bulk_u64/bulk_u64",
+            "bulk_u64/small_column[10]",
+            "strings/arrow_strings",
+            "strings/list_of_str",
+            "strings/numpy_s16",
+            "strings/numpy_string_dtype",
+            "replicas/get_nodes",
+            "replicas/lookup_replicas",
+            "policy/get_nodes",
+        ),
+    ),
+    Section(
+        "Changing a ring",
+        (
+            "change/build",
+            "change/change_one_node",
+            "movement/diff",
+            "balance/build[160]",
+            "balance/change_one_node[add]",
+            "growth/plan",
+            "growth/diff",
+            "growth/memory_of_diff",
+        ),
+    ),
+    Section(
+        "Other algorithms",
+        (
+            "formats/ketama_scalar",
+            "formats/ketama_bulk",
+            "formats/slots_scalar",
+            "formats/slots_bulk",
+            "formats/tokens_scalar",
+            "formats/tokens_bulk",
+            "tables/jump_one_by_one",
+            "tables/jump",
+            "tables/maglev[xxh3-small]",
+            "tables/multiprobe",
+            "placers/single_keys",
+            "placers/column[rendezvous-100]",
+            "placers/column[rendezvous-weighted]",
+            "placers/column[anchor-tight]",
+            "placers/column[memento]",
+            "partitions/build",
+            "partitions/lookup",
+            "bounded/assign_bounded[1.25]",
+        ),
+    ),
+    Section(
+        "Consensus in one process",
+        (
+            "raft/propose_to_applied[3-1]",
+            "raft/propose_to_applied[3-1024]",
+            "raft/many_voters",
+            "paxos/beside_raft[1-3]",
+            "decree/one_decree[3]",
+            "wal/durable[1]",
+            "wal/restart[100]",
+            "sim/messages[none-lan-3]",
+        ),
+    ),
+    Section("Whole clusters", ("cluster",), lists_all=True),
+    Section(
+        "The lock service",
+        (
+            "locks/set_data[1]",
+            "locks/set_data[32]",
+            "locks/lock[32]",
+            "locks/lock[contended]",
+            "locks/idle_sessions",
+        ),
+        lists_all=True,
+    ),
+    Section("Replicated objects", ("objects",), lists_all=True),
+    Section("Datacenters apart", ("wan/latency", "wan/cut_off[80]"), lists_all=True),
+)
+
+#: Other forms of ours that get a row of their own, by the case.
+VARIANTS = {
+    "bulk_u64/bulk_u64[medium]": ("ringleader, without SIMD",),
+    "raft/propose_to_applied[3-1]": ("ringleader, with `Driver`",),
+    "raft/propose_to_applied[3-1024]": (
+        "ringleader, with `Driver`",
+        "ringleader, applying each command as a `bytes` object",
+    ),
+}
+
+#: The rows that the README repeats: a case, and the key of one of its results.
+README_ROWS = (
+    ("scalar/subscript[arriving]", "paired"),
+    ("bulk_u64/bulk_u64[medium]", "paired"),
+    ("raft/propose_to_applied[3-1]", "paired"),
+    ("raft/propose_to_applied[3-1024]", "paired"),
+    ("cluster/load[set-32]", "load"),
+    ("cluster/load[set-pipelined]", "load"),
+    ("cluster/load[get-32]", "load"),
+    ("cluster/leader_killed", "times at equal timeouts"),
+    ("objects/counter", "times of serial"),
+    ("objects/counter", "times of pending"),
+)
+
+#: All that a run for the page has to measure.
+NEEDED = (*(name for section in SECTIONS for name in section.cases), PLOT_SUITE)
+
+
+def suite_of(name: str) -> str:
+    return name.partition("/")[0]
+
+
+def covers(name: str, case: str) -> bool:
+    """Return whether `name` is this case, its test or its suite."""
+    return case == name or case.startswith((f"{name}/", f"{name}["))
+
+
+def is_needed(case: str) -> bool:
+    return any(covers(name, case) for name in NEEDED)
+
+
+def is_shown(case: str, contestant: str) -> bool:
+    """Return whether the page shows this form of ours, which is not the first of its case."""
+    return contestant in VARIANTS.get(case, ())
