@@ -12,6 +12,9 @@ applied the previous one. Every node's CRC32C of the applied bytes must match th
 All contestants keep their storage and their messages in memory. libraft also sends the commit index
 with the next entries, and etcd sends it at once. PySyncObj works only over TCP, so bench/objects
 compares it with our replicated objects.
+
+The state machine that reads columns computes its checksum in C, as the one around libraft does. A
+state machine in Python pays more for each call, as the row with bytes objects shows.
 """
 
 from __future__ import annotations
