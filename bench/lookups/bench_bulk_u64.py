@@ -73,7 +73,7 @@ def test_bulk_u64(compare: Compare, size: str) -> None:
                 *(ours(FORCED[level], on, keys, level) for level in reversed(LEVELS[:-1])),
                 *yardstick.floors(keys),
                 yardstick.ring_sized(keys, on.point_count),
-                columns.NUMPY.enter(tokens, owners, keys[:PEER_KEYS]),
+                columns.NUMPY.enter(tokens, owners, keys[: PEER_KEYS // 4]),
                 columns.NUMBA.enter(tokens, owners, keys[:PEER_KEYS]),
                 *(peer.enter(tokens, owners, keys) for peer in threaded),
             ],

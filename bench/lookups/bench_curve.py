@@ -9,7 +9,7 @@ from bench.lookups.bench_bulk_u64 import ours
 from bench.support.cases import LEVELS, VNODES, ring, scaled, words
 from bench.support.harness import Case, Compare
 
-NODES = [1, 10, 30] if scaled(0, 1) else [1, 3, 10, 30, 100, 300, 1_000, 3_000, 10_000]
+NODES = scaled([1, 10, 100, 1_000, 3_000, 10_000], [1, 10, 30])
 KEYS = scaled(1_000_000, 1_000)
 #: A Python loop needs no million of keys to show its pace.
 LOOP_KEYS = scaled(20_000, 500)
