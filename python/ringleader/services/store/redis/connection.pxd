@@ -6,12 +6,22 @@ from ringleader.services.store.redis.session cimport RedisSession
 
 
 @cython.final
+cdef class WriteBatch:
+    cdef object _call_soon
+    cdef list _connections
+    cdef int64_t _last_id
+
+    cdef bint add(self, connection, int64_t session_id) except -1
+
+
+@cython.final
 cdef class RedisConnection:
     cdef public RedisSession session
     cdef public object _transport
     cdef object _server
     cdef object _state
     cdef object _turn
+    cdef WriteBatch _writes
     cdef bint _is_paused
     cdef bint _waits
     cdef double _since_s
@@ -20,6 +30,8 @@ cdef class RedisConnection:
     cdef int64_t _stalled_bytes
     cdef double _stalled_s
 
+    @cython.locals(untimed_bytes=int64_t, is_timed=bint, may_wait=bint)
+    cpdef data_received(self, data)
     cdef _resume(self)
     cdef _update_transport(self, RedisSession session)
     cdef _toggle_reading(self, transport)

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import traceback
+from collections.abc import Callable
 from typing import Any, Final, TypeAlias, cast
 
 from ringleader.limits import CLIENT_OUTPUT_PAUSE_BYTES, CLIENT_PARTIAL_BYTES_PER_SECOND
@@ -26,6 +27,41 @@ _RECEIPT_BYTES: Final = 128
 _SLOW: Final = b"-ERR Protocol error: the command was not completed in time\r\n"
 
 
+class WriteBatch:
+    """Writes the immediate replies to several clients together, after all input of a turn is read.
+
+    Executing many commands and then writing many replies is faster than alternating between the
+    two, and wakes a client process with many connections less often. A client that is the only one
+    sending gets its replies at once.
+
+    Args:
+        call_soon: calls a function before the event loop waits for more input.
+    """
+
+    __slots__ = ("_call_soon", "_connections", "_last_id")
+
+    def __init__(self, call_soon: Callable[[Callable[[], None]], None]) -> None:
+        self._call_soon = call_soon
+        self._connections: list[RedisConnection] = []
+        #: The session that had the last immediate replies.
+        self._last_id = 0
+
+    def add(self, connection: RedisConnection, session_id: int) -> bool:
+        """Write a connection's replies soon. Return False if the caller should do so itself."""
+        last_id, self._last_id = self._last_id, session_id
+        if not self._connections:
+            if last_id in (0, session_id):
+                return False
+            self._call_soon(self._write)
+        self._connections.append(connection)
+        return True
+
+    def _write(self) -> None:
+        connections, self._connections = self._connections, []
+        for connection in connections:
+            connection.write_replies()
+
+
 class RedisConnection:
     """Connects one client's socket to its `RedisSession`, and enforces the client's timeouts.
 
@@ -44,6 +80,7 @@ class RedisConnection:
         "_transport",
         "_turn",
         "_waits",
+        "_writes",
         "session",
     )
 
@@ -52,6 +89,7 @@ class RedisConnection:
         self._transport: asyncio.Transport | None = None
         self._is_paused = False
         self._state = server.state
+        self._writes: WriteBatch = server.writes
         self._turn = server.state.turn
         #: True if the connection is queued for the next turn.
         self._waits = False
@@ -104,15 +142,16 @@ class RedisConnection:
             return
         self._state.bytes_in += len(data)
         turn = self._turn
-        turn.untimed_bytes -= len(data) + _RECEIPT_BYTES
+        turn.untimed_bytes = untimed_bytes = turn.untimed_bytes - len(data) - _RECEIPT_BYTES
+        is_timed = untimed_bytes < 0 or not session.is_authenticated
         try:
-            if (turn.untimed_bytes < 0 or not session.is_authenticated) and not turn.begin(
-                not session.is_authenticated
-            ):
+            if is_timed and not turn.begin(not session.is_authenticated):
                 session.hold(data)
             else:
                 session.receive(data)
-            self._update_transport(session)
+            may_wait = not (is_timed or session.is_full or session.closing) and session.has_output
+            if not (may_wait and self._writes.add(self, session.id)):
+                self._update_transport(session)
         except Exception as error:
             self._fail(error)
 
@@ -163,6 +202,14 @@ class RedisConnection:
             if not session.closing or session.unanswered_count:
                 session.drain(not session.is_full or self._turn.begin(not session.is_authenticated))
             self._update_transport(session)
+        except Exception as error:
+            self._fail(error)
+
+    def write_replies(self) -> None:
+        """Write the replies that are encoded already."""
+        try:
+            if self.session is not None:
+                self._update_transport(self.session)
         except Exception as error:
             self._fail(error)
 

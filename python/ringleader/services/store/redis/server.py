@@ -44,7 +44,7 @@ from ringleader.limits import (
 from ringleader.runtime.groups.routing import ClusterInfo, CommandRouter
 from ringleader.runtime.net.listener import TlsListener, is_local_connection, keep_alive
 from ringleader.services.store.redis.commands.table import TABLE
-from ringleader.services.store.redis.connection import RedisConnection
+from ringleader.services.store.redis.connection import RedisConnection, WriteBatch
 from ringleader.services.store.redis.memory_limiter import ClientMemoryLimiter, pop_for_turn
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.session import RedisSession
@@ -206,6 +206,7 @@ class RedisServer:
             warn=self._warn,
         )
         self.connections: dict[int, RedisConnection] = {}
+        self.writes = WriteBatch(self._call_soon)
         self.is_draining = False
         #: The queues for the next turn: unauthenticated clients, those with little input, the rest.
         self._unauthenticated: deque[RedisConnection] = deque()
