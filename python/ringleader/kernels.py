@@ -190,6 +190,7 @@ COMPILED = (
     "ringleader.consensus.driver",
     "ringleader.storage.memory",
     "ringleader.runtime.peers.messages",
+    "ringleader.runtime.groups.pipelines",
     "ringleader.services.store.redis.requests",
     "ringleader.services.store.redis.stats",
     "ringleader.services.store.redis.waiters",

@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """Carries a pipeline of writes to a shard's leader in one request, and their outcomes back in one
 response. Nodes do this from feature level 5 on (docs/formats/wire.md).
 
@@ -8,7 +9,8 @@ holds their replies, and the status of each write that has no reply.
 
 from __future__ import annotations
 
-from typing import Annotated, Final, Literal, TypeAlias, final
+from collections.abc import Callable, Sequence
+from typing import Annotated, Any, Final, Literal, TypeAlias
 
 import msgspec
 
@@ -16,6 +18,7 @@ from ringleader.errors import FormatError
 from ringleader.limits import NODE_ID_BYTES_MAX, PEER_PIPELINE_COMMANDS_MAX, REQUEST_ARGS_MAX
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.replies import Reply
+from ringleader.runtime.groups.routing import ReplyWaiter
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.peer import Responder
 
@@ -44,16 +47,32 @@ def pack_commands(commands: list[list[bytes]]) -> list[bytes]:
     return [PIPELINE, _encode(commands)]
 
 
-def unpack_commands(args: list[bytes]) -> list[list[bytes]]:
-    """Return the commands in the arguments of a pipeline's request, or [] if they are invalid."""
+def unpack_commands(args: list[bytes], find: Callable[[bytes], Any]) -> list[list[bytes]] | None:
+    """Return the writes in a request's arguments, or None if these are not a valid pipeline.
+
+    `find` returns the command with a given name, or None.
+    """
+    if len(args) != 2 or args[0] != PIPELINE:
+        return None
     try:
-        return _decode_commands(args[1]) if len(args) == 2 else []
+        writes: list[list[bytes]] = _decode_commands(args[1])
     except msgspec.DecodeError:
-        return []
+        return None
+    name = None
+    for write in writes:
+        if name is None or write[0] != name:
+            name = write[0]
+            command = find(name)
+            if command is None or not command.is_write:
+                return None
+    return writes
 
 
-def unpack_outcomes(data: bytes, count: int) -> tuple[list[Reply], list[Failure]]:
-    """Decode the response to a pipeline of `count` writes into their replies and failures.
+def unpack_outcomes(data: bytes, count: int) -> tuple[list[Reply], dict[int, PeerResponse]]:
+    """Decode the response to a pipeline of `count` writes.
+
+    Returns:
+        The replies, and by position the response of each write that has no reply.
 
     Raises:
         FormatError: the bytes are not the outcomes of that many writes.
@@ -65,12 +84,23 @@ def unpack_outcomes(data: bytes, count: int) -> tuple[list[Reply], list[Failure]
     answers = replies.unpack(packed)
     if type(answers) is not list or len(answers) != count:
         raise FormatError(f"the response to a pipeline does not have {count} replies")
-    if failures and not all(0 <= at < count for at, _, _ in failures):
-        raise FormatError("the response to a pipeline names a write that is not in it")
-    return answers, failures
+    failed = {}
+    for at, status, leader in failures:
+        if not 0 <= at < count:
+            raise FormatError("the response to a pipeline names a write that is not in it")
+        failed[at] = PeerResponse(0, status, b"", leader)
+    return answers, failed
 
 
-@final
+def deliver(
+    waiters: Sequence[ReplyWaiter], answers: list[Reply], failed: dict[int, PeerResponse]
+) -> None:
+    """Pass each write's reply to its waiter, except at the positions in `failed`."""
+    for at, waiter in enumerate(waiters):
+        if not failed or at not in failed:
+            waiter.resolve(answers[at])
+
+
 class ServedPipeline:
     """Collects the outcomes of a forwarded pipeline's writes, and responds when it has all."""
 
@@ -83,13 +113,16 @@ class ServedPipeline:
         self.replies: list[Reply] = [None] * count
         self.failures: list[Failure] = []
 
+    def waiters(self) -> list[PipelineWaiter]:
+        """Return a receiver for the outcome of each write."""
+        return [PipelineWaiter(self, at) for at in range(len(self.replies))]
+
     def finish(self) -> None:
         """Send the response."""
         outcomes = _encode((replies.pack(self.replies), self.failures))
         self.respond(PeerResponse(self.request.id, "done", outcomes))
 
 
-@final
 class PipelineWaiter:
     """Receives the outcome of the write at position `at` of a forwarded pipeline."""
 

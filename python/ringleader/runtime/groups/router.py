@@ -40,7 +40,7 @@ from ringleader.runtime.groups.expiry import KeyExpiry
 from ringleader.runtime.groups.interfaces import ReplicaClock
 from ringleader.runtime.groups.leader_cache import LeaderCache, PeerCalls
 from ringleader.runtime.groups.machine import CommandTable, RoutedCommand
-from ringleader.runtime.groups.pipelines import PIPELINE, PipelineWaiter, ServedPipeline
+from ringleader.runtime.groups.pipelines import PipelineWaiter, ServedPipeline
 from ringleader.runtime.groups.relay import ARRAY, NO_SHARD, RemoteWaiter, StreamRelay
 from ringleader.runtime.groups.replica import BUSY, Args, Replica
 from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
@@ -227,17 +227,14 @@ class _PendingPipeline(_PendingCommand):
         answers: list[Any] = []
         if response.status == "done":
             try:
-                answers, failures = pipelines.unpack_outcomes(response.reply, count)
-                failed = {at: PeerResponse(0, how, b"", leader) for at, how, leader in failures}
+                answers, failed = pipelines.unpack_outcomes(response.reply, count)
             except FormatError:
                 response = PeerResponse(0, "unknown")
         if not answers:
             failed = dict.fromkeys(range(count), response)
-        for at, waiter in enumerate(self.waiters):
-            if at in failed:
-                self._single(at).settle(peer, failed[at], has_others)
-            else:
-                waiter.resolve(answers[at])
+        pipelines.deliver(self.waiters, answers, failed)
+        for at, outcome in failed.items():
+            self._single(at).settle(peer, outcome, has_others)
 
     def _single(self, at: int) -> _PendingCommand:
         """Return the write at position `at` as it would be if it had been forwarded alone."""
@@ -717,7 +714,7 @@ class Router(LeaderCache):
             replica = self.local_replicas[number] if 0 <= number < self.shard_count else None
             args = request.args
             command = self.commands.find(args[0]) if args else None
-            writes = self._writes_in(args) if command is None else None
+            writes = None if command else pipelines.unpack_commands(args, self.commands.find)
             if (
                 replica is None
                 or (command is None and not writes)
@@ -743,20 +740,9 @@ class Router(LeaderCache):
             else:
                 self._enqueue_forwarded(replica, args, waiter)
 
-    def _writes_in(self, args: Args) -> list[Args] | None:
-        """Return the commands of a request that is a valid pipeline of writes, or else None."""
-        if not args or args[0] != PIPELINE:
-            return None
-        writes = pipelines.unpack_commands(args)
-        for name in {write[0] for write in writes}:
-            command = self.commands.find(name)
-            if command is None or not command.is_write:
-                return None
-        return writes or None
-
     def _serve_pipeline(self, replica: Replica, writes: list[Args], served: ServedPipeline) -> None:
         """Queue the writes of a forwarded pipeline: all at once, unless some may find no room."""
-        waiters = [PipelineWaiter(served, at) for at in range(len(writes))]
+        waiters = served.waiters()
         if self.is_full or self.disk_full_errors or not replica.enqueue_all(writes, waiters, None):
             for args, waiter in zip(writes, waiters, strict=True):
                 self._enqueue_forwarded(replica, args, waiter)
