@@ -293,6 +293,9 @@ SHARD_KEEP_ENTRIES: Final = 1024
 SHARD_KEEP_BYTES: Final = 2**21
 #: Period in which a shard looks for expired keys, and a node announces the shards that it leads.
 POLL_PERIOD_S: Final = 0.1
+#: A node that has had no work for IDLE_AFTER_S does most periodic work only this often.
+IDLE_POLL_PERIOD_S: Final = 0.5
+IDLE_AFTER_S: Final = 1.0
 CLAIM_PERIOD_S: Final = 0.25
 #: A group quiesces after this many election timeouts without a write. At each heartbeat, a node
 #: checks at most QUIESCE_CHECKS_MAX groups for that.

@@ -158,6 +158,11 @@ class Quiescer:
         """Return the number of groups that are quiesced."""
         return len(self._groups) - len(self._awake)
 
+    @property
+    def has_awake(self) -> bool:
+        """Return whether any group is not quiesced."""
+        return bool(self._awake)
+
     def add(self, number: int, driver: Driver) -> None:
         """Tick a group's driver from now on.
 
@@ -188,12 +193,8 @@ class Quiescer:
 
         The groups that depend on a node that has fallen silent are woken.
         """
-        while self._used:
-            _, group = self._used.popitem()
-            if group.state == _state(group) and _is_idle_leader(group):
-                group.driver.on_wake = partial(self._use, group)
-            else:
-                self._wake(group)
+        if self._used:
+            self._review_used()
         self.now += count
         links = [*self._leaders.values(), *self._followers.values()]
         if count > self._heartbeat_ticks:
@@ -210,12 +211,46 @@ class Quiescer:
         if self._is_allowed and self.now - self._heartbeat_tick >= self._heartbeat_ticks:
             self._send_heartbeats()
 
+    def prepare_sleep(self, ticks: int) -> None:
+        """Send the next heartbeats within `ticks`, and do now what needs no tick to pass."""
+        self._review_used()
+        if not self._awake:
+            latest = self.now + ticks - self._heartbeat_ticks
+            self._heartbeat_tick = min(self._heartbeat_tick, latest)
+
+    def ticks_until_due(self, most: int) -> int:
+        """Return the ticks until `tick` has work, or `most` if that is less.
+
+        Until then, ticks need only be delivered before any input.
+        """
+        if self._awake or self._used:
+            return 1
+        due = self.now + most
+        for link in self._leaders.values():
+            if not link.is_silent:
+                due = min(due, link.heard + self._election_ticks - 1)
+        for link in self._followers.values():
+            if not link.is_silent:
+                due = min(due, link.heard + self._election_ticks - 1)
+            if link.groups:
+                due = min(due, self._heartbeat_tick + self._heartbeat_ticks)
+        return due - self.now
+
     def receive(self, node: str, message: CoalescedHeartbeat | CoalescedResponse) -> None:
         """Handle a coalesced heartbeat or response. Deliver all elapsed ticks first."""
         if isinstance(message, CoalescedHeartbeat):
             self._on_heartbeat(node, message)
         elif message.boot == self._boot and node in self._followers:
             self._on_response(self._followers[node], message)
+
+    def _review_used(self) -> None:
+        """Leave each quiesced leader that was used quiesced if it is still idle, or wake it."""
+        while self._used:
+            _, group = self._used.popitem()
+            if group.state == _state(group) and _is_idle_leader(group):
+                group.driver.on_wake = partial(self._use, group)
+            else:
+                self._wake(group)
 
     def _groups_in(self, bits: int) -> Iterator[_Group]:
         """Yield the groups whose bits are set."""

@@ -88,7 +88,9 @@ class AgentHost:
         self._boot = secrets.randbits(63)
         self._saving: asyncio.Task[None] | None = None
         self._is_closed = self._is_work_due = self._has_drafted = self._has_advised = False
-        self._is_outgrown = False
+        self._is_outgrown = self._plans_change = False
+        #: The cluster map for which `_plans_change` was computed.
+        self._checked_map: ClusterMap | None = None
         self._describe_due_s = 0.0
         #: The groups that have caught up since --refetch.
         self._fetched: set[int] = set()
@@ -170,6 +172,19 @@ class AgentHost:
             self._follow_refetch(map)
             self._resume(map)
         self.agent.tick()
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether this node is a member, all nodes are up, and the cluster map plans no change."""
+        map = self.agent.map
+        if map is None or self._admission.disks.state != disks.MEMBER:
+            return False
+        if self._checked_map is not map:
+            self._checked_map = map
+            is_moving = any(group.move or group.goal for group in map.groups.values())
+            self._plans_change = bool(is_moving or map.splitting or map.policy.shards)
+        is_whole = all(name == self.name or self.is_up(name) for name in map.nodes)
+        return is_whole and not (self._plans_change or self._admission.refetch.shards)
 
     def receive(self, peer: str, data: bytes) -> None:
         """Handle a peer's message about cluster membership, or count it as malformed."""

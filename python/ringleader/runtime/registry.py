@@ -82,6 +82,8 @@ class ReplicaRegistry:
         self._on_dirty = on_dirty
         #: The serving replicas that were not quiesced at the last call of `changed`.
         self._awake: set[int] = set()
+        #: The drivers of the groups that never quiesce: the cluster map and the lock service.
+        self._unquiesced: dict[int, Driver] = {}
         self.quiescence = NodeQuiescence(
             clock,
             config.election_ticks,
@@ -151,6 +153,7 @@ class ReplicaRegistry:
             insort(self.shards, replica, key=attrgetter("number"))
             self.router.add(replica)
         else:
+            self._unquiesced[number] = driver
             # The clock may be iterating over the old list.
             self.clock.drivers = [*self.clock.drivers, driver]
         if owner:
@@ -175,6 +178,7 @@ class ReplicaRegistry:
         """
         self.serving.pop(group, None)
         self.sizes.pop(group, None)
+        self._unquiesced.pop(group, None)
         if owner := self._services.owner(group):
             owner.replica_dropped(group)
         if (replica := self.running.pop(group, None)) is not None:
@@ -195,6 +199,32 @@ class ReplicaRegistry:
         """Return the newest snapshot file of each running replica that has one."""
         files = ((number, snapshot_file(each.driver)) for number, each in self.running.items())
         return {number: file for number, file in files if file is not None}
+
+    def prepare_sleep(self, ticks: int) -> None:
+        """Make all idle leaders send their next heartbeat within `ticks`, so that they share it."""
+        self.quiescence.quiescer.prepare_sleep(ticks)
+        for driver in self._unquiesced.values():
+            core = driver.core
+            if core.leader == core.id and core.deadline > core.now + ticks and driver.is_idle:
+                core.deadline = core.now + ticks
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a shard is awake, or another group has work in progress or no leader."""
+        if self.quiescence.quiescer.has_awake:
+            return True
+        for driver in self._unquiesced.values():
+            if not driver.is_idle or driver.core.leader is None:
+                return True
+        return False
+
+    def ticks_until_due(self, most: int) -> int:
+        """Return the ticks until a timer of any group fires, or `most` if that is less."""
+        for driver in self._unquiesced.values():
+            core = driver.core
+            if core.deadline - core.now < most:
+                most = core.deadline - core.now
+        return self.quiescence.quiescer.ticks_until_due(most)
 
     def changed(self) -> dict[int, Replica]:
         """Return the services' replicas that may have changed since the last call.

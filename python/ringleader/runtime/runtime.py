@@ -11,7 +11,7 @@ and finished disk writes. Then one *turn* does the work that follows from them:
 
 Time is counted in ticks of a clock that also runs while the process is suspended. Before a node
 relies on a lease, it counts all ticks that have passed. So a node that was suspended for a while
-knows that its lease has expired.
+knows that its lease has expired. An idle node sleeps through the ticks at which nothing is due.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ from ringleader.errors import FormatError, LogDamagedError, RingleaderError, Sto
 from ringleader.limits import (
     CLAIM_PERIOD_S,
     DISK_SILENT_S,
+    PEER_PING_SECONDS,
     POLL_PERIOD_S,
     ROUND_TRIP_PERIOD_S,
 )
@@ -39,6 +40,7 @@ from ringleader.runtime.agent_host import AgentHost
 from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.base.pacer import LoopPacer
 from ringleader.runtime.base.scheduler import Scheduler
+from ringleader.runtime.base.timer import NodeTimer
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import disks, identity, level
@@ -163,6 +165,7 @@ class Runtime:
             verify_names=config.tls.peers,
         )
         self.peers.dials_back = True
+        self.peers.has_own_timer = False
         self.peers.service_fields = self.services.hello
         self.peers.clock = self.clock
         self.peers.on_bulk_frame = self._allow_for_large_frame
@@ -183,7 +186,8 @@ class Runtime:
         self._stuck: set[int] = set()
         self._turn_due = False
         self._before_turn = self.services.overrides(Service.before_turn)
-        self._timers: list[asyncio.TimerHandle] = []
+        self._timer = NodeTimer(self.loop, self.clock, self._tick)
+        self._needs_ticks = self.services.overrides(Service.needs_ticks)
         self._stopping = False
         self.pacer = LoopPacer(self.loop, self._try, self.wake)
         recorded = identity.log_incarnation(directory)
@@ -217,7 +221,7 @@ class Runtime:
             repairs = RepairMonitor(
                 self.registry.running, self.peers.level, logger, group_label, config.tick_ms
             )
-            self.clock.drivers.append(repairs)
+            self.clock.drivers += [repairs, self.observer.turns]
             self.shards = self.registry.shards
             self.scrubber = Scrubber(self.disk, self.wal.identity.tag)
             for service in services:
@@ -311,28 +315,20 @@ class Runtime:
             await service.start()
         self.observer.start(self.disk.path)
         self.scrubber.start()
-        self._every(self.config.tick_ms / 1000, self._tick)
-        self._every(POLL_PERIOD_S, self._poll)
+        every = self._timer.every
+        every(POLL_PERIOD_S, self._poll, is_lazy=True)
+        every(POLL_PERIOD_S, lambda: self.router.expiry.poll(self.shards))
         for service in self.services.all:
-            self._every(service.poll_period_s, service.poll)
-        self._every(CLAIM_PERIOD_S, self._send_claims)
-        self._every(rejoin.PERIOD_S, self.admission.step)
-        self._every(agent.PERIOD_S, self.agent_host.tick)
-        self._every(agent.REPORT_PERIOD_S, self._inspect)
-        self._every(ROUND_TRIP_PERIOD_S, self._adapt_to_round_trips)
+            every(service.poll_period_s, service.poll, is_lazy=service.polls_lazily)
+        every(CLAIM_PERIOD_S, self._send_claims, is_lazy=True)
+        every(rejoin.PERIOD_S, self.admission.step, is_lazy=True)
+        every(agent.PERIOD_S, self._tick_agent)
+        every(agent.REPORT_PERIOD_S, self._inspect)
+        every(ROUND_TRIP_PERIOD_S, self._adapt_to_round_trips)
+        every(PEER_PING_SECONDS, self.peers.tick)
+        self._timer.set(1)
         self._raise_level_of_new_cluster()
         self.ready = True
-
-    def _every(self, period_s: float, call: Callable[[], None]) -> None:
-        """Call a function every `period_s` seconds, until the node stops."""
-        place = len(self._timers)
-
-        def run() -> None:
-            if not self._stopping:
-                self._timers[place] = self.loop.call_later(period_s, run)
-                call()
-
-        self._timers.append(self.loop.call_later(period_s, run))
 
     async def stop(self) -> None:
         """Hand over leadership, answer pending commands, and close all ports and files."""
@@ -348,10 +344,9 @@ class Runtime:
         # Turns go on until no more requests can arrive, so that every accepted one is answered.
         await self.peers.stop()
         self._stopping = self.admission.is_stopped = True
+        self._timer.cancel()
         self.admin_server.close()
         await self.agent_host.close()
-        for timer in self._timers:
-            timer.cancel()
         self.observer.stop()
         self.scrubber.stop()
         await self.health.stop()
@@ -386,6 +381,8 @@ class Runtime:
         """
         if self._stopping:
             return
+        if self._timer.is_asleep:
+            self._try(self.clock.catch_up)
         for step in self._before_turn:
             try:
                 step()
@@ -397,6 +394,8 @@ class Runtime:
                 step()
             except Exception as error:
                 self._report(error)
+        if self._timer.is_asleep:
+            self.observer.turns.pause(self._timer.advance(self._ticks_until_due()))
 
     def _try(self, step: Callable[..., object], *args: object) -> None:
         """Call `step` with `args`, and report an exception without interrupting the caller."""
@@ -412,15 +411,44 @@ class Runtime:
         )
 
     def _tick(self) -> None:
-        """Advance the clocks of all groups, and retry the commands that wait for a leader."""
-        self.observer.turns.beat()
-        self.clock.catch_up()
-        self.router.tick()
-        self.wake()
+        """Advance the clocks of all groups, retry the commands that wait for a leader, and do the
+        periodic work that is due. Then set the timer again."""
+        ticks = 1
+        try:
+            self._turn_due = True  # the turn follows at once
+            self._try(self.clock.catch_up)
+            self._try(self.router.tick)
+            self._timer.run_jobs(self._try)
+            self._turn()
+            self.registry.prepare_sleep(self._ticks_until_heartbeat())
+            ticks = self._ticks_until_due()
+        finally:
+            self.observer.turns.beat(self._timer.set(ticks))
+
+    def _ticks_until_heartbeat(self) -> int:
+        """Return the ticks until all idle leaders of this node send their heartbeats together."""
+        period = self.config.heartbeat_ticks
+        return period - self.clock.ticks % period
+
+    def _ticks_until_due(self) -> int:
+        """Return how many ticks may pass until one is needed, unless input arrives.
+
+        It is at most a heartbeat interval, because groups take a longer gap for a stall.
+        """
+        is_busy = self.registry.is_busy or self.router.needs_ticks or not self.clock.is_set
+        if is_busy:
+            self._timer.note_work()
+            return 1
+        for needs_ticks in self._needs_ticks:
+            if needs_ticks():
+                return 1
+        return max(1, self.registry.ticks_until_due(self._ticks_until_heartbeat()))
 
     def _on_disk(self) -> None:
         """Handle finished disk writes, and at once send the messages and replies that follow."""
         self._turn_due = True  # the turn follows at once
+        if self._timer.is_asleep:
+            self._try(self.clock.catch_up)
         self._try(self.disk.poll)
         self._turn()
 
@@ -446,13 +474,12 @@ class Runtime:
     # --- periodic work --------------------------------------------------------------------------
 
     def _poll(self) -> None:
-        """Do the periodic work of shards: expiry, timeouts, log sizes and the memory limit."""
+        """Do the periodic work of shards: timeouts, log sizes and the memory limit."""
         jumped_ms = self.clock.slew()
         if jumped_ms:
             self.logger.warning("the system's clock has jumped", ms=round(jumped_ms))
         self._watch_disk()
         self.snapshot_sender.poll()
-        self.router.expiry.poll(self.shards)
         changed, sizes = self.registry.changed(), self.registry.sizes
         for replica in changed.values():
             if not is_shard(replica.number) or replica.is_quiesced:
@@ -467,6 +494,14 @@ class Runtime:
         self.observer.poll(
             changed, sizes.values(), is_ready=self.ready, hangs=bool(self.disk_warning)
         )
+
+    def _tick_agent(self) -> None:
+        """Do the periodic membership work. An idle node in a settled cluster only reports."""
+        host = self.agent_host
+        if not self._timer.is_idle or host.agent.must_report:
+            host.tick()
+            if not host.is_settled:
+                self._timer.note_work()
 
     def _inspect(self) -> None:
         """Log the faults of replicas, and rewrite damaged snapshots from the state in memory."""

@@ -182,6 +182,7 @@ class Service:
         prefix: the first byte of the data that this service sends with `peers.send_data`, or b"" if
             it sends none. It must be unique, and must not begin a MessagePack array.
         poll_period_s: the seconds between two calls of `poll`.
+        polls_lazily: whether an idle node may call `poll` only every `IDLE_POLL_PERIOD_S`.
         reserved_group: the service's group beside the shards, if any. `open` sets it.
     """
 
@@ -191,6 +192,7 @@ class Service:
     eager_commit = False
     prefix = b""
     poll_period_s: float = POLL_PERIOD_S
+    polls_lazily: bool = False
     reserved_group: ReservedGroup | None = None
 
     # --- groups and their replicas --------------------------------------------------------------
@@ -291,6 +293,13 @@ class Service:
 
     def after_turn(self) -> None:
         """Send replies to clients, after the runtime has flushed its log and peer messages."""
+
+    def needs_ticks(self) -> bool:
+        """Return whether a turn must follow at the next tick, even without input.
+
+        Otherwise an idle node may take no turn for `POLL_PERIOD_S`.
+        """
+        return False
 
     def poll(self) -> None:
         """Do periodic work, every `poll_period_s` seconds once the node has started."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from ringleader.errors import MisuseError, SettingError
 from ringleader.runtime.config.cluster import ClusterConfig
@@ -12,6 +12,8 @@ from ringleader.runtime.datadir.identity import describe_service
 from ringleader.runtime.groups.claims import FIRST_BYTES
 from ringleader.runtime.membership.map.cluster_map import title
 from ringleader.runtime.service import ReservedGroup, Service
+
+_T = TypeVar("_T")
 
 
 class ServiceSet:
@@ -83,7 +85,7 @@ class ServiceSet:
         """Return the fields that the services add to this node's handshake (HELLO) with peers."""
         return {key: value for service in self.all for key, value in service.hello().items()}
 
-    def overrides(self, hook: Callable[[Service], None]) -> list[Callable[[], None]]:
+    def overrides(self, hook: Callable[[Service], _T]) -> list[Callable[[], _T]]:
         """Return the bound methods of those services that override this hook of `Service`.
 
         The hot path then calls no empty defaults.

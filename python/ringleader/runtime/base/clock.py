@@ -75,6 +75,7 @@ class NodeClock:
 
     Attributes:
         drivers: the objects that get the ticks, in order.
+        ticks: the number of ticks that have been delivered.
         jumps: how often the system's wall clock has jumped.
         behind_ms: how far `wall_ms` is behind the system's wall clock.
         is_set: whether the time is set. Until it is, drivers get no ticks and must get no messages.
@@ -100,10 +101,10 @@ class NodeClock:
         #: The time at which the node stops waiting for the clocks of more peers.
         self._wait_until_s: float | None = None
         self._advertised_ms = 0
-        self._tick_s = tick_s
+        self.tick_s = tick_s
         self._system_wall_ms = system_wall_ms
         self._start_s = self._seen_s = elapsed_s()
-        self._ticks = 0
+        self.ticks = 0
         self._next_s = self._start_s + tick_s
         #: `wall_ms()` is this offset plus the elapsed time in milliseconds.
         self._offset_ms = system_wall_ms() - self._start_s * 1000
@@ -118,13 +119,17 @@ class NodeClock:
         """Return the node's time in milliseconds since 1970."""
         return int(self.now_s() * 1000 + self._offset_ms)
 
+    def age_s(self) -> float:
+        """Return the seconds since this clock was made. Tick n is due at n * `tick_s`."""
+        return self.now_s() - self._start_s
+
     def catch_up(self) -> float:
         """Deliver all elapsed ticks to every consensus driver, and return the monotonic seconds."""
         now_s = self.now_s()
         if now_s >= self._next_s:
-            ticks = int((now_s - self._start_s) / self._tick_s)
-            passed, self._ticks = ticks - self._ticks, ticks
-            self._next_s = self._start_s + (ticks + 1) * self._tick_s
+            ticks = int((now_s - self._start_s) / self.tick_s)
+            passed, self.ticks = ticks - self.ticks, ticks
+            self._next_s = self._start_s + (ticks + 1) * self.tick_s
             for driver in self.drivers:
                 driver.tick(passed if self.is_set else 0)  # with 0, it still applies its log
         return now_s

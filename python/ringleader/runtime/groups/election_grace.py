@@ -46,8 +46,10 @@ class ElectionGrace:
         """
         for replica in self._groups.values():
             core = replica.core
+            if count <= core.config.heartbeat_ticks:
+                return  # all groups have the same interval, for which an idle node sleeps
             is_awake = replica.driver.on_wake is None  # `Quiescer` does the same for quiesced ones
-            if is_awake and not replica.leads and count > core.config.heartbeat_ticks:
+            if is_awake and not replica.leads:
                 core.deadline += count - core.config.heartbeat_ticks
                 # The core would learn of the stall from a late timer, and excuse its disk.
                 if count > core.config.election_ticks and core.deadline > core.now + count:
@@ -60,6 +62,9 @@ class ElectionGrace:
         other replicas write the same data, so a leadership transfer would not help.
         """
         wal = self._wal
+        is_quiet = wal.written_bytes == self._written_bytes and not wal.is_saving
+        if is_quiet and not self._recent_bytes:
+            return
         left = max(0, self._recent_bytes - count * DISK_BUSY_BYTES // self._period_ticks)
         most = 2 * DISK_BUSY_BYTES
         fresh = most if wal.is_saving else wal.written_bytes - self._written_bytes

@@ -30,7 +30,12 @@ from typing import Any, Literal, TypeAlias
 
 from ringleader.consensus.constants import LEADER
 from ringleader.errors import FormatError
-from ringleader.limits import PEER_CALLS_MAX, PEER_PIPELINE_COMMANDS_MAX, PENDING_COMMANDS_MAX
+from ringleader.limits import (
+    PEER_CALLS_MAX,
+    PEER_PIPELINE_COMMANDS_MAX,
+    PENDING_COMMANDS_MAX,
+    POLL_PERIOD_S,
+)
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.replies import CommandError, ReplyError, ReplyStream
 from ringleader.runtime.base.scheduler import Job, Scheduler
@@ -65,6 +70,8 @@ _BROKEN = -1
 #: This is subtracted from a command's order, to put it before all commands that were parked.
 _EARLIER = 2**62
 _GENERATION_SHIFT = 48
+#: A shorter gap between two ticks is no stall, because an idle node sleeps until its next poll.
+_SLEEP_MS_MAX = 1500 * POLL_PERIOD_S
 
 
 class _PendingCommand:
@@ -591,6 +598,12 @@ class Router(LeaderCache):
         if self._epochs.get((peer, number), 0) == epoch:
             self._epochs[peer, number] = epoch + 1
 
+    @property
+    def needs_ticks(self) -> bool:
+        """Whether any command or split waits for something that `tick` checks."""
+        waiting = self._parked or self._splits.draining or self.waits.pending
+        return bool(waiting) or any(self.in_flight.values())
+
     def tick(self) -> None:
         """Retry or time out commands that await a leader, finish shard splits, and check WAITs."""
         now_s = self.clock.now_s()
@@ -708,6 +721,8 @@ class Router(LeaderCache):
         """Execute commands forwarded by another node, or refuse them unless this node leads."""
         # If this node was stalled, the sender may have given up these requests already.
         stalled_ms = max(self._tick_gap_s, self.clock.now_s() - self._ticked_s) * 1000
+        if stalled_ms < _SLEEP_MS_MAX:
+            stalled_ms = 0.0
         pack = self.relay.pack
         for request in requests:
             number, epoch = request.shard, request.epoch

@@ -135,11 +135,16 @@ class Agent:
         self._follow_map_group()
         if self.splitter:
             self.splitter.tick()
-        if self._has_changed or self.host.now_s() >= self._report_due_s:
+        if self.must_report:
             self._report()
         if self.coordinator:
             self.coordinator.tick(self._initial_map)
         self.work()
+
+    @property
+    def must_report(self) -> bool:
+        """Return whether the next tick sends this node's status report."""
+        return self._has_changed or self.host.now_s() >= self._report_due_s
 
     @property
     def has_work(self) -> bool:

@@ -22,6 +22,8 @@ LOW_PART = 0.1
 RECOVERED = 1.1
 #: The disk must sync a byte this often. Without that, only a write would show that it hangs.
 PROBE_PERIOD_S = 5.0
+#: While the log is idle, the free space is measured this often. A sync ends the wait.
+IDLE_PERIOD_S = 1.0
 #: A probe that takes longer than this counts as unanswered.
 PROBE_S_MAX = 3.0
 
@@ -52,6 +54,8 @@ class DiskMonitor:
         self.is_low = self.is_short = False
         self._logger = logger
         self._stopped = threading.Event()
+        #: Is set if the log has synced since the last measurement began, and by `stop`.
+        self._is_due = threading.Event()
         #: When the probe under way began, and when the log last synced.
         self._probing_s: float | None = None
         self._synced_s = 0.0
@@ -70,10 +74,13 @@ class DiskMonitor:
     def stop(self) -> None:
         """Ask the thread that monitors the disk to end, without waiting for it."""
         self._stopped.set()
+        self._is_due.set()
 
     def note_sync(self) -> None:
         """Note that the log has synced, which proves that the disk answers."""
         self._synced_s = time.monotonic()
+        if not self._is_due.is_set():
+            self._is_due.set()
 
     @property
     def silent_s(self) -> float:
@@ -86,8 +93,11 @@ class DiskMonitor:
     def _measure(self, directory: Path) -> None:
         """Measure the free disk space and probe the disk periodically, until `stop` is called."""
         while not self._stopped.is_set():
+            self._is_due.clear()
             self.measure(directory)
-            self._stopped.wait(POLL_PERIOD_S)
+            has_trouble = self.is_low or self.is_short or self.probe_error
+            if has_trouble or self._is_due.wait(IDLE_PERIOD_S):
+                self._stopped.wait(POLL_PERIOD_S)
 
     def measure(self, directory: Path) -> None:
         """Read the free space, and probe the disk if that is due. This can block."""

@@ -3,6 +3,9 @@
 Turns are not timed. The node's tick calls `beat`, which sets an alarm; only if the next tick is
 late does SIGALRM arrive, and its handler notes the running functions. So lengths are exact to one
 tick. A thread could not do this: it would not get the GIL during a long call of C code.
+
+While an idle node sleeps through ticks, work is timed from `tick` to `pause`. The alarm stays where
+it is, so such work is counted, but explained only if it lasts beyond the end of the sleep.
 """
 
 from __future__ import annotations
@@ -38,9 +41,9 @@ class SlowTurns:
         self.seconds = 0.0
         self._logger = logger
         self._is_shared = is_shared
-        self._idle_s = max(0.0, tick_s - IDLE_S)
+        self._tick_s = tick_s
         self._has_alarm = False
-        self._begin()
+        self._begin(tick_s)
 
     def start(self) -> None:
         """Start to watch for slow iterations of the event loop.
@@ -57,7 +60,7 @@ class SlowTurns:
             signal.siginterrupt(signal.SIGALRM, False)
             atexit.register(self.stop)  # once Python has removed its handlers, the alarm kills
             self._has_alarm = True
-        self._begin()
+        self._begin(self._tick_s)
 
     def stop(self) -> None:
         """Stop sampling the stack during slow event-loop iterations, and cancel the alarm."""
@@ -67,10 +70,26 @@ class SlowTurns:
             signal.signal(signal.SIGALRM, signal.SIG_IGN)
             atexit.unregister(self.stop)
 
-    def beat(self) -> None:
+    def tick(self, count: int = 1) -> None:
+        """Note that the event loop is at work, although the node's timer may be asleep."""
+        if self._is_asleep and (now_s := time.monotonic()) < self._begun_s:
+            self._begun_s = self._sampled_s = now_s
+
+    def pause(self, wait_s: float | None) -> None:
+        """Log if the work since `tick` was slow, now that the event loop goes back to sleep.
+
+        `wait_s` is the time until the node's timer fires, if that has been set anew.
+        """
+        now_s = time.monotonic()
+        if wait_s is not None or now_s - self._begun_s > SLOW_S:
+            self.beat(self._idle_until_s + IDLE_S - now_s if wait_s is None else wait_s)
+        else:
+            self._begun_s = self._sampled_s = self._idle_until_s
+
+    def beat(self, wait_s: float | None = None) -> None:
         """Log that the event loop was blocked if this call comes late, and restart the timing.
 
-        The node calls this at every tick.
+        The node calls this whenever it sets its timer, to fire in `wait_s`: by default, in a tick.
         """
         took_s = time.monotonic() - self._begun_s
         if took_s > SLOW_S:
@@ -83,13 +102,15 @@ class SlowTurns:
                 doing = f"mostly waiting, for a CPU or the system, in: {doing}"
             log = self._logger.info if self._is_shared else self._logger.warning
             log("slow turn", ms=round(took_s * 1000), cpu_ms=round(cpu_s * 1000), doing=doing)
-        self._begin()
+        self._begin(self._tick_s if wait_s is None else wait_s)
 
-    def _begin(self) -> None:
+    def _begin(self, wait_s: float) -> None:
         """Start timing an event-loop iteration, and set the alarm for its first stack sample."""
+        idle_s = max(0.0, wait_s - IDLE_S)
+        self._is_asleep = wait_s > 2 * self._tick_s
         if self._has_alarm:
-            signal.setitimer(signal.ITIMER_REAL, self._idle_s + SAMPLE_S)
-        self._begun_s = self._sampled_s = time.monotonic() + self._idle_s
+            signal.setitimer(signal.ITIMER_REAL, idle_s + SAMPLE_S)
+        self._begun_s = self._sampled_s = self._idle_until_s = time.monotonic() + idle_s
         self._cpu_s = time.thread_time()
         #: Seconds by stack.
         self._samples: dict[str, float] = {}

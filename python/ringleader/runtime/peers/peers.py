@@ -177,6 +177,8 @@ class Peers(Connections):
         self._dirty: list[Peer] = []
         self._next_request = 1
         self._next_ping = 1
+        #: If this is set to False before `start`, the owner calls `tick`.
+        self.has_own_timer = True
         self._ticking: asyncio.TimerHandle | None = None
         self._is_draining = False
 
@@ -185,7 +187,8 @@ class Peers(Connections):
     async def start(self) -> None:
         """Listen on the peer port, begin to dial the other nodes, and start to ping them."""
         await super().start()
-        self._ticking = self.loop.call_later(PEER_PING_SECONDS, self._tick)
+        if self.has_own_timer:
+            self._ticking = self.loop.call_later(PEER_PING_SECONDS, self._on_timer)
 
     async def stop(self) -> None:
         """Send what is queued, and close all peer connections. Pending requests end as "lost"."""
@@ -626,7 +629,11 @@ class Peers(Connections):
 
     # --- time -----------------------------------------------------------------------------------
 
-    def _tick(self) -> None:
+    def _on_timer(self) -> None:
+        self._ticking = self.loop.call_later(PEER_PING_SECONDS, self._on_timer)
+        self.tick()
+
+    def tick(self) -> None:
         """Ping the peers, close silent connections, and time out unanswered requests.
 
         This runs every `PEER_PING_SECONDS`.
@@ -634,7 +641,8 @@ class Peers(Connections):
         A stall of the loop counts as one tick, so pending input is read before a peer is considered
         silent.
         """
-        self._ticking = self.loop.call_later(PEER_PING_SECONDS, self._tick)
+        if self._is_stopping:
+            return
         now = self.loop.time()
         for link in list(self._links):
             if not link.ready:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
 from itertools import islice
 
@@ -58,6 +59,7 @@ class Cell(CellObserver):
         self.nodes_without_clients: set[str] = set()
         self._leadership: object = None
         self._poll_due_s = 0.0
+        self._poll_period_s = CELL_HEARTBEAT_S
         machine.observer = self
 
     def _word(self, word: bytes) -> bytes:
@@ -136,13 +138,20 @@ class Cell(CellObserver):
         if self.shared.busy:
             self._serve(now_s + CELL_TURN_S)
         if now_s >= self._poll_due_s:
-            self._poll_due_s = now_s + CELL_HEARTBEAT_S
+            self._poll_due_s = now_s + self._poll_period_s
             self._poll(now_s)
         self.group.admit()
         self.forwarder.send()
         self.forwarder.complete_rounds()  # a leader has just confirmed its own heartbeat
         self.caches.turn()
         self.watches.sweep()
+
+    def request_poll(self) -> None:
+        """Do the periodic work in the next turn, and from now on only at such a request.
+
+        An owner with periodic work of its own calls this every `CELL_HEARTBEAT_S`.
+        """
+        self._poll_due_s, self._poll_period_s = -math.inf, math.inf
 
     def _serve(self, until_s: float) -> None:
         """Process the requests of the connections that have some, until the time `until_s`.
@@ -171,7 +180,12 @@ class Cell(CellObserver):
         session heartbeat and, on the leader, propose to end sessions that have timed out."""
         shared, is_cut_off = self.shared, self.forwarder.is_cut_off
         misplaced = CONNECTING if is_cut_off else READ_ONLY
-        due = [s for s in shared.connections if now_s > s.pings.until_s or s.state == misplaced]
+        due: list[ClientConnection] = []
+        if is_cut_off or now_s > shared.check_s:
+            connections = shared.connections
+            due = [s for s in connections if now_s > s.pings.until_s or s.state == misplaced]
+            until_s = min([each.pings.until_s for each in connections], default=math.inf)
+            shared.check_s = -math.inf if due or is_cut_off else until_s
         shared.dirty.update(dict.fromkeys(due[CELL_PIECE_ITEMS:]))  # `flush` closes late ones too
         for each in due[:CELL_PIECE_ITEMS]:
             if now_s > each.pings.until_s:

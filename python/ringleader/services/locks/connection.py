@@ -39,6 +39,7 @@ from ringleader.services.locks.tree import Change
 
 #: The states of a connection. In ENDING it takes no more requests, and sends what it owes.
 NEW, CONNECTING, ATTACHED, READ_ONLY, ENDING, CLOSED = range(6)
+_PING = jute.buffer(jute.REQUEST.pack(Xid.PING, Op.PING))
 
 
 @dataclass
@@ -57,6 +58,7 @@ class SharedState:
             write.
         overtaking: the connections with a confirmed ping behind an unanswered request, each with
             the time at which the ping is answered anyway.
+        check_s: until this time, no connection is due to be closed, and none is read-only.
         closed: how many connections this node has closed, by reason.
         refused: how many requests were refused, by the limit that they exceeded.
     """
@@ -78,6 +80,7 @@ class SharedState:
     closed: Counter[str] = field(default_factory=Counter)
     refused: Counter[str] = field(default_factory=Counter)
     requests: int = 0
+    check_s: float = float("-inf")
     stats: ServerStats = field(init=False)
 
     def __post_init__(self) -> None:
@@ -144,6 +147,7 @@ class ClientConnection:
         self._synced = -1
         self._watching: Iterator[bool] | None = None
         shared.connections[self] = shared.unauthenticated[self] = None
+        shared.check_s = min(shared.check_s, self.pings.until_s)
 
     @property
     def buffered_bytes(self) -> int:
@@ -159,8 +163,21 @@ class ClientConnection:
     # --- input ----------------------------------------------------------------------------------
 
     def feed(self, data: bytes) -> None:
-        """Buffer bytes from the client, and schedule their processing."""
-        if self.state < ENDING:
+        """Buffer bytes from the client, and schedule their processing.
+
+        A lone ping needs no turn of the event loop: it waits for the next session heartbeat.
+        """
+        if data == _PING and self.state == ATTACHED and not (self.stream.received or self._waiting):
+            shared = self.shared
+            shared.requests += 1
+            self.received += 1
+            self.pings.add()
+            shared.forwarder.touch(self)
+            if self._expect(shared.group.now_s()):
+                self._expedited = self.pings.received
+                shared.forwarder.expedite(self)
+                shared.group.wake()
+        elif self.state < ENDING:
             self.stream.received += data
             self.wake()
 
@@ -309,6 +326,8 @@ class ClientConnection:
         self.state = state
         self.pings.timeout_s = self.timeout_ms / 1000
         self.pings.confirm(self._requested_s, 0)
+        check_s = self.pings.until_s if state == ATTACHED else float("-inf")
+        self.shared.check_s = min(self.shared.check_s, check_s)
         self.send(self._connect_response())
         if state == READ_ONLY:
             self.session = 0  # nobody has checked that it is this client's
@@ -380,16 +399,23 @@ class ClientConnection:
             return
         self.shared.forwarder.touch(self)
         awaited = self._waiting[-1].pings if self._waiting else 0
-        if pings.expect(now_s) or (awaited > pings.confirmed and awaited > self._expedited):
+        if self._expect(now_s) or (awaited > pings.confirmed and awaited > self._expedited):
             self._expedited = pings.received
             self.shared.forwarder.expedite(self)
+
+    def _expect(self, now_s: float) -> bool:
+        """Call `Pings.expect`, and have the connection checked at the time that this sets."""
+        is_urgent = self.pings.expect(now_s)
+        if self.pings.until_s < self.shared.check_s:
+            self.shared.check_s = self.pings.until_s
+        return is_urgent
 
     def on_confirmed(self, sent_s: float, pings: int) -> None:
         """Postpone the connection's timeout and answer its first `pings` pings, because the leader
         has confirmed the session heartbeat that was sent at `sent_s`."""
         self.pings.confirm(sent_s, pings)
         if self.shared.forwarder.has_unconfirmed(self):
-            self.pings.expect(self.shared.group.now_s())
+            self._expect(self.shared.group.now_s())
         if self.pings.answered < self.pings.confirmed:
             self.answer_pings()
         if self._waiting:

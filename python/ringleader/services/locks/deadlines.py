@@ -64,6 +64,10 @@ class Deadlines:
         self._until_s: dict[int, float] = {}
         #: When each session becomes overdue. Sessions that are overdue already are missing.
         self._overdue_s: dict[int, float] = {}
+        #: Until this uptime, no session becomes overdue.
+        self._review_s = -math.inf
+        #: The zxid and the number of sessions at the last search for new and ended sessions.
+        self._reviewed = -1, -1
         for attachment, session in machine.attached.items():
             if (until_ms := machine.recorded.deadlines.get(attachment)) is not None:
                 self._until_s[attachment] = until_ms / 1000
@@ -123,15 +127,19 @@ class Deadlines:
         """Start to track new sessions, forget ended ones, and mark those that are overdue or
         expired."""
         attached, until_s, uptime_s = self.machine.attached, self._until_s, self.uptime_s
-        for new in attached.keys() - until_s.keys():
-            self._start(attached[new], self.latest_s(now_s))
+        if self._reviewed != (state := (self.machine.tree.zxid, len(attached))):
+            self._reviewed = state
+            for new in attached.keys() - until_s.keys():
+                self._start(attached[new], self.latest_s(now_s))
         if len(until_s) > len(attached):
             for gone in until_s.keys() - attached.keys():
                 del until_s[gone]
                 self._overdue_s.pop(gone, None)
                 self.expired.discard(gone)
-        for overdue in [each for each, at_s in self._overdue_s.items() if at_s < uptime_s]:
-            del self._overdue_s[overdue]
+        if self._review_s < uptime_s:
+            for overdue in [each for each, at_s in self._overdue_s.items() if at_s < uptime_s]:
+                del self._overdue_s[overdue]
+            self._review_s = min(self._overdue_s.values(), default=math.inf)
         if len(until_s) > len(self._overdue_s):
             self.expired.update([each for each, end_s in until_s.items() if end_s < uptime_s])
 
@@ -139,7 +147,9 @@ class Deadlines:
         """Start a session's timeout at `from_s`, on the clock that stands still during outages."""
         timeout_s = session.timeout_ms / 1000
         self._until_s[session.attachment] = from_s + timeout_s
-        self._overdue_s[session.attachment] = from_s + timeout_s * _OVERDUE
+        self._overdue_s[session.attachment] = overdue_s = from_s + timeout_s * _OVERDUE
+        if overdue_s < self._review_s:
+            self._review_s = overdue_s
 
     # --- checkpoints ----------------------------------------------------------------------------
 

@@ -21,6 +21,8 @@ from ringleader.services.locks.pings import Pings
 #: Waits, in election timeouts: before a command is sent again, before this node counts as cut off,
 #: and before a round is given up.
 _RETRY, _CUT_OFF, _GIVE_UP = 2, 8, 32
+#: The election timeouts between the heartbeats of a node without clients.
+_UNUSED = 1
 
 
 class ForwardingClient(Protocol):
@@ -178,7 +180,10 @@ class Forwarder:
         """Send the regular session heartbeat to the leader, queue commands again that may have been
         lost, and close clients whose commands are stuck. Call this every `CELL_HEARTBEAT_S`."""
         now_s, election_s = self.group.now_s(), self.settings.election_s
+        is_unused = not (has_clients or self._has_clients or self._closed or self._rounds)
         self._has_clients = has_clients
+        if is_unused and self._may_skip_heartbeat(now_s):
+            return
         for client, pending in list(self._pending.items()):
             if pending.since_s is None:
                 pending.since_s, pending.retry_s = now_s, _RETRY * election_s
@@ -192,6 +197,18 @@ class Forwarder:
         oldest_s = now_s - _GIVE_UP * election_s
         self._rounds = {n: each for n, each in self._rounds.items() if each.sent_s > oldest_s}
         self._begin_round(self._touched)
+
+    def _may_skip_heartbeat(self, now_s: float) -> bool:
+        """Return whether a node without clients may leave out a regular heartbeat.
+
+        It needs only a few, to know that it is not cut off. But the leader's own heartbeats advance
+        the clock by which sessions and lock-delays end.
+        """
+        if now_s - self._completed_s >= _UNUSED * self.settings.election_s:
+            return False
+        machine = self.machine
+        has_deadlines = machine.sessions or machine.tree.placeholders or machine.recorded.deadlines
+        return not (has_deadlines and self.group.leadership()[0] == self.settings.name)
 
     def _begin_round(self, clients: Iterable[ForwardingClient]) -> None:
         """Send the leader a heartbeat for the sessions of these clients."""

@@ -36,6 +36,7 @@ class StoreService(Service):
     """
 
     commands = store_commands
+    polls_lazily = True
     backups: Backups
 
     def __init__(self) -> None:

@@ -23,7 +23,7 @@ from ringleader.consensus.message import Message
 from ringleader.consensus.paxos.messages import Accept
 from ringleader.consensus.raft.messages import AppendEntries
 from ringleader.errors import FormatError, RingleaderError
-from ringleader.limits import CELL_GROUP
+from ringleader.limits import CELL_GROUP, CELL_HEARTBEAT_S
 from ringleader.runtime.config.cluster import ClusterConfig, Locks, NodeConfig
 from ringleader.runtime.datadir.replica_ids import node_of
 from ringleader.runtime.groups.replica import Replica
@@ -38,6 +38,9 @@ from ringleader.services.locks.group import CellSettings
 from ringleader.services.locks.hosting.bootstrap import NOT_STARTED, CellBootstrap
 from ringleader.services.locks.hosting.group import CellGroup, CellMachine
 from ringleader.services.locks.hosting.port import LockListener
+
+#: The log, the memory and the port are checked at one in this many polls.
+_POLLS_PER_CHECK = 10
 
 
 def _is_commit_notice(message: Message) -> bool:
@@ -70,7 +73,7 @@ class LockService(Service):
     prefix = b"\xc1"
     #: Followers have clients that wait for each commit.
     eager_commit = True
-    poll_period_s = 1.0
+    poll_period_s = CELL_HEARTBEAT_S
 
     def __init__(self) -> None:
         self.replica: Replica | None = None
@@ -83,6 +86,7 @@ class LockService(Service):
         self._move_target = ""
         self._has_moved = False
         self._is_started = False
+        self._polls = 0
         self._opening: asyncio.Task[None] | None = None
         #: The commit index at the last two polls. A follower that has the older one is synced.
         self._commits = 0, 0
@@ -248,10 +252,21 @@ class LockService(Service):
         if self.cell is not None:
             self.cell.flush()
 
+    def needs_ticks(self) -> bool:
+        """Return whether replies wait for caches, until a time that only a turn checks."""
+        return self.cell is not None and bool(self.cell.caches.waiting)
+
     def poll(self) -> None:
-        """Do the periodic work: limit the size of the log and the clients' memory, and open the
-        ZooKeeper port if it should be open. Log what delays the bootstrap, and why clients were
-        refused."""
+        """Have the server do its periodic work in this turn, and check on it now and then."""
+        if self.cell is not None:
+            self.cell.request_poll()
+        self._polls += 1
+        if self._polls % _POLLS_PER_CHECK == 0:
+            self._check()
+
+    def _check(self) -> None:
+        """Limit the size of the log and the clients' memory, and open the ZooKeeper port if it
+        should be open. Log what delays the bootstrap, and why clients were refused."""
         if (obstacle := self._bootstrap.waiting) and obstacle != self._logged_obstacle:
             self.logger.warning("the lock service cannot be bootstrapped yet", why=obstacle)
         self._logged_obstacle = obstacle

@@ -181,6 +181,10 @@ class ObjectService(Service):
         if self.claim.listeners:
             self.claim.step()
 
+    def needs_ticks(self) -> bool:
+        """Return whether calls wait for a leader or a retry, or a lease must be watched."""
+        return bool(self.calls.due or self.claim.listeners)
+
     def poll(self) -> None:
         """Time out calls, compare replicas, and update what the member knows of its readiness."""
         calls = self.calls
