@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.cluster import loads
+from bench.cluster import heartbeats, loads
 from bench.cluster.generator import KEY_BYTES, VALUE_BYTES, Work
 from bench.cluster.lineup import Lineup
 from bench.cluster.loads import AtLeast, AtMost, Times
@@ -26,6 +26,7 @@ from bench.cluster.stores.zookeeper import ZooKeeper
 from bench.support.cases import HEADLINES, SMALL, scaled
 from bench.support.harness import Absent, Record
 from ringleader.node.local import DCS, Options, plan_config
+from ringleader.runtime.config.timing import HEARTBEAT_MS
 
 #: The time without load before idle nodes are measured, and the time of one round.
 REST_SECONDS, IDLE_SECONDS = scaled((5.0, 2.0), (0.0, 0.3))
@@ -84,13 +85,17 @@ def test_load(record: Record, lineup: Lineup, title: str, work: Work, goals: lis
 def test_idle(record: Record, lineup: Lineup) -> None:
     """All stores are measured at once. A value is the mean of a store's three members."""
     entered = lineup.enter(OURS, ONE_SHARD, VALKEY, ETCD, ZOOKEEPER)
-    time.sleep(REST_SECONDS)
     entries = [Times.of(each, []) for each in entered.present]
-    for _ in range(loads.ROUNDS):
-        meters = [CpuMeter(each.pids()) for each in entered.present]
-        time.sleep(IDLE_SECONDS)
-        for each, entry, meter in zip(entered.present, entries, meters, strict=True):
-            entry.values.append(100 * meter.share() / len(each.pids()))
+    note = f"three processes that only exchange heartbeats, every {HEARTBEAT_MS} ms"
+    entries.append(Times("heartbeats alone", [], note, "floor"))
+    with heartbeats.running(HEARTBEAT_MS / 1000) as baseline:
+        members = [*(each.pids() for each in entered.present), baseline]
+        time.sleep(REST_SECONDS)
+        for _ in range(loads.ROUNDS):
+            meters = [CpuMeter(pids) for pids in members]
+            time.sleep(IDLE_SECONDS)
+            for pids, entry, meter in zip(members, entries, meters, strict=True):
+                entry.values.append(100 * meter.share() / len(pids))
     goals = AtMost(1), AtMost(1.1, ETCD.name)
     title = "CPU of an idle node"
     result = loads.compare_times(title, "% of a core", entries, entered.absent, goals)
