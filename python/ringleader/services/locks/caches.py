@@ -128,6 +128,7 @@ class Caches:
 
     def poll(self) -> None:
         """Forget which cache invalidations were acknowledged by sessions that have ended."""
-        for session in self._acked.keys() - self.machine.sessions.keys():
+        sessions = self.machine.sessions
+        for session in [each for each in self._acked if each not in sessions]:
             if self._acked[session] <= self.machine.tree.zxid:
                 del self._acked[session]

@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from functools import lru_cache
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -40,6 +41,12 @@ from ringleader.services.locks.tree import Change
 #: The states of a connection. In ENDING it takes no more requests, and sends what it owes.
 NEW, CONNECTING, ATTACHED, READ_ONLY, ENDING, CLOSED = range(6)
 _PING = jute.buffer(jute.REQUEST.pack(Xid.PING, Op.PING))
+
+
+@lru_cache(maxsize=1)
+def _ping_reply(zxid: int) -> bytes:
+    """Encode the answer to a ping. All pings of one session heartbeat get the same."""
+    return jute.reply(Xid.PING, zxid)
 
 
 @dataclass
@@ -426,7 +433,7 @@ class ClientConnection:
         `overtakes` is set, answer only those that arrived before all unanswered requests."""
         shared, pings, ahead = self.shared, self.pings, self._started or self._waiting
         if count := pings.take(ahead[0].pings if ahead and not overtakes else pings.confirmed):
-            self.send(jute.reply(Xid.PING, shared.machine.tree.zxid) * count, overtakes=True)
+            self.send(_ping_reply(shared.machine.tree.zxid) * count, overtakes=True)
             shared.overtaking.pop(self, None)
         if pings.answered < pings.confirmed:
             shared.overtaking.setdefault(self, shared.group.now_s() + pings.wait_s)

@@ -41,13 +41,16 @@ class Pings:
     def add(self) -> None:
         """Count a ping from the client. Pings beyond `CELL_PENDING_MAX` unanswered ones are
         dropped."""
-        self.received = min(self.received + 1, self.answered + CELL_PENDING_MAX)
+        if self.received < self.answered + CELL_PENDING_MAX:
+            self.received += 1
 
     def confirm(self, sent_s: float, count: int) -> None:
         """Postpone the closing of the connection, because the leader has confirmed a session
         heartbeat that was sent at `sent_s` and covers the client's first `count` pings."""
-        self.confirmed = max(self.confirmed, count)
-        self.alive_s = max(self.alive_s, sent_s)
+        if count > self.confirmed:
+            self.confirmed = count
+        if sent_s > self.alive_s:
+            self.alive_s = sent_s
         # The node checks deadlines only once per heartbeat.
         silent_s = self.timeout_s * _SILENT - 2 * CELL_HEARTBEAT_S
         self.until_s = self.alive_s + max(silent_s, self.timeout_s * _UNCONFIRMED)
