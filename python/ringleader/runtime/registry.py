@@ -204,7 +204,7 @@ class ReplicaRegistry:
         """Make all idle leaders send their next heartbeat within `ticks`, so that they share it."""
         self.quiescence.quiescer.prepare_sleep(ticks)
         for driver in self._unquiesced.values():
-            core = driver.core
+            core: Any = driver.core
             if core.leader == core.id and core.deadline > core.now + ticks and driver.is_idle:
                 core.deadline = core.now + ticks
 
@@ -221,7 +221,7 @@ class ReplicaRegistry:
     def ticks_until_due(self, most: int) -> int:
         """Return the ticks until a timer of any group fires, or `most` if that is less."""
         for driver in self._unquiesced.values():
-            core = driver.core
+            core: Any = driver.core
             if core.deadline - core.now < most:
                 most = core.deadline - core.now
         return self.quiescence.quiescer.ticks_until_due(most)

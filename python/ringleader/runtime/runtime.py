@@ -187,6 +187,7 @@ class Runtime:
         self._turn_due = False
         self._before_turn = self.services.overrides(Service.before_turn)
         self._timer = NodeTimer(self.loop, self.clock, self._tick)
+        self.observer.turns.on_work = self.wake
         self._needs_ticks = self.services.overrides(Service.needs_ticks)
         self._stopping = False
         self.pacer = LoopPacer(self.loop, self._try, self.wake)

@@ -45,3 +45,24 @@ def test_a_slow_turn_names_its_longest_part(monkeypatch: pytest.MonkeyPatch, tic
     assert (slow.count, call.kwargs["ms"]) == (1, 350)
     assert "culprit < " in call.kwargs["doing"]
     assert signal.getitimer(signal.ITIMER_REAL) == (0, 0)
+
+
+@pytest.mark.parametrize(("work_s", "count"), [(0.001, 0), (0.06, 1)])
+def test_only_the_work_of_a_sleeping_node_is_timed(
+    monkeypatch: pytest.MonkeyPatch, work_s: float, count: int
+) -> None:
+    now = [0.0]
+    clocks = SimpleNamespace(monotonic=lambda: now[0], thread_time=lambda: now[0])
+    monkeypatch.setattr(turns, "time", clocks)
+    logger: Any = CapturingLogger()
+    slow, asked = turns.SlowTurns(logger, 0.01), []
+    slow.on_work = lambda: asked.append(now[0])
+    slow.beat(0.1)
+    now[0] = 0.02
+    slow.tick()
+    now[0] += work_s
+    slow.pause(None)
+    now[0] = 0.1
+    slow.tick()
+    slow.beat(0.1)
+    assert (slow.count, asked) == (count, [0.02])

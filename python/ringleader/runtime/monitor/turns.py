@@ -14,6 +14,7 @@ import atexit
 import signal
 import threading
 import time
+from collections.abc import Callable
 from types import FrameType
 
 from ringleader.runtime.monitor.logs import Logger
@@ -39,10 +40,13 @@ class SlowTurns:
     def __init__(self, logger: Logger, tick_s: float, *, is_shared: bool = False) -> None:
         self.count = 0
         self.seconds = 0.0
+        #: Must make the node call `pause` as soon as the work at hand is done.
+        self.on_work: Callable[[], None] = lambda: None
         self._logger = logger
         self._is_shared = is_shared
         self._tick_s = tick_s
         self._has_alarm = False
+        self._begun_s = self._sampled_s = 0.0
         self._begin(tick_s)
 
     def start(self) -> None:
@@ -74,6 +78,7 @@ class SlowTurns:
         """Note that the event loop is at work, although the node's timer may be asleep."""
         if self._is_asleep and (now_s := time.monotonic()) < self._begun_s:
             self._begun_s = self._sampled_s = now_s
+            self.on_work()
 
     def pause(self, wait_s: float | None) -> None:
         """Log if the work since `tick` was slow, now that the event loop goes back to sleep.
