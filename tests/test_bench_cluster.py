@@ -78,6 +78,16 @@ def test_an_endpoint_gets_only_the_keys_of_its_slots(bench: Bench) -> None:
     assert {RedisSlots.slot(key) // 1000 for _, key in commands} == {0, 8}
 
 
+def test_a_fill_writes_each_key_once_at_its_endpoint(bench: Bench) -> None:
+    generator, low, high = bench("generator"), [], []
+    with resp_server(low) as first, resp_server(high) as second:
+        at = [f"{first}/0-999", f"{second}/1000-16383"]
+        generator.run_load("resp", at, generator.Work("fill", 2, 64), 30)
+    keys = [b"key:%08d" % number for number in range(generator.KEYS)]
+    assert [key for _, key, _ in low] == [key for key in keys if RedisSlots.slot(key) < 1000]
+    assert sorted(key for _, key, _ in low + high) == keys
+
+
 @pytest.mark.parametrize(
     ("operation", "wrong"),
     [

@@ -28,7 +28,7 @@ from bench.cluster.sessions import IDLE_SESSIONS, idle_shares
 from bench.cluster.stores.etcd import Etcd
 from bench.cluster.stores.ours import Cell, Ringleader
 from bench.cluster.stores.service import Client
-from bench.cluster.stores.zookeeper import ZooKeeper
+from bench.cluster.stores.zookeeper import WRITES, ZooKeeper
 from bench.support.cases import scaled
 from bench.support.harness import Record
 
@@ -39,7 +39,7 @@ LIBRARIES = {
     "etcd": ("grpc", "the server's Lock and Unlock by grpcio, with one lease for each client"),
 }
 
-CELL, ZOOKEEPER, ETCD = Cell(), ZooKeeper(), Etcd()
+CELL, ZOOKEEPER, ETCD = Cell(), ZooKeeper(works=WRITES), Etcd()
 
 
 class Lockers(Client):

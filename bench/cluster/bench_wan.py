@@ -18,7 +18,7 @@ from cluster import wan
 from cluster.processes import Cluster, wait_until
 
 from bench.cluster import loads
-from bench.cluster.generator import KEYS, Place, Sample, Work, fill, pause_after, run_load
+from bench.cluster.generator import Place, Sample, Work, fill, pause_after, run_load
 from bench.cluster.lineup import Field
 from bench.cluster.loads import AtLeast
 from bench.cluster.machine import real_disk
@@ -53,7 +53,7 @@ class Far(Ringleader):
         self.cluster = Cluster(directory, self._dcs, self._settings, self.network)
         self.cluster.start()
         self.lead_from(0)
-        fill("resp", self.endpoint(0), KEYS, Place(self.network, "eu"))
+        fill("resp", self.endpoint(0), place=Place(self.network, "eu"))
 
     def lead_from(self, member: int) -> None:
         """Wait until this member leads everything."""

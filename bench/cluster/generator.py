@@ -112,9 +112,9 @@ def run_load(
     return _run(protocol, endpoints, work, f"{seconds:f}s", KEYS, place)
 
 
-def fill(protocol: str, endpoint: str, keys: int = KEYS, place: Place = HERE) -> None:
+def fill(protocol: str, *endpoints: str, keys: int = KEYS, place: Place = HERE) -> None:
     """Write each key once, so that reads find their values."""
-    _run(protocol, [endpoint], Work("fill", 8, 64), str(keys), keys, place)
+    _run(protocol, endpoints, Work("fill", 9, 64), str(keys), keys, place)
 
 
 def _run(

@@ -9,8 +9,8 @@
  * ENDPOINTS  a.b.c.d:port, with commas; connections are dealt out to them in turn.  An endpoint with
  *            ranges of slots, as in a.b.c.d:port/0-99/200-299, gets only the keys of those slots
  * COUNT      requests in all, or the seconds for which requests are sent, as in 0.5s
- * OPERATION  put, get (linearizable), local (a read that may be stale), fill (put of every key, in
- *            order), probe, steady
+ * OPERATION  put, get (linearizable), local (a read that may be stale), fill (put of each key of
+ *            an endpoint, in order), probe, steady
  * DEPTH      requests in flight on each connection (1)
  *
  * A RESP connection sends DEPTH requests at once and waits for all answers, as redis-benchmark does.
@@ -96,10 +96,11 @@ static operation_t operation;
 static int epoll_fd, endpoint_count;
 static struct sockaddr_in endpoints[ENDPOINTS_MAX];
 static uint32_t value_size, key_count, depth = 1, ranges = SLOTS;
-static uint64_t to_send, answered, failed, fill_next, rng = 88172645463325252ull;
+static uint64_t to_send, answered, failed, rng = 88172645463325252ull;
 static uint64_t in_flight, latencies_max, stop_ns = UINT64_MAX;
 static uint32_t *latencies_us;
-static uint32_t *keys_of[ENDPOINTS_MAX], key_count_of[ENDPOINTS_MAX]; /* none: it gets all keys */
+static uint32_t *keys_of[ENDPOINTS_MAX]; /* NULL: the endpoint gets all keys */
+static uint32_t key_count_of[ENDPOINTS_MAX], filled[ENDPOINTS_MAX];
 static uint8_t value[VALUE_BYTES_MAX];
 static pool_t pools[ENDPOINTS_MAX];
 static uint8_t endpoint_of_range[SLOTS];
@@ -280,17 +281,19 @@ static int is_writing(void) { return operation == PUT || operation == FILL || op
 
 static void request(connection_t *c) {
     const uint32_t *own = keys_of[c->endpoint];
-    uint64_t number = operation == FILL ? fill_next++
-                      : own             ? own[next_random() % key_count_of[c->endpoint]]
-                                        : next_random() % key_count;
-    request_key(c, is_writing(), (uint32_t)number);
+    uint64_t number =
+        operation == FILL ? filled[c->endpoint]++ : next_random() % key_count_of[c->endpoint];
+    request_key(c, is_writing(), own ? own[number] : (uint32_t)number);
 }
 
 /* Bring the requests in flight up to `depth`. */
 static void refill(connection_t *c) {
     if (protocol != GRPC && protocol != ZOOKEEPER && c->open) return;
     if (now_ns() >= stop_ns) to_send = 0;
-    for (; c->open < depth && to_send; to_send--, in_flight++) request(c);
+    for (; c->open < depth && to_send && filled[c->endpoint] < key_count_of[c->endpoint]; to_send--) {
+        request(c);
+        in_flight++;
+    }
     if (protocol == WAIT && is_writing() && c->open)
         put_text(c, "*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n");
 }
@@ -731,6 +734,7 @@ int main(int argc, char **argv) {
         to->sin_port = htons((uint16_t)atoi(colon + 1));
         if (!inet_aton(at, &to->sin_addr)) die("an endpoint's address");
         if (strchr(colon + 1, '/')) assign_keys(endpoint_count - 1, strchr(colon + 1, '/'));
+        else key_count_of[endpoint_count - 1] = key_count;
     }
     int connections = atoi(argv[3]);
     operation = !strcmp(argv[5], "put")     ? PUT

@@ -21,7 +21,7 @@ from bench.support.cases import HEADLINES, scaled
 from bench.support.harness import Absent, Seconds, Spread, Verdict, factor
 
 ROUNDS = scaled(5, 2)
-TURN_SECONDS = scaled(0.3 if HEADLINES else 0.5, 0.1)
+TURN_SECONDS = scaled(0.3 if HEADLINES else 0.4, 0.1)
 TRIES = 3
 UNIFORM_KEYS = f"Values have {VALUE_BYTES} bytes, and keys are chosen uniformly from {KEYS:,}."
 

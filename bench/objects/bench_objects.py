@@ -1,7 +1,8 @@
 """A replicated counter beside PySyncObj: three processes each, which also make the calls.
 
-In each round, every contestant starts a new group, takes all loads, and has its leader killed. Only
-one group runs at a time, because an idle group with ticks of 1 ms would slow down the others.
+In each round, every contestant starts a new group and takes all loads. In the first rounds, its
+leader is then killed. Only one group runs at a time, because an idle group with ticks of 1 ms would
+slow down the others.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ TURN_SECONDS = scaled(0.5 if ONLY_PAGE else 1.0, 0.1)
 WARM_UP_SECONDS = scaled(0.2, 0.02)
 #: The leader is killed this long after the calls begin, and they go on for twice as long.
 KILL_SECONDS = 0.25
+KILL_ROUNDS = 3
 TRIES = 3
 
 #: What was measured, by the key of its row and by contestant, with one value for each round.
@@ -103,7 +105,7 @@ def fail_over(group: Group) -> dict[str, float]:
     return {"pause": pause_s, "failed": group.check(caller)["failed"]}
 
 
-def turn(library: str) -> dict[str, float]:
+def turn(library: str, kills: bool) -> dict[str, float]:
     """Take all measures of one contestant once, by the keys of `ROWS` and `BASELINES`."""
     with running(library) as group:
         if library == FLOOR:
@@ -118,7 +120,7 @@ def turn(library: str) -> dict[str, float]:
         if library == OURS:
             for key in ("query", "local"):
                 found[key] = group.leader().ask("queries", key == "local", TURN_SECONDS / 2) * 1e6
-        return found | fail_over(group)
+        return found | fail_over(group) if kills else found
 
 
 def measure(libraries: list[str]) -> Values:
@@ -130,7 +132,7 @@ def measure(libraries: list[str]) -> Values:
             library = libraries[(at + round_number) % len(libraries)]
             for tries_left in reversed(range(TRIES if library in PYSYNCOBJ else 1)):
                 try:
-                    found = turn(library)
+                    found = turn(library, kills=round_number < KILL_ROUNDS)
                     break
                 except (RuntimeError, AssertionError):
                     if not tries_left:

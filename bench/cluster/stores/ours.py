@@ -94,18 +94,20 @@ class Ringleader(Service):
     def pids(self) -> list[int]:
         return [node.process.pid for node in self.running.nodes.values() if node.process]
 
-    def fill(self, keys: int = KEYS) -> None:
-        fill("resp", address(self.running.nodes["eu-1"]), keys)
-
-    def load(self, work: Work, seconds: float) -> Sample:
-        nodes = self.running.nodes
-        if work.operation == "local":
-            return run_load("readonly", [*map(address, nodes.values())], work, seconds)
+    def _leaders(self) -> list[str]:
+        """Return the endpoints of the leading nodes, each with the ranges of its slots."""
         slots: dict[str, str] = defaultdict(str)
         for (first, last), name in self.running.leaders().items():
             slots[name] += f"/{first}-{last}"
-        leaders = [address(nodes[name]) + ranges for name, ranges in slots.items()]
-        return run_load("resp", leaders, work, seconds)
+        return [address(self.running.nodes[name]) + ranges for name, ranges in slots.items()]
+
+    def fill(self, keys: int = KEYS) -> None:
+        fill("resp", *self._leaders(), keys=keys)
+
+    def load(self, work: Work, seconds: float) -> Sample:
+        if work.operation == "local":
+            return run_load("readonly", [*map(address, self.running.nodes.values())], work, seconds)
+        return run_load("resp", self._leaders(), work, seconds)
 
     def fail_over(self) -> float:
         cluster = self.running

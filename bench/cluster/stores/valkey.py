@@ -68,7 +68,7 @@ class Valkey(Members):
         return f"127.0.0.1:{self.ports[member]}"
 
     def fill(self, keys: int = KEYS) -> None:
-        fill("wait", self.endpoint(0), keys)
+        fill("wait", self.endpoint(0), keys=keys)
 
     def load(self, work: Work, seconds: float) -> Sample:
         members = range(self.member_count) if work.operation == "local" else [0]

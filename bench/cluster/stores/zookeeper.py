@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import socket
+import time
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -10,15 +12,21 @@ from cluster.processes import wait_until
 from support.ports import free_ports
 
 from bench.cluster.generator import Sample, Work, fill, pause_after, run_load
+from bench.cluster.machine import wait_until_idle
 from bench.cluster.stores.service import Members
 from bench.support import servers
 from bench.support.cases import progress, scaled
 
 #: The settings of the `zoo.cfg` that ZooKeeper comes with.
 TICK_MS, SYNC_TICKS, INIT_MS = 2000, 5, 20_000
-#: The load that the JIT compiler sees before a load that counts.
-WARM_UP_SECONDS = scaled(40.0, 0.4)
-WARM_UP = (Work("put", 32, 16), Work("get", 32), Work("put", 32), Work("local", 32, 16))
+#: The loads that the JIT compiler sees before one that counts, and the time for each in a lap.
+WRITES = (Work("put", 32, 16), Work("put", 32))
+READS = (Work("get", 32), Work("local", 32, 16))
+WORK_SECONDS = scaled(0.7, 0.1)
+#: The warm-up ends when the compilers use less than this share of a core in two laps in a row.
+COMPILING_SHARE_MAX = 0.1
+#: It also ends after this time for each kind of load.
+WARM_UP_SECONDS_MAX = scaled(15.0, 0.01)
 
 
 def mode_of(port: int) -> str:
@@ -32,7 +40,10 @@ def mode_of(port: int) -> str:
 
 
 class ZooKeeper(Members):
-    """`timeout_ms` is the silence after which a follower gives its leader up."""
+    """`timeout_ms` is the silence after which a follower gives its leader up.
+
+    `works` are the loads of its warm-up.
+    """
 
     note = "at the leader, a read with `sync` first; reads without it at all members"
     guarantee = (
@@ -40,8 +51,11 @@ class ZooKeeper(Members):
         "stale while the leader changes."
     )
 
-    def __init__(self, timeout_ms: int = TICK_MS * SYNC_TICKS) -> None:
+    def __init__(
+        self, timeout_ms: int = TICK_MS * SYNC_TICKS, works: Sequence[Work] = WRITES + READS
+    ) -> None:
         super().__init__()
+        self._works, self._warmed_s = works, 0.0
         self.tick_ms = timeout_ms // SYNC_TICKS
         self.name = "ZooKeeper" if self.tick_ms == TICK_MS else f"ZooKeeper, {timeout_ms} ms"
 
@@ -54,10 +68,11 @@ class ZooKeeper(Members):
         return f"{servers.version('ZooKeeper')} on Java {servers.version('Java')}"
 
     def settings(self) -> str:
-        return f"tickTime {self.tick_ms:,} ms, syncLimit {SYNC_TICKS}"
+        warmed = f", warmed up for {self._warmed_s:.0f} s" if self._warmed_s else ""
+        return f"tickTime {self.tick_ms:,} ms, syncLimit {SYNC_TICKS}{warmed}"
 
     def start(self, directory: Path) -> None:
-        self.directory = directory
+        self.directory, self._warmed_s = directory, 0.0
         ports = free_ports(3 * self.member_count)
         self.ports = ports[:3]
         settings = {
@@ -84,10 +99,28 @@ class ZooKeeper(Members):
         fill("zookeeper", self.endpoint(self.leads()))
 
     def warm_up(self) -> None:
-        progress(f"Warming ZooKeeper up for {WARM_UP_SECONDS:g} s.")
-        works = WARM_UP * scaled(5, 1)
-        for work in works:
-            self.load(work, WARM_UP_SECONDS / len(works))
+        """Load it in laps. The pauses leave the CPUs to the compilers, which then finish sooner."""
+        seconds_max = WARM_UP_SECONDS_MAX * len(self._works)
+        progress(f"Warming ZooKeeper up, for at most {seconds_max:.0f} s.")
+        began_s, calm_laps = time.monotonic(), 0
+        while calm_laps < 2 and time.monotonic() < began_s + seconds_max:
+            lap_s, before_s = time.monotonic(), self._compiler_seconds()
+            for work in self._works:
+                self.load(work, WORK_SECONDS)
+                wait_until_idle(self.pids())
+            share = (self._compiler_seconds() - before_s) / (time.monotonic() - lap_s)
+            calm_laps = calm_laps + 1 if share < COMPILING_SHARE_MAX else 0
+        self._warmed_s = time.monotonic() - began_s
+
+    def _compiler_seconds(self) -> float:
+        """Return the CPU time that the JIT compilers of all members have used."""
+        total_ns = 0
+        for pid in self.pids():
+            for thread in Path(f"/proc/{pid}/task").iterdir():
+                with suppress(OSError):  # the thread has ended
+                    if "Compiler" in (thread / "comm").read_text("utf-8"):
+                        total_ns += int((thread / "schedstat").read_text("utf-8").split()[0])
+        return total_ns / 1e9
 
     def command(self, member: int) -> list[str]:
         """The heap is that of `zkServer.sh`. Unlike that script, this opens no port for JMX."""
