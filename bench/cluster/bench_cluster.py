@@ -34,10 +34,10 @@ FAILOVER_ROUNDS = scaled(5, 1)
 RESTART_KEYS = scaled(1_000_000, 2_000)
 RESTART_ROUNDS = scaled(3, 1)
 
-OURS, ONE_SHARD = Ringleader(), Ringleader("ringleader, one shard", shards=1)
+OURS, SIX_SHARDS = Ringleader(), Ringleader("ringleader, six shards", shards=6)
 PLAIN = PlainClient(OURS, "ringleader, plain client")
 VALKEY, ETCD, ZOOKEEPER = Valkey(), Etcd(), ZooKeeper()
-OTHERS = (ONE_SHARD, VALKEY, ETCD) if HEADLINES else (PLAIN, ONE_SHARD, VALKEY, ETCD, ZOOKEEPER)
+OTHERS = (SIX_SHARDS, VALKEY, ETCD) if HEADLINES else (PLAIN, SIX_SHARDS, VALKEY, ETCD, ZOOKEEPER)
 
 LOADS = [
     pytest.param(
@@ -49,7 +49,7 @@ LOADS = [
     pytest.param(
         "SET, 32 connections",
         Work("put", 32),
-        [AtLeast(1, VALKEY.name), AtLeast(1, ZOOKEEPER.name), AtLeast(0.8, ONE_SHARD.name)],
+        [AtLeast(1, VALKEY.name), AtLeast(1, ZOOKEEPER.name)],
         id="set-32",
     ),
     pytest.param("SET, 256 connections", Work("put", 256), [], id="set-256"),
@@ -84,7 +84,7 @@ def test_load(record: Record, lineup: Lineup, title: str, work: Work, goals: lis
 
 def test_idle(record: Record, lineup: Lineup) -> None:
     """All stores are measured at once. A value is the mean of a store's three members."""
-    entered = lineup.enter(OURS, ONE_SHARD, VALKEY, ETCD, ZOOKEEPER)
+    entered = lineup.enter(OURS, SIX_SHARDS, VALKEY, ETCD, ZOOKEEPER)
     entries = [Times.of(each, []) for each in entered.present]
     note = f"three processes that only exchange heartbeats, every {HEARTBEAT_MS} ms"
     entries.append(Times("heartbeats alone", [], note, "floor"))
@@ -128,11 +128,12 @@ def test_leader_killed(record: Record, lineup: Lineup) -> None:
 
 
 def test_forwarded(record: Record, lineup: Lineup) -> None:
+    direct = Ringleader("ringleader, at the leader", shards=1)
     result = loads.measure(
         "SET through another node, one shard, 32 connections x pipeline 16",
         Work("put", 32, 16),
-        lineup.enter(PlainClient(ONE_SHARD, "ringleader"), ONE_SHARD),
-        [AtLeast(0.8, ONE_SHARD.name)],
+        lineup.enter(PlainClient(direct, "ringleader"), direct),
+        [AtLeast(0.8, direct.name)],
     )
     record("load", result.as_json(), result.seconds())
 

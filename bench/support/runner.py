@@ -130,7 +130,7 @@ def peers_variable(parts: Sequence[str] | None) -> dict[str, str]:
         if not any(part.lower() in name.lower() or name.lower() in part.lower() for name in known):
             raise UsageError(
                 f"There is no peer {part!r}. {suggestion(part, known)} Name another setting of "
-                "ours in full, such as 'ringleader, one shard'."
+                "ours in full, such as 'ringleader, six shards'."
             )
     return {"RINGLEADER_BENCH_PEERS": json.dumps(chosen)}
 

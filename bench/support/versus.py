@@ -125,7 +125,7 @@ def main(arguments: Sequence[str]) -> int:
     add("new", metavar="NEW", nargs="?", help="the same; by default the working tree as it is")
     several = {"nargs": "+", "action": "extend", "metavar": "NAME"}
     add("--case", **several, help="the cases; by default the headlines")
-    add("--peer", **several, help="more contestants, such as 'ringleader, one shard'")
+    add("--peer", **several, help="more contestants, such as 'ringleader, six shards'")
     add("--rounds", type=count, default=5, help="turns of each version (default: 5)")
     add(
         "--fail-above",

@@ -72,6 +72,20 @@ def cluster(
 # --- the directory ------------------------------------------------------------------------------
 
 
+def test_a_new_cluster_has_several_shards_only_if_one_would_leave_nodes_unused(
+    tmp_path: Path,
+) -> None:
+    assert local.plan_config(tmp_path, local.Options()).shards == 1
+    for options in (
+        local.Options(nodes_per_dc=2),
+        local.Options(replicas="eu=1,us=1,ap=1", nodes_per_dc=2),
+    ):
+        config = local.plan_config(tmp_path, options)
+        assert all(config.layout.of(node.name) for node in config.nodes)
+    local.prepare(tmp_path, local.Options(shards=6))
+    assert local.prepare(tmp_path, local.Options()).shards == 6
+
+
 def test_a_new_directory_gets_what_was_asked_for(tmp_path: Path) -> None:
     options = local.Options(
         dcs=("eu", "us"), nodes_per_dc=3, replicas="eu=2,us=1", shards=9, consensus="paxos",
@@ -91,7 +105,7 @@ def test_a_new_directory_gets_what_was_asked_for(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("options", "words"),
     [
-        ({"shards": 7}, "has shards 6, not 7: leave out --shards"),
+        ({"shards": 7}, "has shards 1, not 7: leave out --shards"),
         ({"dcs": ("eu", "us")}, "has dcs eu,us,ap, not eu,us"),
         ({"nodes_per_dc": 3}, "has nodes-per-dc 1"),
         ({"replicas": "eu=1"}, "has replicas 3"),
@@ -344,7 +358,7 @@ def test_serve_checks_before_it_starts(
     assert "No such file" in refused("serve", "--config", "none.toml", "--node", "a")
     result = run("serve", "--config", file, "--node", "eu-1", "--check")
     assert result.exit_code == 0
-    assert "eu-1 holds 6 of them" in result.stdout
+    assert "1 shard by raft; eu-1 holds 1 of them" in result.stdout
     assert not (tmp_path / "c" / "data").exists()
     config = load_config(file)
     config.check_identity(config.directory("eu-1"), "eu-1")
@@ -422,7 +436,7 @@ def test_status_of_nothing(run: Run, refused: Refused, tmp_path: Path, base_port
     seen = json.loads(result.stdout)
     assert set(seen) == {"nodes", "shards", "locks", "leaderless", "serving"}
     assert [node["alive"] for node in seen["nodes"]] == [False] * 3
-    assert [shard["leader"] for shard in seen["shards"]] == [None] * 6
+    assert [shard["leader"] for shard in seen["shards"]] == [None]
 
 
 def test_answers_are_put_together(tmp_path: Path) -> None:

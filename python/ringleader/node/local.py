@@ -38,7 +38,10 @@ FILE_NAME = "cluster.toml"
 LOCK_NAME = "up.lock"
 HOST = "127.0.0.1"
 DCS = ("eu", "us", "ap")
-SHARDS = 6
+#: The shards of a new cluster in which every node holds all data. More would only divide the
+#: batches of writes. A larger cluster needs several shards to use all its nodes.
+SHARDS = 1
+SHARDS_OF_LARGER = 6
 REPLICAS = 3
 BASE_PORT = 7000
 #: Round trips in ms that `--wan` simulates between these datacenters, and between all others.
@@ -129,11 +132,13 @@ def cluster_file_text(options: Options) -> str:
     replicas = Replicas.parse(options.replicas or str(min(REPLICAS, len(dcs) * per_dc)))
     count = replicas.total if replicas.by_dc is None else dict(replicas.by_dc)
     port_step = 100 * -(-len(dcs) * per_dc // 100)
+    copies = count if isinstance(count, int) else sum(count.values())
+    shards = SHARDS if len(dcs) * per_dc <= copies else SHARDS_OF_LARGER
     lines = [
         "# Written by `ringleader up`, which reads it at every later start.",
         'name = "local"',
         f"consensus = {toml(options.consensus or 'raft')}",
-        f"shards = {SHARDS if options.shards is None else options.shards}",
+        f"shards = {shards if options.shards is None else options.shards}",
         f"replicas = {toml(count)}",
         f"leaders = {toml(list(options.leaders or []))}",
     ]

@@ -144,7 +144,8 @@ def serve(
             click.echo(f"warning: {warning}")
         own = len(config.layout.of(name))
         click.echo(
-            f"{config.name}: {len(config.nodes)} nodes, {config.shards} shards by "
+            f"{config.name}: {len(config.nodes)} nodes, "
+            f"{config.shards} shard{'s' * (config.shards != 1)} by "
             f"{config.consensus}; {name} holds {own} of them in {data}, and serves clients at "
             f"{node.listen}:{node.port}"
         )

@@ -73,7 +73,10 @@ class _Names(click.ParamType[tuple[str, ...]]):
     help="Replicas of each shard: 3, or eu=2,us=1.  [default: 3]",
 )
 @click.option(
-    "--shards", type=click.IntRange(1, 4096), metavar="N", help="Number of shards.  [default: 6]"
+    "--shards",
+    type=click.IntRange(1, 4096),
+    metavar="N",
+    help="Number of shards.  [default: 1, or 6 with more nodes than replicas]",
 )
 @click.option(
     "--consensus",
@@ -203,7 +206,8 @@ async def _run(out: Console, cluster: LocalCluster, start: StartAttempt, as_json
     config = current_config(cluster.config)
     begun = time.monotonic()
     out.print(
-        f"Starting {len(cluster.names)} nodes in {', '.join(config.dcs)}: {config.shards} shards "
+        f"Starting {len(cluster.names)} nodes in {', '.join(config.dcs)}: "
+        f"{config.shards} shard{'s' * (config.shards != 1)} "
         f"by {config.consensus}, in {cluster.directory}"
     )
     with working("starting the nodes"):
