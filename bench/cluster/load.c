@@ -410,6 +410,7 @@ static int redirects(connection_t *c, const uint8_t *reply, size_t size) {
     c->due.is_asking = *word == 'A';
     if (!c->due.is_asking) endpoint_of_range[range_of(slot)] = (uint8_t)to;
     enqueue(to, c->due);
+    c->first++;
     c->open--;
     release(c);
     return 1;
