@@ -157,6 +157,22 @@ class Crowd:
             yield [new - old for old, new in zip(before, after, strict=True)]
 
 
+def test_the_replies_to_several_clients_are_written_together() -> None:
+    crowd = Crowd()
+    first, second, gone = crowd.client(), crowd.client(), crowd.client()
+    for _ in range(2):
+        first.send(encoded("ECHO", "a"))
+        assert first.read() == b"$1\r\na\r\n", "a client that is alone does not wait"
+    for client, word in ((second, "b"), (gone, "c"), (first, "d"), (first, "e")):
+        client.send(encoded("ECHO", word))
+        assert client.read() == b""
+    gone.connection.connection_lost(None)
+    crowd.loop.turn()
+    assert [first.read(), second.read()] == [b"$1\r\nd\r\n$1\r\ne\r\n", b"$1\r\nb\r\n"]
+    assert gone.read() == b""
+    assert not crowd.loop.soon
+
+
 #: In a turn of so many looks at the clock, a portion between any two.
 MOST = 10 * CLIENT_STEP_COMMANDS * round(CLIENTS_TURN_SECONDS / CLIENT_SLICE_SECONDS)
 
