@@ -728,7 +728,7 @@ class Router(LeaderCache):
             number, epoch = request.shard, request.epoch
             replica = self.local_replicas[number] if 0 <= number < self.shard_count else None
             args = request.args
-            command = self.commands.find(args[0]) if args else None
+            command: Any = self.commands.find(args[0]) if args else None
             writes = None if command else pipelines.unpack_commands(args, self.commands.find)
             if (
                 replica is None

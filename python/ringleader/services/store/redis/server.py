@@ -12,6 +12,8 @@ does not arrive in time, and after the reply to a protocol error.
 The memory of all connections together is bounded too (`memory_limiter.py`). Clients that have not
 authenticated are read in small pieces (`_PreAuthReader`). At the limit of such clients or of all
 clients, the oldest unauthenticated one is closed.
+
+`connection.py` has the part that serves one socket.
 """
 
 from __future__ import annotations
@@ -141,7 +143,7 @@ class _PreAuthReader(asyncio.BufferedProtocol):
         connection.data_received(bytes(self._buffer[:nbytes]))
         session = connection.session
         if session is not None and session.is_authenticated and self._transport is not None:
-            self._transport.set_protocol(connection)
+            self._transport.set_protocol(cast(asyncio.Protocol, connection))
 
     def eof_received(self) -> bool:
         """Pass the end of the client's input on to the connection."""
