@@ -354,7 +354,7 @@ class Wal:
         """Run all callbacks even if one raises, because they belong to different groups."""
         for group, item in batch:
             try:
-                if item.done is not None:
+                if item.done is not None and item.ready is not None:
                     item.done(item.ready)
                 elif item.saved is not None:
                     item.saved()
