@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import pickle
 import re
 from collections.abc import Callable
+from copy import deepcopy
 from itertools import pairwise
 from pathlib import Path
 
@@ -924,3 +926,20 @@ def test_terms_do_not_go_back() -> None:
     storage.write(ready(HardState(3, None, 0)), lambda _: None)
     with pytest.raises(MisuseError, match="goes back"):
         storage.write(ready(HardState(2, None, 0)), lambda _: None)
+
+
+@pytest.mark.parametrize("copied", [deepcopy, lambda it: pickle.loads(pickle.dumps(it))])
+def test_a_log_in_memory_can_be_copied(copied: Callable[[GroupStorage], GroupStorage]) -> None:
+    def write(storage: GroupStorage, index: int) -> None:
+        ready = Ready(index)
+        ready.hard_state = HardState(1, None, 0)
+        ready.block = Block.pack(index, 1, [b"entry"])
+        storage.write(ready, id)
+
+    original = GroupStorage(MemoryDisk(), IDENTITY)
+    original.load()
+    write(original, 1)
+    copy = copied(original)
+    write(copy, 2)
+    lasts = [GroupStorage(each.wal.disk, IDENTITY).load().log.last for each in (original, copy)]
+    assert lasts == [1, 2]

@@ -1,4 +1,3 @@
-# cython: auto_pickle=False
 """One group's part of a write-ahead log: its queue, its records and its snapshot files.
 
 `ringleader.storage.wal` collects the records of all groups into batches and segments.
@@ -85,7 +84,7 @@ class GroupLog:
         self.wal = wal
         self.number = number
         #: Returns whether the group's state may be saved. While it may not, the log is kept whole.
-        self.may_snapshot: Callable[[], bool] = lambda: True
+        self.may_snapshot: Callable[[], bool] = _always
         #: The recovered state, until `load()` returns it.
         self._found: GroupState | None = None
         self._given = False
@@ -594,6 +593,11 @@ class _Saving:
         else:
             self.group._enqueue(_Item(None, None, entry, self.done))
         self.wal._saved()
+
+
+def _always() -> bool:
+    """Return True. Unlike a lambda, this function lets a log on a `MemoryDisk` be pickled."""
+    return True
 
 
 def _installs(item: _Item) -> bool:

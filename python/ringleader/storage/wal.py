@@ -1,4 +1,3 @@
-# cython: auto_pickle=False
 """The write-ahead log: segments of records that all groups of a node share, and snapshot files.
 
 Each write goes into its group's queue. When the disk is free, all queued writes become one batch
