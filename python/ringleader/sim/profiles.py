@@ -299,6 +299,17 @@ class RollbackFaults:
 
 
 @dataclass(frozen=True)
+class Pipelines:
+    """How often a client of a simulated cluster sends a command together with the one before it.
+
+    Consecutive writes then travel to the leader in one request. The fault set `all` does not
+    include this, and all other scenarios ignore it.
+    """
+
+    together_rate: float = 0.0
+
+
+@dataclass(frozen=True)
 class Faults:
     """A named set of faults to inject in a run, with the settings of each kind."""
 
@@ -312,6 +323,7 @@ class Faults:
     loss: LossFaults = LossFaults()
     pieces: Pieces = Pieces()
     rollback: RollbackFaults = RollbackFaults()
+    pipelines: Pipelines = Pipelines()
 
     @property
     def parts(self) -> Iterator[str]:
@@ -392,6 +404,7 @@ FAULTS: dict[str, Faults] = {
         ),
         Faults("pieces", pieces=Pieces(paced=True)),
         Faults("rollback", rollback=RollbackFaults(1 * SECOND, (10 * MS, 2 * SECOND))),
+        Faults("pipelines", pipelines=Pipelines(together_rate=0.6)),
     )
 }
 

@@ -65,6 +65,15 @@ def test_the_invariants_hold_and_everything_happens() -> None:
     assert total.coverage["operations checked"] > 100 * total.runs
 
 
+@pytest.mark.parametrize("seed", seeds(range(1, 3), soak=24))
+def test_pipelines_keep_their_order_and_outcomes(
+    seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if seed % 3 == 1:  # the writes of one pipeline then end in several entries
+        monkeypatch.setattr("ringleader.runtime.groups.replica.SHARD_BATCH_COMMANDS_MAX", 2)
+    assert sound(settings(seed, faults="all,pipelines")).coverage["pipelines forwarded"]
+
+
 def test_the_no_ops_of_a_change_of_members_do_not_hold_up_a_busy_node() -> None:
     """They were applied one in each slice, so the moves of this seed did not end in time."""
     sound(Settings(29305, "wan-3dc", "all,rollback,pieces", consensus="paxos"))

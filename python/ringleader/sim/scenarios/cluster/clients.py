@@ -47,6 +47,11 @@ class ClientCall:
         return f"{what} of client {self.client} at {self.invoked_us / 1e6:.6f} s ({self.reply!r})"
 
     @property
+    def args(self) -> list[bytes]:
+        """Return the command's name and arguments."""
+        return [b"APPEND", self.key, self.word] if self.word else [b"GET", self.key]
+
+    @property
     def is_ok(self) -> bool:
         """Return whether the command has a reply that is not an error."""
         return not isinstance(self.reply, ReplyError)
@@ -68,6 +73,7 @@ class AppendClients:
         self.site = site
         self.random = Random(f"{site.seed}:clients")
         self.think_us = self.random.choice(THINK_US)
+        self.together_rate = site.faults.pipelines.together_rate
         self.calls: list[ClientCall] = []
         self.is_stopped = False
         #: By client: its node, that node's boot number, its connection, and its last commands.
@@ -94,7 +100,8 @@ class AppendClients:
             return
         stays = client in self._open and self._open[client][0].up and random.random() < 0.8
         node = self._open[client][0] if stays else random.choice(running)
-        writes = [random.random() < 0.6 for _ in range(random.choice((1, 1, 2, 4)))]
+        count = random.choice((1, 2, 4, 8) if self.together_rate else (1, 1, 2, 4))
+        writes = [random.random() < 0.6 for _ in range(count)]
         self.send(client, node, random.choice(KEYS), writes)
         self.site.clock.after(random.randrange(self.think_us), self._act, client)
 
@@ -105,32 +112,45 @@ class AppendClients:
     def send(self, client: int, node: Computer, key: bytes, writes: list[bool]) -> list[ClientCall]:
         """Pipeline commands for one key, up to 30 ms apart, and return them.
 
-        Each True in `writes` is an APPEND, and each False is a GET.
+        Each True in `writes` is an APPEND, and each False is a GET. With the fault set
+        `pipelines`, the node gets some consecutive writes at once.
         """
         old, site = self._open.get(client), self.site
         origin = old[2] if old and old[:2] == (node, node.boot) else Origin(0.0)
         calls: list[ClientCall] = []
+        together: list[ClientCall] = []
         delay_us = 0
-        for is_write in writes:
+        for at, is_write in enumerate(writes):
             word = b"%d " % len(self.calls) if is_write else b""
             before = calls[-1] if calls else None
             calls.append(
                 ClientCall(site.checker, client, key, word, before, site.clock.now_us + delay_us)
             )
             self.calls.append(calls[-1])
-            node.later(delay_us, self._execute, node, origin, calls[-1])
+            together.append(calls[-1])
+            may_join = self.together_rate and writes[at : at + 2] == [True, True]
+            if may_join and self.random.random() < self.together_rate:
+                continue
+            node.later(delay_us, self._execute, node, origin, together)
+            together = []
             delay_us += self.random.choice((0, 300, 30_000))
         self._open[client] = node, node.boot, origin, calls
         return calls
 
-    def _execute(self, node: Computer, origin: Origin, call: ClientCall) -> None:
-        """Hand one command to a node's router."""
-        args = [b"APPEND", call.key, call.word] if call.word else [b"GET", call.key]
+    def _execute(self, node: Computer, origin: Origin, calls: list[ClientCall]) -> None:
+        """Hand one command, or several writes of one key, to a node's router, as a session does."""
         router = node.process.router
-        number = router.shard_of_slot[slot_of(call.key)]
-        reply = router.execute(origin, commands.find(args[0]), args, number, call)
-        if reply is not PENDING:
-            call.resolve(reply)
+        number = router.shard_of_slot[slot_of(calls[0].key)]
+        if len(calls) > 1:
+            forwarded = router.forwarded
+            if router.begin_writes(origin, [call.args for call in calls], number, calls):
+                where = "forwarded" if router.forwarded > forwarded else "at the leader"
+                self.site.checker.coverage[f"pipelines {where}"] += 1
+                return
+        for call in calls:
+            reply = router.execute(origin, commands.find(call.args[0]), call.args, number, call)
+            if reply is not PENDING:
+                call.resolve(reply)
 
     def check(self, values: dict[bytes, bytes]) -> None:
         """Check the history of all commands against the keys' final values, and for

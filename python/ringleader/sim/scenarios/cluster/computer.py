@@ -54,7 +54,7 @@ class Site:
         self.nodes: dict[str, Computer] = {}
         self.draft = EMPTY
         self.is_healed = False
-        self.is_calm = {*faults.parts} <= {"membership"}
+        self.is_calm = {*faults.parts} <= {"membership", "pipelines"}
         random = Random(f"{seed}:site")
         drawn: Any = self.family.draw_config(profile, faults, random)
         # These settings are like a real node's, but small enough that a few keys need several

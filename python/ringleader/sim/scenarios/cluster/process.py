@@ -15,7 +15,7 @@ from ringleader.consensus.message import SnapshotChunk
 from ringleader.consensus.pacing import Cut
 from ringleader.errors import StorageError
 from ringleader.limits import DISK_SILENT_S
-from ringleader.runtime.datadir.level import NEWEST
+from ringleader.runtime.datadir.level import NEWEST, Level
 from ringleader.runtime.datadir.replica_ids import member, node_of
 from ringleader.runtime.groups import quiescence
 from ringleader.runtime.groups.replica import Replica
@@ -148,7 +148,16 @@ class Process:
         self.map = site.draft
         shards = self.map.shards
         nodes, table = [each.nodes for each in shards], _table(tuple(each.slots for each in shards))
-        self.router = Router(self.name, nodes, table, commands, self.wire, self, COMMAND_TIMEOUT_S)
+        self.router = Router(
+            self.name,
+            nodes,
+            table,
+            commands,
+            self.wire,
+            self,
+            COMMAND_TIMEOUT_S,
+            level=Level(NEWEST),
+        )
         self.drivers: dict[int, Any] = {}
         self.shards: dict[int, Replica] = {}
         self._split_logs: dict[int, SplitLog] = {}
