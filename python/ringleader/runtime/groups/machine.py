@@ -108,6 +108,11 @@ class ReplicaMachine(ABC):
         raise MisuseError(f"{type(self).__name__} serves no reads through its replica")
 
     @property
+    def getter(self) -> Callable[[bytes], Any] | None:
+        """Return a function that gives a key's value and ignores expiry, if the machine has one."""
+        return None
+
+    @property
     def count(self) -> int:
         """Return the number of keys or other items, for the node's status."""
         return 0

@@ -56,7 +56,7 @@ from ringleader.runtime.groups.interfaces import (
 from ringleader.runtime.groups.machine import ReplicaMachine, RoutedCommand
 from ringleader.runtime.groups.member import GroupMember
 from ringleader.runtime.groups.reads import ReadBudget, stale_error
-from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
+from ringleader.runtime.groups.routing import PENDING, LeasedReader, Origin, ReplyWaiter
 from ringleader.runtime.monitor import logs
 
 #: The command was not executed: the queue is full.
@@ -372,6 +372,20 @@ class Replica(GroupMember):
         if reply is not None:
             self._budget.charge(self.clock.now_s() - now_s)
         return reply
+
+    def leased_reader(self) -> LeasedReader | None:
+        """Return direct access to the keys, if reading any of them is linearizable now.
+
+        Call `clock.catch_up()` first, after the reads have arrived.
+        """
+        machine = self.machine
+        if self.has_wrong_generation or self._budget.is_spent or not self.driver.reads_now():
+            return None
+        due_ms = machine.next_due_ms
+        if due_ms is not None and due_ms <= max(self.time_ms(), machine.now):
+            return None
+        get = machine.getter
+        return None if get is None else LeasedReader(get, self)
 
     def flush(self, proposes: bool = True) -> bool:
         """Propose the queued commands, and request a read index for the waiting reads.

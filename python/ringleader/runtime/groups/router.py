@@ -48,7 +48,7 @@ from ringleader.runtime.groups.machine import CommandTable, RoutedCommand
 from ringleader.runtime.groups.pipelines import PipelineWaiter, ServedPipeline
 from ringleader.runtime.groups.relay import ARRAY, NO_SHARD, RemoteWaiter, StreamRelay
 from ringleader.runtime.groups.replica import BUSY, Args, Replica
-from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
+from ringleader.runtime.groups.routing import PENDING, LeasedReader, Origin, ReplyWaiter
 from ringleader.runtime.groups.splits import SplitRouting
 from ringleader.runtime.groups.waits import ReplicationWaits
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
@@ -443,6 +443,13 @@ class Router(LeaderCache):
         else:
             self._send(pending)
         return PENDING
+
+    def leased_reader(self, number: int, is_first: bool) -> LeasedReader | None:
+        """See `CommandRouter.leased_reader`."""
+        if is_first:
+            self.clock.catch_up()
+        replica = self.local_replicas[number]
+        return replica.leased_reader() if replica is not None and replica.leads else None
 
     def begin_writes(
         self, origin: Origin, commands: list[Args], number: int, waiters: Sequence[ReplyWaiter]

@@ -65,6 +65,28 @@ class Origin:
         self.remote: dict[int, tuple[int, str, int]] = {}
 
 
+class ReadCounter(Protocol):
+    """The part of a `Replica` that counts its linearizable reads for the metrics."""
+
+    reads: int
+
+
+@dataclass(slots=True)
+class LeasedReader:
+    """Gives a batch of reads direct access to the keys of a leader whose lease was just checked.
+
+    It serves only reads that arrived before the check, from connections with no command in flight.
+    It must be dropped before anything else uses the node's replicas.
+
+    Attributes:
+        get: returns the value of a key, or None.
+        replica: the user adds each read to its count.
+    """
+
+    get: Callable[[bytes], Any]
+    replica: ReadCounter
+
+
 @dataclass(frozen=True, slots=True)
 class NodeView:
     """Describes a node of the cluster for CLUSTER commands. `id` has 40 hexadecimal digits."""
@@ -161,6 +183,13 @@ class CommandRouter(Protocol):
 
         After True, each write's reply goes to its entry in `waiters` later. After False, nothing
         was done, and the caller must call `execute` for each write.
+        """
+        ...
+
+    def leased_reader(self, number: int, is_first: bool) -> LeasedReader | None:
+        """Return a reader of a shard's keys, or None if reads must go through `execute`.
+
+        The clock is read only if `is_first` says that this is the first call for a batch of reads.
         """
         ...
 

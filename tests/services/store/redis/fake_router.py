@@ -11,6 +11,7 @@ from ringleader.runtime.config.slots import shard_ranges, shard_table
 from ringleader.runtime.datadir.level import NEWEST, Level
 from ringleader.runtime.groups.routing import (
     PENDING,
+    LeasedReader,
     NodeView,
     Origin,
     ReplyWaiter,
@@ -64,6 +65,7 @@ class FakeRouter:
         self.on_dirty: Any = None
         self.refusing: dict[int, ReplyError] = {}
         self._index = 0
+        self.reads = 0
 
     def execute(
         self,
@@ -88,6 +90,11 @@ class FakeRouter:
         if command.is_write:
             return self._apply(number, [args])[0]
         return self.stores[number].read(args)
+
+    def leased_reader(self, number: int, is_first: bool) -> LeasedReader | None:
+        if self.defers_reads or number in self.refusing or self.stores[number].expires:
+            return None
+        return LeasedReader(self.stores[number].getter, self)
 
     def begin_writes(
         self,

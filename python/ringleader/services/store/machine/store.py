@@ -316,6 +316,11 @@ class Store(Keys, ReplicaMachine):
         self.clock = self.now if hide_due_ms is None else max(self.now, hide_due_ms)
         return self._read(args)
 
+    @property
+    def getter(self) -> Callable[[bytes], Any]:
+        """Return the function that gives a key's string or hash, and ignores expiry."""
+        return self.data.get
+
     def long_read(
         self, args: list[bytes], hide_due_ms: int | None = None
     ) -> long_reads.LongRead | None:

@@ -5,13 +5,19 @@ from libc.stdint cimport int64_t
 from ringleader.services.store.redis.session cimport RedisSession
 
 
+cdef bint _begins_with_get(bytes data) except -1
+
+
 @cython.final
 cdef class WriteBatch:
     cdef object _call_soon
+    cdef object _turn
     cdef list _connections
     cdef int64_t _last_id
 
     cdef bint add(self, connection, int64_t session_id) except -1
+    @cython.locals(connection=RedisConnection)
+    cpdef _write(self)
 
 
 @cython.final
@@ -22,6 +28,7 @@ cdef class RedisConnection:
     cdef object _state
     cdef object _turn
     cdef WriteBatch _writes
+    cdef object _deferred
     cdef bint _is_paused
     cdef bint _waits
     cdef double _since_s
@@ -32,6 +39,8 @@ cdef class RedisConnection:
 
     @cython.locals(untimed_bytes=int64_t, is_timed=bint, may_wait=bint)
     cpdef data_received(self, data)
+    cdef _receive_deferred(self, dict leases)
+    cpdef write_replies(self)
     cdef _resume(self)
     cdef _update_transport(self, RedisSession session)
     cdef _toggle_reading(self, transport)

@@ -9,7 +9,8 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias, cast
 
 from ringleader.limits import CLIENT_OUTPUT_PAUSE_BYTES, CLIENT_PARTIAL_BYTES_PER_SECOND
-from ringleader.services.store.redis.session import RedisSession
+from ringleader.services.store.redis.session import Leases, RedisSession
+from ringleader.services.store.redis.turn import TurnBudget
 
 #: A `RedisServer`, which imports this module.
 ConnectionOwner: TypeAlias = Any
@@ -34,13 +35,18 @@ class WriteBatch:
     two, and wakes a client process with many connections less often. A client that is the only one
     sending gets its replies at once.
 
+    Input that begins with a GET is also executed only then. All these reads have arrived before the
+    first one runs, so one check of a shard's lease covers them all.
+
     Args:
         call_soon: calls a function before the event loop waits for more input.
+        turn: the clients' budget, which a batch renews because it ends a turn.
     """
 
-    __slots__ = ("_call_soon", "_connections", "_last_id")
+    __slots__ = ("_call_soon", "_connections", "_last_id", "_turn")
 
-    def __init__(self, call_soon: Callable[[Callable[[], None]], None]) -> None:
+    def __init__(self, call_soon: Callable[[Callable[[], None]], None], turn: TurnBudget) -> None:
+        self._turn = turn
         self._call_soon = call_soon
         self._connections: list[RedisConnection] = []
         #: The session that had the last immediate replies.
@@ -58,6 +64,10 @@ class WriteBatch:
 
     def _write(self) -> None:
         connections, self._connections = self._connections, []
+        leases: Leases = {}
+        for connection in connections:
+            connection._receive_deferred(leases)
+        self._turn.renew_untimed()
         for connection in connections:
             connection.write_replies()
 
@@ -69,6 +79,7 @@ class RedisConnection:
     """
 
     __slots__ = (
+        "_deferred",
         "_is_paused",
         "_partial_count",
         "_partial_s",
@@ -91,6 +102,8 @@ class RedisConnection:
         self._state = server.state
         self._writes: WriteBatch = server.writes
         self._turn = server.state.turn
+        #: The input that the `WriteBatch` will execute. It must precede any later input or its end.
+        self._deferred: bytes | None = None
         #: True if the connection is queued for the next turn.
         self._waits = False
         #: When the client was accepted, or last seen authenticated.
@@ -140,11 +153,19 @@ class RedisConnection:
         session = self.session
         if session is None:
             return
+        self._receive_deferred(None)
         self._state.bytes_in += len(data)
         turn = self._turn
         turn.untimed_bytes = untimed_bytes = turn.untimed_bytes - len(data) - _RECEIPT_BYTES
         is_timed = untimed_bytes < 0 or not session.is_authenticated
         try:
+            if (
+                not is_timed
+                and _begins_with_get(bytes(data))
+                and self._writes.add(self, session.id)
+            ):
+                self._deferred = data
+                return
             if is_timed and not turn.begin(not session.is_authenticated):
                 session.hold(data)
             else:
@@ -155,11 +176,21 @@ class RedisConnection:
         except Exception as error:
             self._fail(error)
 
+    def _receive_deferred(self, leases: Leases | None) -> None:
+        """Execute the input that was left for the `WriteBatch`, if there is any."""
+        data, self._deferred = self._deferred, None
+        if data is not None and self.session is not None:
+            try:
+                self.session.receive(data, leases)
+            except Exception as error:
+                self._fail(error)
+
     def eof_received(self) -> bool:
         """End the session's input, and return whether the socket stays open for replies."""
         session = self.session
         if session is None:
             return False
+        self._receive_deferred(None)
         session.end()
         self._update_transport(session)
         # Commands in flight are still answered, but TLS has no half-open connections.
@@ -235,8 +266,8 @@ class RedisConnection:
         transport = self._transport
         if transport is None:
             return
-        if session.has_output:
-            transport.write(data := session.take())
+        if data := session.take():
+            transport.write(data)
             self._state.bytes_out += len(data)
             self._stalled_bytes = -1  # a long reply goes on, whatever the buffer shows
         if session.can_resume and not self._waits:
@@ -325,6 +356,7 @@ class RedisConnection:
         if session is not None and transport is not None:
             if not self._is_paused:
                 self._toggle_reading(transport)
+            self._receive_deferred(None)
             session.end()
             self._update_transport(session)
 
@@ -377,6 +409,11 @@ class RedisConnection:
         if last_reply:
             transport.write(last_reply)
         transport.close()
+
+
+def _begins_with_get(data: bytes) -> bool:
+    """Return whether a client's input looks as if its first command is a GET."""
+    return data.startswith((b"*2\r\n$3\r\nGET\r\n", b"*2\r\n$3\r\nget\r\n"))
 
 
 def _address(name: Any) -> str:

@@ -208,7 +208,7 @@ class RedisServer:
             warn=self._warn,
         )
         self.connections: dict[int, RedisConnection] = {}
-        self.writes = WriteBatch(self._call_soon)
+        self.writes = WriteBatch(self._call_soon, self.state.turn)
         self.is_draining = False
         #: The queues for the next turn: unauthenticated clients, those with little input, the rest.
         self._unauthenticated: deque[RedisConnection] = deque()

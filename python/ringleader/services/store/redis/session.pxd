@@ -28,8 +28,8 @@ cdef class RedisSession(ReplyQueue):
     cdef bint _large
     cdef bint _ending
 
-    @cython.locals(held=int64_t)
-    cpdef receive(self, data)
+    @cython.locals(held=int64_t, commands=list)
+    cpdef receive(self, data, dict leases=*)
     cdef _count_taken(self, int64_t taken)
     cdef _count_unanswered(self, int64_t taken)
     cdef _begin_all(self, list commands)
@@ -40,7 +40,11 @@ cdef class RedisSession(ReplyQueue):
     @cython.locals(is_over=bint)
     cdef _begin_waiting(self)
     cdef _drop_input(self)
-    @cython.locals(count=Py_ssize_t, name=bytes, by_shard=dict, part=tuple)
+    @cython.locals(
+        stats=CommandStats, began_s=double, count=Py_ssize_t, args=list, has_one_shard=bint
+    )
+    cdef list _answer_gets(self, list commands, dict leases)
+    @cython.locals(count=Py_ssize_t, name=bytes, by_shard=dict, part=tuple, has_one_shard=bint)
     cdef bint _begin_pipeline(self, list commands) except -1
     @cython.locals(slot=ReplySlot, at=Py_ssize_t)
     cdef _begin_writes(self, number, list commands, list slots)

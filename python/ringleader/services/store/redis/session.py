@@ -30,14 +30,15 @@ The loop of `_run` is the node's hottest code, so the session and its base class
 fast path takes commands with one key, the minimum number of arguments, and a name all in upper or
 lower case. The connection must be *plain*: authenticated, outside a transaction, with replies on.
 Everything else takes `_begin`. A pipeline of such writes begins with one call to the router for
-each shard (`_begin_pipeline`).
+each shard (`_begin_pipeline`). The GETs of many clients share one call for each shard
+(`_answer_gets`).
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from ringleader.errors import MisuseError
 from ringleader.limits import (
@@ -49,7 +50,7 @@ from ringleader.limits import (
 from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
 from ringleader.runtime.base.scheduler import Job
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.groups.routing import PENDING, ReplyWaiter, execute_deferred
+from ringleader.runtime.groups.routing import PENDING, LeasedReader, ReplyWaiter, execute_deferred
 from ringleader.services.store.machine.commands import DataCommand, check_sizes, has_arity, keys_of
 from ringleader.services.store.machine.cross_shard import CROSSSLOT
 from ringleader.services.store.redis.dispatch import (
@@ -67,6 +68,9 @@ from ringleader.services.store.redis.waiters import (
     MutedSlot,
     ReplySlot,
 )
+
+#: The result of `CommandRouter.leased_reader` for each shard that a batch of reads has asked for.
+Leases: TypeAlias = dict[int, LeasedReader | None]
 
 _MANY: Final = frozenset((list, dict))
 #: The "commands" in a browser's HTTP request to this port, in upper case.
@@ -149,8 +153,12 @@ class RedisSession(ReplyQueue):
 
     # --- called by the transport ----------------------------------------------------------------
 
-    def receive(self, data: bytes) -> None:
-        """Parse received bytes, and begin their commands until the client's time slice is over."""
+    def receive(self, data: bytes, leases: Leases | None = None) -> None:
+        """Parse received bytes, and begin their commands until the client's time slice is over.
+
+        Calls may share `leases`, which starts empty, if all their bytes arrived before the first
+        call, and nothing else runs between the calls.
+        """
         if self.closing:
             return
         parser = self._parser
@@ -159,7 +167,12 @@ class RedisSession(ReplyQueue):
         if parser.more or self._backlog or self.blocked_output or self._reads_left <= 0:
             parser.hold(data)
         else:
-            self._begin_all(parser.feed(data))
+            commands = parser.feed(data)
+            if leases is not None:
+                commands = self._answer_gets(commands, leases)
+                if commands or parser.more:
+                    leases.clear()  # other commands may change the replicas
+            self._begin_all(commands)
             if parser.error is not None or (parser.more and not self.state.turn.is_over()):
                 self._begin_buffered()
         if self._pending or self._backlog:
@@ -355,6 +368,39 @@ class RedisSession(ReplyQueue):
 
     # --- the hot loop ---------------------------------------------------------------------------
 
+    def _answer_gets(self, commands: list[list[bytes]], leases: Leases) -> list[list[bytes]]:
+        """Answer the GETs at the start of `commands` straight from the keys of the shards whose
+        lease this node holds. Return the remaining commands."""
+        if self._pending or not self.is_plain or self._parser.large:
+            return commands
+        stats = self.state.stats
+        began_s = stats.clock_s()
+        router = self.state.router
+        has_one_shard = router.shard_count == 1
+        count = 0
+        for args in commands:
+            if len(args) != 2 or (args[0] != b"GET" and args[0] != b"get"):
+                break
+            number = 0 if has_one_shard else self._shards[slot_of(args[1])]
+            if number not in leases:
+                leases[number] = router.leased_reader(number, not leases)
+            reader = leases[number]
+            if reader is None or number in self._redirects.shards:
+                break
+            value = reader.get(args[1])
+            if value is not None and type(value) is not bytes:
+                break
+            reader.replica.reads += 1
+            count += 1
+            if not self._encode_short(value):
+                self._encode(value, self.protocol)
+                leases[number] = None  # the replica limits the time for more long values
+                break
+        if count:
+            self.taken_count += count
+            stats.count_by_name(b"GET", count, stats.clock_s() - began_s)
+        return commands[count:]
+
     def _begin_pipeline(self, commands: list[list[bytes]]) -> bool:
         """Begin a pipeline of writes with short replies, with one call to the router per shard.
 
@@ -371,8 +417,9 @@ class RedisSession(ReplyQueue):
                 return False
         was_idle = not self._pending
         by_shard: dict[int, tuple[list[list[bytes]], list[ReplySlot]]] = {}
+        has_one_shard = self.state.router.shard_count == 1
         for args in commands:
-            number = self._shards[slot_of(args[1])]
+            number = 0 if has_one_shard else self._shards[slot_of(args[1])]
             part = by_shard.get(number)
             if part is None:
                 part = by_shard[number] = [], []

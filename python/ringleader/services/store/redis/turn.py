@@ -70,6 +70,11 @@ class TurnBudget:
         self._is_timed = False
         self.untimed_bytes = CLIENTS_UNTIMED_BYTES
 
+    def renew_untimed(self) -> None:
+        """Note that a turn has ended, so that the bytes of many short turns do not add up."""
+        if not self._is_timed:
+            self._next()
+
     def begin(
         self, is_unauthenticated: bool = False, *, is_late: bool = False, is_due: bool = False
     ) -> bool:
