@@ -317,7 +317,7 @@ class Store(Keys, ReplicaMachine):
         return self._read(args)
 
     @property
-    def getter(self) -> Callable[[bytes], Any]:
+    def getter(self) -> Callable[[bytes], object]:
         """Return the function that gives a key's string or hash, and ignores expiry."""
         return self.data.get
 
