@@ -206,6 +206,7 @@ def test_the_way_of_a_set_leads_through_code_that_is_there() -> None:
 
 def test_the_design_names_files_that_are_there() -> None:
     files = {path.relative_to(ROOT).as_posix() for path in ROOT.glob("[cept]*/**/*.*")}
+    files |= {path.name for path in ROOT.glob("*.py")}
     for page in (DOCS / "design").glob("*.md"):
         for name in re.findall(r"`([\w/]+\.(?:py|pyx|pyi|pxd|[ch]))`", page.read_text("utf-8")):
             assert any(file.endswith(f"/{name}") or file == name for file in files), name
