@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import time
+from contextlib import ExitStack
 from pathlib import Path
+from select import select
 from typing import Any
 
 import pytest
 from cluster.pages import status
 from cluster.processes import Cluster, wait_until
+
+from ringleader.limits import STORE_KEY_BYTES_MAX
 
 
 def replicas(cluster: Cluster) -> list[dict[str, Any]]:
@@ -32,3 +37,45 @@ def test_idle_shards_rest(tmp_path: Path, consensus: str) -> None:
         wait_until(lambda: rest_with(0), "two rest without the third")
         cluster.resume(leader)
         assert cluster.call(leader, "GET", "kept") is None
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("clients", [1, 4])
+def test_a_leader_that_was_stopped_asleep_has_no_lease(tmp_path: Path, clients: int) -> None:
+    """Its followers stand still too, so that only its own clock can tell it."""
+    settings = {"shards": 1, "timing": {"election_ms": 300}}
+    with Cluster(tmp_path, settings=settings) as cluster, ExitStack() as stack:
+        cluster.start()
+        cluster.call("eu-1", "SET", "k", "v")
+        wait_until(lambda: all(it["rests"] for it in replicas(cluster)), "all rest")
+        leader = cluster.leader("k")
+        followers = [name for name in cluster.nodes if name != leader]
+        connections = [stack.enter_context(cluster.connect(leader)) for _ in range(clients)]
+        assert [each.call("GET", "k") for each in connections] == [b"v"] * clients
+        for name in (*followers, leader):
+            cluster.pause(name)
+        time.sleep(0.6)
+        for each in connections:
+            each.send(("GET", "k"))
+        cluster.resume(leader)
+        answered, _, _ = select([each.sock for each in connections], [], [], 0.5)
+        for name in followers:
+            cluster.resume(name)
+        assert not answered
+        assert [each.reply() for each in connections] == [b"v"] * clients
+
+
+@pytest.mark.soak
+def test_a_long_pipeline_through_an_idle_follower_keeps_its_order(tmp_path: Path) -> None:
+    """Its arguments are as long as those of a forwarded pipeline can be."""
+    size, count = STORE_KEY_BYTES_MAX, 100
+    with Cluster(tmp_path, settings={"shards": 1, "timing": {"election_ms": 1000}}) as cluster:
+        cluster.start()
+        wait_until(lambda: all(it["rests"] for it in replicas(cluster)), "all rest")
+        follower = next(name for name in cluster.nodes if name != cluster.leader("k"))
+        with cluster.connect(follower) as connection:
+            connection.send(*[("APPEND", "k", b"x" * size), ("INCR", "n"), ("INCR", "k")] * count)
+            for number in range(1, count + 1):
+                assert connection.reply() == number * size
+                assert connection.reply() == number
+                assert "not an integer" in str(connection.reply())
