@@ -379,7 +379,7 @@ class Replica(GroupMember):
         Call `clock.catch_up()` first, after the reads have arrived.
         """
         machine = self.machine
-        if self.has_wrong_generation or self._budget.is_spent or not self.driver.reads_now():
+        if not self.driver.reads_now() or self.has_wrong_generation or self._budget.is_spent:
             return None
         due_ms = machine.next_due_ms
         if due_ms is not None and due_ms <= max(self.time_ms(), machine.now):
