@@ -20,7 +20,7 @@ from typing import Any
 
 import pytest
 
-from bench.cluster import loads
+from bench.cluster import loads, ping_server
 from bench.cluster.generator import Sample, Work, pause_of
 from bench.cluster.lineup import Lineup
 from bench.cluster.loads import AtMost, Times
@@ -139,16 +139,22 @@ def test_lock(record: Record, lineup: Lineup, who: str, count: int, is_contended
 
 
 def test_idle_sessions(record: Record, lineup: Lineup) -> None:
-    """Both stores are measured at once, and are stopped before their sessions expire."""
+    """All are measured at once. The stores are stopped before their sessions expire."""
     entered = lineup.enter(CELL, ZOOKEEPER)
     stores = [store for store in (CELL, ZOOKEEPER) if store in entered.present]
     leaders = [store.pids()[store.leads()] for store in stores]
     ports = [[int(store.endpoint(at).rpartition(":")[2]) for at in range(3)] for store in stores]
     try:
-        # One process may not be allowed to open the sockets for both.
-        with ProcessPoolExecutor(len(stores), multiprocessing.get_context("spawn")) as pool:
-            shares = pool.map(idle_shares, leaders, ports, repeat(loads.ROUNDS))
-            entries = [*map(Times.of, stores, shares)]
+        with (
+            ping_server.running(3) as (bare_pids, bare_ports),
+            # One process may not be allowed to open the sockets for all.
+            ProcessPoolExecutor(len(stores) + 1, multiprocessing.get_context("spawn")) as pool,
+        ):
+            *shares, floor = pool.map(
+                idle_shares, [*leaders, bare_pids[0]], [*ports, bare_ports], repeat(loads.ROUNDS)
+            )
+        note = "one of three processes that only answer the pings"
+        entries = [*map(Times.of, stores, shares), Times("pings alone", floor, note, "floor")]
     finally:
         lineup.stop(*stores)
     title = f"the leader, with {IDLE_SESSIONS:,} idle sessions"
