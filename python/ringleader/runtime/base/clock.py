@@ -190,7 +190,8 @@ class NodeClock:
         `ahead_ms` is how far that clock is ahead of the time that the peer uses, or None if the
         peer is not sure of its time yet.
         """
-        self._decide_time()  # after a stall, the wait begins again
+        if not self._is_confirmed:
+            self._decide_time()  # after a stall, the wait begins again
         now_s, own_ms = self.now_s(), self._own_ms()
         offset_ms = wall_ms + rtt_ms / 2 - now_s * 1000
         if abs(offset_ms - own_ms) <= rtt_ms / 2:

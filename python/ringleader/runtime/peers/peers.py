@@ -19,7 +19,6 @@ import socket
 import ssl
 import time
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import asdict
 from functools import partial
 from typing import Any
 
@@ -534,7 +533,7 @@ class Peers(Connections):
                 "trouble": peer.trouble,
                 "level": peer.about.level if peer.incarnation >= 0 else None,
                 "knows": peer.about.knows if peer.incarnation >= 0 else None,
-                **asdict(peer.counters),
+                **{name: getattr(peer.counters, name) for name in PeerCounters.__slots__},
             }
             for peer in self._peers.values()
         ]
