@@ -54,6 +54,31 @@ def test_pings_and_requests_are_answered_in_order_and_at_once(lone: Lone, bob: C
     assert bob.xids() == [Xid.PING, 1, 2, Xid.PING, Xid.PING, 3]
 
 
+def test_a_timely_ping_needs_no_turn_and_keeps_its_place(lone: Lone) -> None:
+    client = lone.connect(timeout_ms=9000)
+    client.is_silent = True
+    client.ping()
+    lone.wait(3)
+    assert client.xids() == [Xid.PING]
+    client.connection.feed(PING)
+    assert not lone.cell.shared.busy
+    client.feed(request(1, f.get("/")) + PING)
+    lone.wait(1 / 4)
+    assert client.xids() == [Xid.PING, 1, Xid.PING]
+
+
+def test_bytes_that_look_like_a_ping_stay_part_of_their_request(lone: Lone) -> None:
+    client = lone.connect(timeout_ms=9000)
+    client.is_silent = True
+    client.ping()
+    head, _, tail = request(1, f.put("/", PING)).partition(PING)
+    client.feed(head)
+    lone.wait(1 / 4)
+    client.feed(PING)
+    client.feed(tail)
+    assert (client.xids(), client.data("/")) == ([Xid.PING, 1], PING)
+
+
 def test_a_ping_overtakes_a_write_only_after_a_sixth_of_the_timeout(lone: Lone) -> None:
     client = lone.connect(timeout_ms=6000)
     client.is_silent = True

@@ -80,6 +80,20 @@ def test_above_the_limit_the_client_with_most_watches_is_closed() -> None:
     assert (few.is_closed, many.is_closed) == (False, True)
 
 
+def test_unread_answers_and_incomplete_requests_count_as_memory() -> None:
+    lone = Lone()
+    deaf, slow, shared = lone.connect(), lone.connect(), lone.cell.shared
+    slow.is_silent = True
+    assert shared.buffered_bytes() == 0
+    slow.feed(bytes(3))
+    for _ in range(3):
+        lone.wait(1 / 4)
+        assert shared.buffered_bytes() == 3 + len(deaf.received) > 3
+    deaf.xids()
+    slow.close()
+    assert (shared.buffered_bytes(), shared.buffering) == (0, {})
+
+
 def test_cached_subtrees_stay_within_the_memory_for_clients() -> None:
     lone = Lone(clients_bytes_max=2**18)
     ann, bob = lone.connect(), lone.connect()

@@ -128,6 +128,10 @@ class Cell(CellObserver):
         """Do the work of one iteration of the event loop: start the clients' requests, and send
         their writes and session heartbeats to the leader."""
         now_s = self.group.now_s()
+        if self.shared.pinged:
+            pinged, self.shared.pinged = self.shared.pinged, []
+            for connection in pinged:
+                connection.on_ping(now_s)
         # This runs twice for each leader, because the leader may ignore commands and heartbeats
         # until its `Lead` is applied.
         if (leadership := (self.group.leadership(), self.machine.term)) != self._leadership:

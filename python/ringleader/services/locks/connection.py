@@ -41,6 +41,7 @@ from ringleader.services.locks.tree import Change
 #: The states of a connection. In ENDING it takes no more requests, and sends what it owes.
 NEW, CONNECTING, ATTACHED, READ_ONLY, ENDING, CLOSED = range(6)
 _PING = jute.buffer(jute.REQUEST.pack(Xid.PING, Op.PING))
+_NEVER = float("-inf")
 
 
 @lru_cache(maxsize=1)
@@ -63,6 +64,8 @@ class SharedState:
             (attachment).
         busy, dirty: the connections that have input to process, and those that have output to
             write.
+        pinged: the connections with a ping that waits for the next turn.
+        buffering: the connections that may hold input or output, apart from busy and dirty ones.
         overtaking: the connections with a confirmed ping behind an unanswered request, each with
             the time at which the ping is answered anyway.
         check_s: until this time, no connection is due to be closed, and none is read-only.
@@ -83,6 +86,8 @@ class SharedState:
     attached: dict[int, ClientConnection] = field(default_factory=dict)
     busy: dict[ClientConnection, None] = field(default_factory=dict)
     dirty: dict[ClientConnection, None] = field(default_factory=dict)
+    pinged: list[ClientConnection] = field(default_factory=list)
+    buffering: dict[ClientConnection, None] = field(default_factory=dict)
     overtaking: dict[ClientConnection, float] = field(default_factory=dict)
     closed: Counter[str] = field(default_factory=Counter)
     refused: Counter[str] = field(default_factory=Counter)
@@ -92,6 +97,16 @@ class SharedState:
 
     def __post_init__(self) -> None:
         self.stats = ServerStats(self.group.now_s())
+
+    def buffered_bytes(self) -> int:
+        """Return the bytes in the buffers of all connections, without visiting idle ones."""
+        sizes = {
+            each: size
+            for each in self.buffering | self.busy | self.dirty
+            if each.state != CLOSED and (size := each.buffered_bytes)
+        }
+        self.buffering = dict.fromkeys(sizes)
+        return sum(sizes.values())
 
 
 class _Request(Struct, gc=False):
@@ -152,6 +167,8 @@ class ClientConnection:
         self._request_bytes = 0
         self._written = self._applied = 0
         self._synced = -1
+        #: Until this time, a ping may wait for the next turn, if it is the client's next input.
+        self._defer_until_s = _NEVER
         self._watching: Iterator[bool] | None = None
         shared.connections[self] = shared.unauthenticated[self] = None
         shared.check_s = min(shared.check_s, self.pings.until_s)
@@ -172,21 +189,23 @@ class ClientConnection:
     def feed(self, data: bytes) -> None:
         """Buffer bytes from the client, and schedule their processing.
 
-        A lone ping needs no turn of the event loop: it waits for the next session heartbeat.
+        A lone ping that comes in good time needs no turn of the event loop. It is only noted, and
+        the next turn passes it to `on_ping`, at the latest before the next session heartbeat.
         """
-        if data == _PING and self.state == ATTACHED and not (self.stream.received or self._waiting):
-            shared = self.shared
-            shared.requests += 1
-            self.received += 1
-            self.pings.add()
-            shared.forwarder.touch(self)
-            if self._expect(shared.group.now_s()):
-                self._expedited = self.pings.received
-                shared.forwarder.expedite(self)
-                shared.group.wake()
+        defer_until_s, self._defer_until_s = self._defer_until_s, _NEVER
+        if data == _PING and self.shared.group.now_s() < defer_until_s:
+            self.shared.pinged.append(self)
         elif self.state < ENDING:
             self.stream.received += data
             self.wake()
+
+    def on_ping(self, now_s: float) -> None:
+        """Handle the ping that `feed` has noted. This must precede the handling of later input."""
+        if self.state == ATTACHED:
+            self.shared.requests += 1
+            self.received += 1
+            self.pings.add()
+            self._on_activity(now_s)
 
     def wake(self) -> None:
         """Schedule the processing of this connection's requests on the event loop."""
@@ -197,6 +216,8 @@ class ClientConnection:
     def turn(self, until_s: float) -> None:
         """Parse and start some of the client's requests. Once the time `until_s` has passed, leave
         the rest for a later iteration of the event loop."""
+        if self.state != CLOSED:
+            self.shared.buffering[self] = None
         try:
             if self.state == NEW:
                 self._read_connect_request()
@@ -427,6 +448,8 @@ class ClientConnection:
             self.answer_pings()
         if self._waiting:
             self.wake()
+        elif self.state == ATTACHED and not self.stream.received:
+            self._defer_until_s = self.pings.defer_until_s()
 
     def answer_pings(self, *, overtakes: bool = False) -> None:
         """Answer the client's pings for which the leader has confirmed the session. Unless
@@ -624,6 +647,8 @@ class ClientConnection:
         else:
             if hold := stream.write(shared.caches):
                 shared.caches.waiting[self.flush] = hold
+            if stream.backlog:
+                shared.buffering[self] = None
             if self.state == ENDING and not (hold or self._started):
                 # The connection stays registered until the socket has drained, or its time is up.
                 stream.transport.close()
@@ -642,6 +667,7 @@ class ClientConnection:
         shared.unauthenticated.pop(self, None)
         shared.attached.pop(self.attachment, None)
         shared.overtaking.pop(self, None)
+        shared.buffering.pop(self, None)
         shared.stats.outstanding -= self.outstanding
         shared.caches.waiting.pop(self.flush, None)
         shared.forwarder.disconnect(self)

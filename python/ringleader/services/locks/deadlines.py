@@ -136,6 +136,8 @@ class Deadlines:
                 del until_s[gone]
                 self._overdue_s.pop(gone, None)
                 self.expired.discard(gone)
+        if self._review_s < uptime_s:  # usually that session has pinged since
+            self._review_s = min(self._overdue_s.values(), default=math.inf)
         if self._review_s < uptime_s:
             for overdue in [each for each, at_s in self._overdue_s.items() if at_s < uptime_s]:
                 del self._overdue_s[overdue]

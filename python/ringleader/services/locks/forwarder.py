@@ -180,7 +180,9 @@ class Forwarder:
         """Send the regular session heartbeat to the leader, queue commands again that may have been
         lost, and close clients whose commands are stuck. Call this every `CELL_HEARTBEAT_S`."""
         now_s, election_s = self.group.now_s(), self.settings.election_s
-        is_unused = not (has_clients or self._has_clients or self._closed or self._rounds)
+        # Earlier rounds may stay open for long, because they were lost in an election.
+        is_waiting = self._syncs or self.next_round - 1 in self._rounds
+        is_unused = not (has_clients or self._has_clients or self._closed or is_waiting)
         self._has_clients = has_clients
         if is_unused and self._may_skip_heartbeat(now_s):
             return

@@ -53,7 +53,8 @@ class Pings:
             self.alive_s = sent_s
         # The node checks deadlines only once per heartbeat.
         silent_s = self.timeout_s * _SILENT - 2 * CELL_HEARTBEAT_S
-        self.until_s = self.alive_s + max(silent_s, self.timeout_s * _UNCONFIRMED)
+        early_s = self.timeout_s * _UNCONFIRMED
+        self.until_s = self.alive_s + (silent_s if silent_s > early_s else early_s)
 
     def expect(self, now_s: float) -> bool:
         """Bring forward the time at which the connection is closed, because the client has sent
@@ -61,12 +62,22 @@ class Pings:
         left to wait for the node's regular session heartbeat."""
         early_s = self.alive_s + self.timeout_s * _UNCONFIRMED
         if early_s < self.until_s:  # usually only the first time after a confirmation
-            self.until_s = min(self.until_s, max(early_s, now_s + self.wait_s))
+            waited_s = now_s + self.timeout_s * _WAIT
+            self.until_s = early_s if waited_s <= early_s else min(self.until_s, waited_s)
         return self.until_s - now_s < _URGENT_S
+
+    def defer_until_s(self) -> float:
+        """Return the time until which a ping is so early that `expect` has the same effect if it
+        is called up to two session heartbeats later."""
+        wait_s = self.timeout_s * _WAIT
+        early_s = self.alive_s + self.timeout_s * _UNCONFIRMED
+        return early_s - (wait_s if wait_s > _URGENT_S else _URGENT_S) - 2 * CELL_HEARTBEAT_S
 
     def take(self, most: int) -> int:
         """Mark as answered those of the client's first `most` pings for which the leader has
         confirmed the session, and return how many answers are to be sent now."""
-        count = max(0, min(most, self.confirmed) - self.answered)
+        count = (most if most < self.confirmed else self.confirmed) - self.answered
+        if count <= 0:
+            return 0
         self.answered += count
         return count

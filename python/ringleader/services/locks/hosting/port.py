@@ -115,14 +115,12 @@ class LockListener:
         if self.cell is None:
             return
         connections, watches = self.cell.shared.connections, self.cell.watches
-        held_bytes = watches.memory_bytes + sum(each.buffered_bytes for each in connections)
+        held_bytes = watches.memory_bytes + self.cell.shared.buffered_bytes()
         held_bytes -= sum(map(watches.held_bytes, watches.closed_watchers))  # about to be freed
         excess = held_bytes - self.config.limits.clients_bytes_max
-        sizes = {
-            each: each.buffered_bytes + watches.held_bytes(each)
-            for each in connections
-            if excess > 0
-        }
+        if excess <= 0:
+            return
+        sizes = {each: each.buffered_bytes + watches.held_bytes(each) for each in connections}
         by_size = sorted(sizes, key=sizes.__getitem__)
         while excess > 0 and by_size:
             largest = by_size.pop()
