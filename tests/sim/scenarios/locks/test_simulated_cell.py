@@ -143,7 +143,7 @@ def test_a_dead_holder_loses_its_lock_though_the_leader_stalls_or_changes(
 def test_the_rules_hold_when_containers_go_early(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ringleader.services.locks.tracker.CELL_PRUNE_SHARE", 0)
     monkeypatch.setattr("ringleader.services.locks.tracker.CELL_PRUNE_MS", 0)
-    assert sound(settings(1, faults="network")).coverage["cell: containers reaped"]
+    assert sound(settings(3, faults="network")).coverage["cell: containers reaped"]
 
 
 @pytest.mark.parametrize("seed", [1, 4])
