@@ -10,14 +10,20 @@ holds their replies, and the status of each write that has no reply.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 from typing import Annotated, Any, Final, Literal, TypeAlias
 
 import msgspec
 
 from ringleader.errors import FormatError
-from ringleader.limits import NODE_ID_BYTES_MAX, PEER_PIPELINE_COMMANDS_MAX, REQUEST_ARGS_MAX
+from ringleader.limits import (
+    CLIENT_STEP_COMMANDS,
+    NODE_ID_BYTES_MAX,
+    PEER_PIPELINE_COMMANDS_MAX,
+    REQUEST_ARGS_MAX,
+)
 from ringleader.runtime.base import replies
-from ringleader.runtime.base.replies import Reply
+from ringleader.runtime.base.replies import OK, Reply
 from ringleader.runtime.groups.routing import ReplyWaiter
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.peer import Responder
@@ -68,6 +74,12 @@ def unpack_commands(args: list[bytes], find: Callable[[bytes], Any]) -> list[lis
     return writes
 
 
+@lru_cache(maxsize=CLIENT_STEP_COMMANDS)
+def _all_ok(count: int) -> bytes:
+    """Return the most common response: each of `count` writes has the reply OK."""
+    return _encode((replies.pack([OK] * count), []))
+
+
 def unpack_outcomes(data: bytes, count: int) -> tuple[list[Reply], dict[int, PeerResponse]]:
     """Decode the response to a pipeline of `count` writes.
 
@@ -77,6 +89,8 @@ def unpack_outcomes(data: bytes, count: int) -> tuple[list[Reply], dict[int, Pee
     Raises:
         FormatError: the bytes are not the outcomes of that many writes.
     """
+    if data == _all_ok(count):
+        return [OK] * count, {}
     try:
         packed, failures = _decode_outcomes(data)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
@@ -119,7 +133,11 @@ class ServedPipeline:
 
     def finish(self) -> None:
         """Send the response."""
-        outcomes = _encode((replies.pack(self.replies), self.failures))
+        count = len(self.replies)
+        if self.replies.count(OK) == count:  # a write that has failed has the reply None
+            outcomes = _all_ok(count)
+        else:
+            outcomes = _encode((replies.pack(self.replies), self.failures))
         self.respond(PeerResponse(self.request.id, "done", outcomes))
 
 
