@@ -132,3 +132,13 @@ def test_a_read_in_a_transaction_is_queued(clients: Clients) -> None:
     clients.loop.turn()
     clients.send(GET)
     assert clients.replies() == b"+OK\r\n+QUEUED\r\n"
+
+
+def test_reads_are_not_deferred_while_another_node_answers_them(clients: Clients) -> None:
+    clients.group.lead("b")
+    clients.group.tick(3)
+    clients.send(GET)
+    assert clients.replies() == b"$3\r\nold\r\n"
+    before = clients.node.router.forwarded
+    clients.send(GET)
+    assert clients.node.router.forwarded == before + 2

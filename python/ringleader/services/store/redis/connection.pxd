@@ -30,6 +30,7 @@ cdef class RedisConnection:
     cdef WriteBatch _writes
     cdef object _deferred
     cdef bint _is_paused
+    cdef bint _last_get_waited
     cdef bint _waits
     cdef double _since_s
     cdef double _partial_s
@@ -37,7 +38,7 @@ cdef class RedisConnection:
     cdef int64_t _stalled_bytes
     cdef double _stalled_s
 
-    @cython.locals(untimed_bytes=int64_t, is_timed=bint, may_wait=bint)
+    @cython.locals(untimed_bytes=int64_t, is_timed=bint, is_get=bint, may_wait=bint)
     cpdef data_received(self, data)
     cdef _receive_deferred(self, dict leases)
     cpdef write_replies(self)

@@ -81,6 +81,7 @@ class RedisConnection:
     __slots__ = (
         "_deferred",
         "_is_paused",
+        "_last_get_waited",
         "_partial_count",
         "_partial_s",
         "_server",
@@ -104,6 +105,9 @@ class RedisConnection:
         self._turn = server.state.turn
         #: The input that the `WriteBatch` will execute. It must precede any later input or its end.
         self._deferred: bytes | None = None
+        #: True if the last GET had no immediate reply, as when it was forwarded. The next one is
+        #: not deferred then, because that would only delay it.
+        self._last_get_waited = False
         #: True if the connection is queued for the next turn.
         self._waits = False
         #: When the client was accepted, or last seen authenticated.
@@ -158,18 +162,17 @@ class RedisConnection:
         turn = self._turn
         turn.untimed_bytes = untimed_bytes = turn.untimed_bytes - len(data) - _RECEIPT_BYTES
         is_timed = untimed_bytes < 0 or not session.is_authenticated
+        is_get = not is_timed and _begins_with_get(bytes(data))
         try:
-            if (
-                not is_timed
-                and _begins_with_get(bytes(data))
-                and self._writes.add(self, session.id)
-            ):
+            if is_get and not self._last_get_waited and self._writes.add(self, session.id):
                 self._deferred = data
                 return
             if is_timed and not turn.begin(not session.is_authenticated):
                 session.hold(data)
             else:
                 session.receive(data)
+            if is_get:
+                self._last_get_waited = not session.has_output
             may_wait = not (is_timed or session.is_full or session.closing) and session.has_output
             if not (may_wait and self._writes.add(self, session.id)):
                 self._update_transport(session)
@@ -182,6 +185,7 @@ class RedisConnection:
         if data is not None and self.session is not None:
             try:
                 self.session.receive(data, leases)
+                self._last_get_waited = not self.session.has_output
             except Exception as error:
                 self._fail(error)
 
