@@ -64,6 +64,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "consensus": {"_lazy", "kernels"},
     "storage": {"kernels", "hashing", "consensus"},
     "locks": {"_threads"},
+    "compat": {"_lazy", "forks", "kernels", "keys", "hashing", "placement"},
     "live": {"forks", "placement", "locks"},
     **{name: {*UNDER_RUNTIME, *RUNTIME[:at]} for at, name in enumerate(RUNTIME)},
     "runtime": ALL_RUNTIME,

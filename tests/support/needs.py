@@ -23,6 +23,7 @@ PACKAGES = {
     "java": "default-jdk-headless",
     "javac": "default-jdk-headless",
     "make": "make",
+    "memcached": "memcached",
     "mkfs.ext4": "e2fsprogs",
     "openssl": "openssl",
     "promtool": "prometheus",
