@@ -27,7 +27,7 @@ from ringleader.errors import (
     NodeTypeError,
 )
 
-rl_pykey_init(np.integer, KeyTypeError, KeyRangeError, KeyEncodingError)
+rl_pykey_init(KeyTypeError, KeyRangeError, KeyEncodingError)
 rl_simd()  # decided here, under the import lock, and then only read
 
 

@@ -5,8 +5,6 @@ is a column of one span; a column is decoded block by block, with the GIL releas
 column allows it.
 """
 
-import numpy
-
 from ringleader.errors import (
     BuildError,
     KeyEncodingError,
@@ -46,7 +44,7 @@ from csrc.xxh3 cimport rl_xxh3_once
 cdef extern from "Python.h":
     unsigned long long PyLong_AsUnsignedLongLong(object number) noexcept
 
-rl_pykey_init(numpy.integer, KeyTypeError, KeyRangeError, KeyEncodingError)
+rl_pykey_init(KeyTypeError, KeyRangeError, KeyEncodingError)
 
 # Above this many bytes, hashing takes longer than releasing and reacquiring the GIL.
 cdef enum:

@@ -47,7 +47,7 @@ from csrc.pycolumn cimport (
 from csrc.pykey cimport rl_key_release, rl_key_room, rl_key_span, rl_pykey_init
 
 cnp.import_array()
-rl_pykey_init(numpy.integer, KeyTypeError, KeyRangeError, KeyEncodingError)
+rl_pykey_init(KeyTypeError, KeyRangeError, KeyEncodingError)
 
 
 def key_bytes(object key, Py_ssize_t position=-1):

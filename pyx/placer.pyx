@@ -34,7 +34,7 @@ cdef extern from "Python.h":
     Py_ssize_t PyNumber_AsSsize_t(object number, PyObject *overflow_error) except? -1
     bint PyIndex_Check(object number) noexcept
 
-rl_pykey_init(np.integer, KeyTypeError, KeyRangeError, KeyEncodingError)
+rl_pykey_init(KeyTypeError, KeyRangeError, KeyEncodingError)
 rl_simd()  # decided here, under the import lock, and then only read
 
 

@@ -4,6 +4,7 @@
 #define RL_PYKEY_H
 
 #include <Python.h>
+#include <string.h>
 
 #include "hash.h"
 #include "utf8.h"
@@ -16,18 +17,14 @@ typedef struct rl_key_room {
 } rl_key_room;
 
 /* Set once by each module at import, under the import lock; then only read. */
-static PyObject *rl_py_numpy_integer; /* numpy.integer */
-static PyObject *rl_py_type_error;    /* ringleader.errors.KeyTypeError */
-static PyObject *rl_py_range_error;   /* ringleader.errors.KeyRangeError */
-static PyObject *rl_py_text_error;    /* ringleader.errors.KeyEncodingError */
+static PyObject *rl_py_type_error;  /* ringleader.errors.KeyTypeError */
+static PyObject *rl_py_range_error; /* ringleader.errors.KeyRangeError */
+static PyObject *rl_py_text_error;  /* ringleader.errors.KeyEncodingError */
 
-static void rl_pykey_init(PyObject *numpy_integer, PyObject *type_error, PyObject *range_error,
-                          PyObject *text_error) {
-    Py_INCREF(numpy_integer);
+static void rl_pykey_init(PyObject *type_error, PyObject *range_error, PyObject *text_error) {
     Py_INCREF(type_error);
     Py_INCREF(range_error);
     Py_INCREF(text_error);
-    rl_py_numpy_integer = numpy_integer;
     rl_py_type_error = type_error;
     rl_py_range_error = range_error;
     rl_py_text_error = text_error;
@@ -89,6 +86,17 @@ static int rl_key_word(PyObject *number, Py_ssize_t position, uint64_t *word) {
     }
     return rl_key_fail(rl_py_range_error, position,
                        "is an int outside -2**63 ... 2**64-1; hash it yourself, or pass it as bytes");
+}
+
+/* Whether the key's type derives from numpy.integer.  The bases are compared by name, so that a
+ * kernel need not import NumPy, and so that no `__class__` of the key runs. */
+static int rl_key_is_numpy_integer(PyObject *key) {
+    PyObject *bases = Py_TYPE(key)->tp_mro;
+    for (Py_ssize_t at = 0; bases != NULL && at < PyTuple_GET_SIZE(bases); at++) {
+        const char *name = ((PyTypeObject *)PyTuple_GET_ITEM(bases, at))->tp_name;
+        if (strcmp(name, "numpy.integer") == 0) return 1;
+    }
+    return 0;
 }
 
 /* Every key that is not ASCII text or exactly bytes. */
@@ -162,10 +170,7 @@ static RL_NOINLINE int rl_key_span_slow(PyObject *key, Py_ssize_t position, rl_s
         span->data = room->heap;
         return PyBuffer_ToContiguous(room->heap, &room->view, room->view.len, 'C');
     }
-    /* Not isinstance(): that may run a key's own `__class__`. */
-    if (!PyObject_TypeCheck(key, (PyTypeObject *)rl_py_numpy_integer)) {
-        return rl_key_fail_type(key, position);
-    }
+    if (!rl_key_is_numpy_integer(key)) return rl_key_fail_type(key, position);
     PyObject *number = PyNumber_Index(key);
     if (number == NULL) {
         if (!PyErr_ExceptionMatches(PyExc_TypeError)) return -1;

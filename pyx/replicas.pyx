@@ -29,7 +29,7 @@ import numpy as np
 
 from ringleader.errors import KeyEncodingError, KeyRangeError, KeyTypeError
 
-rl_pykey_init(np.integer, KeyTypeError, KeyRangeError, KeyEncodingError)
+rl_pykey_init(KeyTypeError, KeyRangeError, KeyEncodingError)
 rl_simd()  # decided here, under the import lock, and then only read
 
 NO_GROUP = RL_NO_GROUP

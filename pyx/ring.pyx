@@ -42,7 +42,7 @@ cdef extern from "Python.h":
     bint PyIndex_Check(object number) noexcept
 
 cnp.import_array()
-rl_pykey_init(np.integer, KeyTypeError, KeyRangeError, KeyEncodingError)
+rl_pykey_init(KeyTypeError, KeyRangeError, KeyEncodingError)
 rl_simd()  # decided here, under the import lock, and then only read
 
 cdef object _serials = _counter(1)

@@ -100,7 +100,7 @@ MAY_IMPORT: dict[str, set[str]] = {
         *(ALL_RUNTIME - {"consensus"} | STORE | LOCKS | SCENARIOS),
     },
     "__main__": {"cli"},
-    "__init__": {"placement"},
+    "__init__": {"_lazy", "kernels", "placement"},
 }
 #: What each folder or module may import from outside the standard library. The default is NumPy.
 OUTSIDE: dict[str, set[str]] = {

@@ -11,11 +11,29 @@
     >>> from ringleader.consensus import Driver, Log, Raft
 
 `ringleader.consensus` has Raft, Multi-Paxos, their log and their quorums. `ringleader.storage`
-writes logs to disk, and `ringleader.sim` tests both. `import ringleader` imports none of the three.
+writes logs to disk, and `ringleader.sim` tests both.
+
+`import ringleader` does not load NumPy. Each part of the package is loaded on its first use.
 """
 
-from ringleader.placement import HashRing, Node, Replicas
+# This import selects the compiled or the plain form of all other modules, so it cannot wait.
+from ringleader import kernels as kernels
+from ringleader._lazy import lazy_exports
+
+TYPE_CHECKING = False  # importing `typing` would take longer than all the rest
+if TYPE_CHECKING:
+    from ringleader.placement import HashRing, Node, Replicas
+
+#: Names that are imported on first use, and their modules.
+_HOMES = {
+    "HashRing": "placement.ring",
+    "Node": "placement.node",
+    "Replicas": "placement.topology",
+}
 
 __all__ = ["HashRing", "Node", "Replicas", "__version__"]
 
 __version__ = "0.2.0"
+
+if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept every misspelled name
+    __getattr__, __dir__ = lazy_exports(globals(), _HOMES)

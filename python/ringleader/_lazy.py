@@ -1,14 +1,21 @@
-"""Lets a package import the module of an exported name on first use (PEP 562)."""
+"""Lets a package import its modules, and the names that it exports, on first use (PEP 562)."""
 
-from collections.abc import Callable, Mapping
+from __future__ import annotations
+
 from importlib import import_module
-from typing import Any
+
+TYPE_CHECKING = False  # importing `typing` would take longer than all of `import ringleader`
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+    from typing import Any
 
 
 def lazy_exports(
     namespace: dict[str, Any], modules: Mapping[str, str]
 ) -> tuple[Callable[[str], Any], Callable[[], list[str]]]:
     """Return the functions `__getattr__` and `__dir__` of a package with lazy exports.
+
+    The package's own modules become its attributes too.
 
     Args:
         namespace: the package's `globals()`. A name is stored there after its first use.
@@ -17,10 +24,16 @@ def lazy_exports(
     package = namespace["__name__"]
 
     def get_attribute(name: str) -> Any:
-        if name not in modules:
-            raise AttributeError(f"module {package!r} has no attribute {name!r}")
-        namespace[name] = getattr(import_module(f"{package}.{modules[name]}"), name)
-        return namespace[name]
+        if name in modules:
+            namespace[name] = getattr(import_module(f"{package}.{modules[name]}"), name)
+            return namespace[name]
+        if name.isidentifier() and not name.startswith("__"):  # `__main__` would run the command
+            try:
+                return import_module(f"{package}.{name}")
+            except ModuleNotFoundError as error:
+                if error.name != f"{package}.{name}":
+                    raise
+        raise AttributeError(f"module {package!r} has no attribute {name!r}")
 
     def list_attributes() -> list[str]:
         return sorted({*namespace, *namespace["__all__"]})

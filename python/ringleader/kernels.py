@@ -7,7 +7,8 @@ Two environment variables change the selection:
 - `RINGLEADER_SIMD=scalar|avx2|avx512` selects the kernels' instructions. The default is the widest
   that the CPU has.
 
-There is no silent fallback: if the kernels are missing or broken, the import fails.
+A kernel is loaded on its first use, and NumPy with the first kernel that needs it. There is no
+silent fallback: if a kernel is missing or broken, or NumPy is too old, that use raises BuildError.
 
 What readers can see never changes. A ring patches a copy of its table, which equals a newly built
 one, bit for bit. A log continues in new memory instead of overwriting a view. A buffer is reused
@@ -18,18 +19,16 @@ cannot know that cheaply, so it copies. It reads a table's cell with `PyList_Get
 from __future__ import annotations
 
 import importlib.machinery
-import importlib.util
 import os
 import sys
 import warnings
-from collections.abc import Iterable, Sequence
-from pathlib import Path
-from types import ModuleType
-from typing import TYPE_CHECKING
-
-import numpy
 
 from ringleader.errors import BuildError, SettingError
+
+TYPE_CHECKING = False  # every program imports this module, and `typing` is slow to import
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+    from types import ModuleType
 
 __all__ = [
     "COMPILED",
@@ -63,11 +62,6 @@ __all__ = [
     "slots",
     "writer",
 ]
-
-if int(numpy.__version__.partition(".")[0]) < 2:
-    raise BuildError(
-        f'ringleader needs numpy ≥ 2, but {numpy.__version__} is installed: pip install "numpy>=2"'
-    )
 
 _flag = os.environ.get("RINGLEADER_PURE", "")
 if _flag not in {"", "0", "1", "cores"}:
@@ -103,7 +97,7 @@ if TYPE_CHECKING:
         writer,
     )
 
-#: All kernels. Those that every process needs are imported immediately, the others on first use.
+#: All kernels. Each is imported on its first use.
 KERNELS = (
     "anchor",
     "balance",
@@ -128,10 +122,22 @@ KERNELS = (
     "slots",
     "writer",
 )
-_AT_ONCE = ("hashing", "keys", "ring")
 #: Kernels without C code for this operating system. Their reference implementations are used.
 _REFERENCE_ONLY = ("writer",) if sys.platform == "win32" else ()
 _loaded: dict[str, ModuleType] = {}
+
+
+def _refuse_old_numpy() -> None:
+    """Check the version of NumPy, if anybody has imported it."""
+    if sys.modules.get("numpy") is None:
+        return
+    import numpy  # waits until another thread has finished importing it
+
+    if int(numpy.__version__.partition(".")[0]) < 2:
+        raise BuildError(
+            f"ringleader needs numpy ≥ 2, but {numpy.__version__} is installed: "
+            'pip install "numpy>=2"'
+        ) from None
 
 
 def _load(name: str) -> ModuleType:
@@ -139,6 +145,7 @@ def _load(name: str) -> ModuleType:
     if kernel is not None:
         return kernel
     package = "_reference" if PURE or name in _REFERENCE_ONLY else "_native"
+    _refuse_old_numpy()
     try:
         kernel = importlib.import_module(f"ringleader.{package}.{name}")
     except ImportError as error:
@@ -149,11 +156,13 @@ def _load(name: str) -> ModuleType:
             "(pip install --force-reinstall ringleader), or set RINGLEADER_PURE=1 to use "
             "the slow reference implementations"
         ) from error
+    finally:
+        _refuse_old_numpy()  # the kernel may have been the first to import it
     # All stores share one pool, also with the threads that pack snapshots. The GIL guards it.
     if name == "keyspace" and not PURE and not getattr(sys, "_is_gil_enabled", lambda: True)():
         raise BuildError("the store needs the GIL: run it without PYTHON_GIL=0 and -X gil=0")
-    if "ring" in _loaded and hasattr(kernel, "simd_force"):
-        kernel.simd_force(_loaded["ring"].simd())
+    if "hashing" in _loaded and hasattr(kernel, "simd_force"):
+        kernel.simd_force(_loaded["hashing"].simd())
     _loaded[name] = kernel
     globals()[name] = kernel
     return kernel
@@ -164,9 +173,6 @@ def __getattr__(name: str) -> ModuleType:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return _load(name)
 
-
-for _name in _AT_ONCE:
-    _load(_name)
 
 #: Python modules that are also compiled from the same source (setup.py reads this list). If the
 #: compiled form exists, Python imports it instead of the source.
@@ -206,6 +212,11 @@ COMPILED = (
 )
 
 
+def _stem(module: str) -> str:
+    """The path of one of our modules, without a suffix. `pathlib` is slow to import."""
+    return os.path.join(os.path.dirname(__file__), *module.split(".")[1:])
+
+
 class _SourceFinder:
     """Finds the source of the modules above, even if they are compiled."""
 
@@ -215,39 +226,51 @@ class _SourceFinder:
     ) -> importlib.machinery.ModuleSpec | None:
         if name not in COMPILED:
             return None
-        source = Path(__file__).parent.joinpath(*name.split(".")[1:]).with_suffix(".py")
-        return importlib.util.spec_from_file_location(name, source)
+        from importlib.util import spec_from_file_location
+
+        return spec_from_file_location(name, _stem(name) + ".py")
 
 
 if _RUNS_SOURCE:
     sys.meta_path.insert(0, _SourceFinder)
 
 
-def _newest(paths: Iterable[Path]) -> tuple[float, str]:
+def _files(folders: Iterable[str], suffixes: str | tuple[str, ...]) -> list[str]:
+    """The paths of the files in `folders` whose names end with one of `suffixes`."""
+    return [
+        os.path.join(folder, name)
+        for folder in folders
+        if os.path.isdir(folder)
+        for name in os.listdir(folder)
+        if name.endswith(suffixes)
+    ]
+
+
+def _newest(paths: Iterable[str]) -> tuple[float, str]:
     """Time of the last change in `paths`, and the name of the changed file."""
-    found = ((path.stat().st_mtime, path.name) for path in paths if path.exists())
-    return max(found, default=(0.0, ""))
+    newest = (0.0, "")
+    for path in paths:
+        try:
+            newest = max(newest, (os.stat(path).st_mtime, path))
+        except FileNotFoundError:
+            continue
+    return newest[0], os.path.basename(newest[1])
 
 
 def _warn_if_outdated() -> None:
     """Warn if a source was edited after it was compiled: the edit has no effect yet."""
-    package = Path(__file__).parent
-    checkout = package.parent.parent
-    if PURE or not (checkout / "setup.py").exists():
+    checkout = os.path.dirname(os.path.dirname(os.path.dirname(__file__)))
+    if PURE or not os.path.exists(os.path.join(checkout, "setup.py")):
         return
-    cores = [] if _RUNS_SOURCE else [package.joinpath(*name.split(".")[1:]) for name in COMPILED]
-    suffix = importlib.machinery.EXTENSION_SUFFIXES[0]
-    built_at, _ = _newest(
-        [*package.glob(f"_native/*{suffix}"), *(core.with_suffix(suffix) for core in cores)]
-    )
+    cores = [] if _RUNS_SOURCE else [_stem(name) for name in COMPILED]
+    folders = {_stem("ringleader._native"), *map(os.path.dirname, cores)}
+    sources = [os.path.join(checkout, name) for name in ("csrc", "pyx", "pyx/csrc")]
+    built_at, _ = _newest(_files(folders, importlib.machinery.EXTENSION_SUFFIXES[0]))
     changed_at, name = _newest(
         [
-            *checkout.glob("pyx/**/*.[ph]*"),
-            *checkout.glob("csrc/*"),
-            *(core.with_suffix(".py") for core in cores),
-            *package.glob("_native/*.pxd"),
-            *(core.with_suffix(".pxd") for core in cores),
-            *(path for path in package.glob("**/*.pxd") if cores),
+            *_files(sources, (".c", ".h", ".pyx", ".pxd")),
+            *_files(folders, ".pxd"),
+            *(core + ".py" for core in cores),
         ]
     )
     if changed_at > built_at:
@@ -281,12 +304,12 @@ SIMD_LEVELS = ("scalar", "avx2", "avx512")
 
 def simd_supported() -> str:
     """The widest level of `SIMD_LEVELS` that this CPU and operating system support."""
-    return SIMD_LEVELS[ring.simd_supported()]
+    return SIMD_LEVELS[int(_load("hashing").simd_supported())]
 
 
 def simd() -> str:
     """The level in use."""
-    return SIMD_LEVELS[ring.simd()]
+    return SIMD_LEVELS[int(_load("hashing").simd())]
 
 
 def force_simd(level: str) -> None:
@@ -301,7 +324,7 @@ def force_simd(level: str) -> None:
     if level not in SIMD_LEVELS:
         raise SettingError(f"SIMD level {level!r} is not one of {', '.join(SIMD_LEVELS)}")
     number = SIMD_LEVELS.index(level)
-    if number > ring.simd_supported():
+    if number > _load("hashing").simd_supported():
         raise BuildError(
             f"this CPU does not support SIMD level {level!r}; its highest is {simd_supported()!r}"
         )

@@ -5,8 +5,6 @@ cdef extern from "pykey.h":
     ctypedef struct rl_key_room:
         uint8_t small[256]
         uint8_t *heap
-    void rl_pykey_init(
-        object numpy_integer, object type_error, object range_error, object text_error
-    ) noexcept
+    void rl_pykey_init(object type_error, object range_error, object text_error) noexcept
     int rl_key_span(object key, Py_ssize_t position, rl_span *span, rl_key_room *room) except -1
     void rl_key_release(rl_key_room *room) noexcept

@@ -32,7 +32,7 @@ def packages(modules: set[str]) -> set[str]:
 
 
 def test_the_import_loads_only_what_a_ring_needs(tmp_path: Path) -> None:
-    modules = imported_by("import ringleader", tmp_path)
+    modules = imported_by("from ringleader import HashRing", tmp_path)
     assert packages(modules) == {"ringleader"}
     assert not modules & (OURS | SLOW | {"ringleader.cli", "logging", "tomllib", "numpy.random"})
 

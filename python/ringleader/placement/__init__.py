@@ -1,17 +1,8 @@
 """Locators decide which node owns a key. Each algorithm has its own module."""
 
-from typing import TYPE_CHECKING
-
 from ringleader._lazy import lazy_exports
-from ringleader.placement.locator import Locator
-from ringleader.placement.node import Node
-from ringleader.placement.owners import NO_NODE
-from ringleader.placement.ranges import Ranges, Space
-from ringleader.placement.ring import HashRing
-from ringleader.placement.ringfile import load_locator, load_ring, locator_from_bytes
-from ringleader.placement.stats import RingStats
-from ringleader.placement.topology import Replicas
 
+TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
     from ringleader.placement.anchor import AnchorHash
     from ringleader.placement.bounded import BoundedLoads, assign_bounded
@@ -20,17 +11,24 @@ if TYPE_CHECKING:
     from ringleader.placement.foreign import IntKeyWarning
     from ringleader.placement.jump import JumpHash
     from ringleader.placement.ketama import KetamaRing
+    from ringleader.placement.locator import Locator
     from ringleader.placement.maglev import Maglev
     from ringleader.placement.memento import MementoHash
     from ringleader.placement.movement import KeyMovement, Movement, moved
     from ringleader.placement.multiprobe import MultiProbe
     from ringleader.placement.nginx import NginxRing
+    from ringleader.placement.node import Node
+    from ringleader.placement.owners import NO_NODE
     from ringleader.placement.partitions import Moves, Partitions, PartitionStats, Rebalance
     from ringleader.placement.plan import Drop, Plan, Step, Transfer
+    from ringleader.placement.ranges import Ranges, Space
     from ringleader.placement.rendezvous import Rendezvous
+    from ringleader.placement.ring import HashRing
+    from ringleader.placement.ringfile import load_locator, load_ring, locator_from_bytes
     from ringleader.placement.slots import RedisSlots
-    from ringleader.placement.stats import SampledStats
+    from ringleader.placement.stats import RingStats, SampledStats
     from ringleader.placement.tokens import TokenRing
+    from ringleader.placement.topology import Replicas
 
 #: Names that are imported on first use, and their modules.
 _HOMES = {
@@ -39,27 +37,38 @@ _HOMES = {
     "BoundedLoads": "bounded",
     "Drop": "plan",
     "EnvoyRing": "envoy",
+    "HashRing": "ring",
     "IntKeyWarning": "foreign",
     "JumpHash": "jump",
     "KetamaRing": "ketama",
     "KeyMovement": "movement",
+    "Locator": "locator",
     "Maglev": "maglev",
     "MementoHash": "memento",
     "Movement": "movement",
     "Moves": "partitions",
     "MultiProbe": "multiprobe",
+    "NO_NODE": "owners",
     "NginxRing": "nginx",
+    "Node": "node",
     "PartitionStats": "partitions",
     "Partitions": "partitions",
     "Plan": "plan",
+    "Ranges": "ranges",
     "Rebalance": "partitions",
     "RedisSlots": "slots",
     "Rendezvous": "rendezvous",
+    "Replicas": "topology",
+    "RingStats": "stats",
     "SampledStats": "stats",
+    "Space": "ranges",
     "Step": "plan",
     "TokenRing": "tokens",
     "Transfer": "plan",
     "assign_bounded": "bounded",
+    "load_locator": "ringfile",
+    "load_ring": "ringfile",
+    "locator_from_bytes": "ringfile",
     "moved": "movement",
 }
 

@@ -1,0 +1,86 @@
+"""`import ringleader` loads nothing before it is needed, and hides no name and no error."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+import ringleader
+from ringleader import kernels
+
+#: Code that must run without loading NumPy.
+WITHOUT_NUMPY = [
+    "import ringleader.placement, ringleader.errors, ringleader.limits",
+    "from ringleader import Node; Node('a', weight=2)",
+    """
+import importlib.util, pkgutil
+if spec := importlib.util.find_spec("ringleader.compat"):
+    for adapter in pkgutil.iter_modules(spec.submodule_search_locations):
+        if not adapter.name.startswith("_"):
+            importlib.import_module(f"ringleader.compat.{adapter.name}")
+""",
+]
+#: Code that runs without NumPy only on the compiled kernels.
+WITHOUT_NUMPY_IF_COMPILED = [
+    "from ringleader import kernels; kernels.simd()",
+]
+needs_kernels = pytest.mark.skipif(kernels.PURE, reason="the compiled kernels are not in use")
+
+
+def output_of(*lines: str) -> str:
+    """What a new interpreter prints, errors included, when it runs these lines."""
+    command = [sys.executable, "-c", "\n".join(["import sys", *lines])]
+    done = subprocess.run(command, capture_output=True, encoding="utf-8", check=False)
+    return (done.stdout + done.stderr).strip()
+
+
+def test_the_import_loads_four_modules_and_nothing_slow() -> None:
+    said = output_of("old = {*sys.modules}", "import ringleader", "print(*{*sys.modules} - old)")
+    loaded = set(said.split())
+    ours = {name for name in loaded if name.partition(".")[0] not in sys.stdlib_module_names}
+    assert ours == {"ringleader", "ringleader._lazy", "ringleader.errors", "ringleader.kernels"}
+    assert not loaded & {"typing", "pathlib", "re", "dataclasses", "inspect", "threading"}
+
+
+def test_numpy_is_not_loaded_before_it_is_needed() -> None:
+    steps = WITHOUT_NUMPY + ([] if kernels.PURE else WITHOUT_NUMPY_IF_COMPILED)
+    checked = [f"{step}\nassert 'numpy' not in sys.modules, {step!r}" for step in steps]
+    assert output_of(*checked, "print('done')") == "done"
+
+
+def test_modules_and_names_are_attributes() -> None:
+    names = [
+        *("errors.KeyTypeError", "limits.POINTS_MAX", "kernels.ring", "keys.key_bytes"),
+        *("hashing.xxh3_64", "containers", "forks", "placement.saved", "placement.ring.HashRing"),
+        *(f"placement.{name}" for name in ringleader.placement.__all__),
+        *ringleader.__all__,
+    ]
+    uses = [f"ringleader.{name}" for name in names]
+    assert output_of("import ringleader", *uses, "print('done')") == "done"
+    assert set(ringleader.__all__) <= set(dir(ringleader))
+
+
+@pytest.mark.parametrize("name", ["Hashring", "__wrapped__", "placement.ring", ""])
+def test_an_unknown_name_is_an_attribute_error(name: str) -> None:
+    with pytest.raises(AttributeError, match="module 'ringleader' has no attribute"):
+        getattr(ringleader, name)
+
+
+@needs_kernels
+def test_a_broken_build_says_what_to_do() -> None:
+    said = output_of(
+        "sys.modules['ringleader._native.ring'] = None", "from ringleader import HashRing"
+    )
+    assert "BuildError: ringleader's compiled kernels cannot be imported" in said
+    assert "pip install --force-reinstall ringleader" in said
+
+
+def test_an_old_numpy_says_what_to_do() -> None:
+    said = output_of(
+        "sys.stderr.reconfigure(encoding='utf-8')",
+        "import numpy; numpy.__version__ = '1.26.4'",
+        "from ringleader import HashRing",
+    )
+    assert said.endswith('needs numpy ≥ 2, but 1.26.4 is installed: pip install "numpy>=2"')
