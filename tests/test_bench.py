@@ -148,4 +148,5 @@ def test_a_growing_cluster_moves_the_bytes_that_it_announced() -> None:
     rows = dict(line.strip("| ").split(" | ") for line in done.stdout.splitlines()[2:])
     moved, said = (float(rows[title].split(", ")[0]) for title in list(rows)[:2])
     assert moved >= 6
+    assert rows["errors"] == "0", done.stderr
     assert said == pytest.approx(moved, rel=0.1)

@@ -6,7 +6,10 @@ import importlib
 import os
 import shutil
 import socket
+import struct
+import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
@@ -105,6 +108,131 @@ def test_a_wrong_reply_fails_a_load(bench: Bench, operation: str, wrong: dict[st
         pytest.raises(RuntimeError, match=r"(\d+) of \1 replies were wrong"),
     ):
         generator.run_load("wait", [endpoint], generator.Work(operation, 1, 2), 0.05)
+
+
+def test_a_steady_load_checks_the_replies_that_follow_a_redirect(bench: Bench) -> None:
+    """The server redirects its first request to itself, so the same connection is used again."""
+    commands: list[list[bytes]] = []
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(30)
+        endpoint = f"127.0.0.1:{listener.getsockname()[1]}"
+        command = [bench("generator").load_program(), "resp", endpoint, "1", "500", "steady"]
+        pipes: Any = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        with (
+            subprocess.Popen([*command, "100", "200", "1"], **pipes) as load,
+            listener.accept()[0] as client,
+        ):
+            reader = hiredis.Reader()
+            while data := client.recv(2**16):
+                reader.feed(data)
+                while request := reader.gets():
+                    commands.append(request)
+                    if len(commands) == 1:
+                        client.sendall(f"-MOVED 0 {endpoint}\r\n".encode())
+                    elif request[0] == b"SET":
+                        client.sendall(b"+OK\r\n")
+                    else:
+                        client.sendall(b"$100\r\n%b\r\n" % request[1].ljust(100, b"x"))
+                if len(commands) >= 10:
+                    load.stdin.close()
+            output = load.stdout.read()
+    assert load.returncode == 0
+    assert [failed for *_, failed in struct.iter_unpack("3d", output)] == [0] * (len(commands) - 1)
+
+
+def probe(*answered_s: tuple[float, float]) -> list[str]:
+    """Return a probe with an acknowledgement every 5 ms of each span after its first line."""
+    script = f"""
+import sys, time
+began = time.monotonic()
+for first, last in {answered_s}:
+    for step in range(round(first * 200), round(last * 200)):
+        print(began + step / 200)
+sys.stdout.flush()
+sys.stdin.read()
+"""
+    return [sys.executable, "-c", script]
+
+
+def test_only_a_pause_that_begins_at_the_strike_is_a_failover(bench: Bench) -> None:
+    """A follower was killed, and a hiccup 7 s later was reported as a failover of 7.47 s."""
+    generator, struck = bench("generator"), []
+    with pytest.raises(generator.NoPauseError):
+        generator.pause_of(probe((0, 7.9), (8, 8.1)), lambda: None)
+    began_s = time.monotonic()
+    pause_s = generator.pause_of(probe((0, 0.5), (8, 8.1)), lambda: struck.append(time.monotonic()))
+    assert 8 - (struck[0] - began_s) <= pause_s <= 7.5
+
+
+def flaky(bench: Bench, kind: str, step: str, *errors: Exception) -> Any:
+    """Return a store whose method `step` raises these errors, one at each call, and then works."""
+
+    class Store(bench("stores.service").Service):
+        name, left = "the store", list(errors)
+
+        def _take(self, own: str) -> None:
+            if own == step and self.left:
+                raise self.left.pop(0)
+
+        def start(self, directory: Path) -> None:
+            assert not any(directory.iterdir())
+            (directory / "data").touch()
+            self._take("start")
+
+        def warm_up(self) -> None:
+            self._take("warm_up")
+
+        def load(self, work: Any, seconds: float) -> Any:
+            self._take("load")
+            return bench("generator").Sample(100.0, 1.0, 2.0)
+
+        def fail_over(self) -> float:
+            self._take("fail_over")
+            return 0.2
+
+        def pids(self) -> list[int]:
+            return []
+
+        def stop(self) -> None:
+            pass
+
+    Store.kind = kind
+    return Store()
+
+
+@pytest.mark.parametrize("step", ["start", "warm_up", "load"])
+def test_a_stall_of_a_peer_is_tried_again_but_none_of_ours(
+    bench: Bench, step: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def rate(kind: str, stalls: int) -> float:
+        store = flaky(bench, kind, step, *[RuntimeError("no answers")] * stalls)
+        with closing(bench("lineup").Lineup()) as lineup:
+            result = bench("loads").measure("a case", None, lineup.enter(store))
+        return result.scores[0].rate.median
+
+    assert rate("peer", 2) == 100
+    assert capsys.readouterr().err.count("again after this failure: no answers") == 2
+    for kind, stalls in (("peer", 3), ("ours", 1)):
+        with pytest.raises(RuntimeError, match="no answers"):
+            rate(kind, stalls)
+
+
+def test_our_client_at_a_peer_counts_as_our_code(bench: Bench) -> None:
+    peers = [each.name for each in bench("bench_locks").lockers() if not each.runs_our_code]
+    assert peers == ["ZooKeeper", "etcd"]
+
+
+def test_only_a_failover_that_missed_the_leader_is_taken_again(bench: Bench) -> None:
+    def times(*errors: Exception) -> list[float]:
+        store = flaky(bench, "ours", "fail_over", *errors)
+        return bench("loads").take_times([store], type(store).fail_over, 2)[0].values
+
+    missed = bench("generator").NoPauseError("writes went on")
+    assert times(missed) == [0.2, 0.2]
+    with pytest.raises(RuntimeError, match="writes went on"):
+        times(missed, missed, missed)
+    with pytest.raises(RuntimeError, match="no end of a pause"):
+        times(RuntimeError("no end of a pause"))
 
 
 def test_goals_are_judged_by_the_ratios_within_rounds(bench: Bench) -> None:

@@ -23,16 +23,16 @@ from bench.cluster.stores.ours import PlainClient, Ringleader
 from bench.cluster.stores.service import Service
 from bench.cluster.stores.valkey import Valkey
 from bench.cluster.stores.zookeeper import ZooKeeper
-from bench.support.cases import HEADLINES, SMALL, scaled
+from bench.support.cases import HEADLINES, ONLY_PAGE, SMALL, scaled
 from bench.support.harness import Absent, Record
 from ringleader.node.local import DCS, Options, plan_config
 from ringleader.runtime.config.timing import HEARTBEAT_MS
 
 #: The time without load before idle nodes are measured, and the time of one round.
 REST_SECONDS, IDLE_SECONDS = scaled((5.0, 2.0), (0.0, 0.3))
-FAILOVER_ROUNDS = scaled(5, 1)
+FAILOVER_ROUNDS = scaled(3 if ONLY_PAGE else 5, 1)
 RESTART_KEYS = scaled(1_000_000, 2_000)
-RESTART_ROUNDS = scaled(3, 1)
+RESTART_ROUNDS = scaled(2 if ONLY_PAGE else 3, 1)
 
 OURS, SIX_SHARDS = Ringleader(), Ringleader("ringleader, six shards", shards=6)
 PLAIN = PlainClient(OURS, "ringleader, plain client")

@@ -55,6 +55,10 @@ class Lockers(Client):
         self._module, self.note = LIBRARIES[library]
         self._processes: list[Any] = []
 
+    @property
+    def runs_our_code(self) -> bool:
+        return self._library == "ours" or self.store.runs_our_code
+
     def missing(self) -> str | None:
         if importlib.util.find_spec(self._module) is None:
             return f"{self._module} is not installed"

@@ -32,6 +32,10 @@ WARM_SECONDS = 0.5
 Operation = Literal["put", "get", "local", "fill"]
 
 
+class NoPauseError(RuntimeError):
+    """Writes went on after a strike, so it has hit a member that no longer led."""
+
+
 @dataclass(frozen=True)
 class Work:
     """What clients do: each of `connections` keeps `depth` requests in flight."""
@@ -158,11 +162,12 @@ def pause_of(
     """Seconds from `strike` until the writes of a probe go on.
 
     The probe prints the time of each acknowledgement.  The result is the end of the first gap of
-    `gap_seconds`, because the old leader's last answers may arrive after the strike.
+    `gap_seconds`, because the old leader's last answers may arrive after the strike.  That
+    gap must begin within `gap_seconds` of the strike's end, because a later one has another cause.
 
     Raises:
-        RuntimeError: no write was acknowledged before it, or none for a long time after, or they
-            never paused.
+        NoPauseError: the writes went on.
+        RuntimeError: no write was acknowledged before the strike, or none for a long time after.
     """
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "encoding": "utf-8"}
     with (place or HERE).popen(command, **pipes) as probe:
@@ -185,12 +190,16 @@ def pause_of(
             raise RuntimeError("no write was acknowledged before the strike")
         struck = time.monotonic()  # a strike may return when the pause is over
         strike()
+        paused_by = time.monotonic() + gap_seconds
         while time.monotonic() < struck + PAUSE_SECONDS_MAX:
             read()
             for before, at in pairwise([struck, *(at for at in times if at > struck)]):
                 if at - before > gap_seconds:
                     probe.stdin.close()
                     return at - struck
+                if at > paused_by:
+                    probe.stdin.close()
+                    raise NoPauseError("writes went on, so the strike has missed the leader")
             time.sleep(0.02)
         probe.stdin.close()
     raise RuntimeError(

@@ -5,12 +5,13 @@ from __future__ import annotations
 import shutil
 import tempfile
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 from support.listeners import exposed
 
 from bench.cluster.machine import real_disk
-from bench.cluster.stores.service import Service
+from bench.cluster.stores.service import Service, retried
 from bench.support.cases import progress, wanted
 from bench.support.harness import Absent
 
@@ -33,6 +34,8 @@ class Lineup:
     def enter(self, ours: Service, *others: Service, is_warm: bool = True) -> Field:
         """Have exactly these contestants run, as far as they are installed and were asked for.
 
+        A peer's start or warm-up that fails is tried again.
+
         Raises:
             RuntimeError: a server listens on an address that is not loopback.
         """
@@ -46,10 +49,13 @@ class Lineup:
         self.stop(*(self._folders.keys() - stores))
         for store in stores:
             if store not in self._folders:
-                self._start(store)
+                retried(store, partial(self._start, store))
+                if addresses := exposed(*store.pids()):
+                    self.stop(store)
+                    raise RuntimeError(f"{store.name} listens on {', '.join(addresses)}")
         for store in stores:
             if is_warm and store not in self._warm:
-                store.warm_up()
+                retried(store, store.warm_up)
                 self._warm.add(store)
         return found
 
@@ -58,8 +64,6 @@ class Lineup:
         self._folders[store] = Path(tempfile.mkdtemp(prefix="ringleader-bench-", dir=real_disk()))
         try:
             store.start(self._folders[store])
-            if addresses := exposed(*store.pids()):
-                raise RuntimeError(f"{store.name} listens on {', '.join(addresses)}")
         except BaseException:
             self.stop(store)
             raise

@@ -117,8 +117,10 @@ static uint64_t next_random(void) {
     return rng ^= rng << 17;
 }
 
+/* Sockets that do not block leave EINPROGRESS and EAGAIN behind, which explain no failure. */
 static void die(const char *what) {
-    fprintf(stderr, "load: %s (%s)\n", what, strerror(errno));
+    if (!errno || errno == EINPROGRESS || errno == EAGAIN) fprintf(stderr, "load: %s\n", what);
+    else fprintf(stderr, "load: %s (%s)\n", what, strerror(errno));
     exit(1);
 }
 

@@ -8,21 +8,20 @@ round. A turn begins when all services have become idle.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
+from functools import partial
 from statistics import median
 from typing import Any
 
-from bench.cluster.generator import KEYS, VALUE_BYTES, Sample, Work
+from bench.cluster.generator import KEYS, VALUE_BYTES, NoPauseError, Sample, Work
 from bench.cluster.lineup import Field
 from bench.cluster.machine import CpuMeter, wait_until_idle
-from bench.cluster.stores.service import Service
+from bench.cluster.stores.service import Service, retried
 from bench.support.cases import HEADLINES, scaled
 from bench.support.harness import Absent, Seconds, Spread, Verdict, factor
 
 ROUNDS = scaled(5, 2)
 TURN_SECONDS = scaled(0.3 if HEADLINES else 0.4, 0.1)
-TRIES = 3
 UNIFORM_KEYS = f"Values have {VALUE_BYTES} bytes, and keys are chosen uniformly from {KEYS:,}."
 
 
@@ -96,7 +95,7 @@ def measure(
     """Load each service in turns, after one turn that does not count. The first one is ours.
 
     Raises:
-        RuntimeError: a load broke off or got a wrong reply: ours once, or another's `TRIES` times.
+        RuntimeError: a load broke off or got a wrong reply: ours once, or a peer's in every try.
     """
     services = entered.present
     pids = sorted({pid for service in services for pid in service.pids()})
@@ -121,12 +120,13 @@ def measure(
 
 def _turn(service: Service, work: Work, pids: Sequence[int]) -> tuple[Sample, float]:
     """Return what a load measured, and the share of a core that the other stores took."""
-    wait_until_idle(pids)
-    others = CpuMeter(set(pids) - set(service.pids()))
-    for _ in range(0 if service.kind == "ours" else TRIES - 1):
-        with suppress(RuntimeError):
-            return service.load(work, TURN_SECONDS), others.share()
-    return service.load(work, TURN_SECONDS), others.share()
+
+    def take() -> tuple[Sample, float]:
+        wait_until_idle(pids)
+        others = CpuMeter(set(pids) - set(service.pids()))
+        return service.load(work, TURN_SECONDS), others.share()
+
+    return retried(service, take)
 
 
 def _score(service: Service, turns: list[tuple[Sample, float]], ours: list[float]) -> Score:
@@ -192,15 +192,22 @@ class TimesResult:
 def take_times(
     services: Sequence[Service], call: Callable[[Any], float], rounds: int
 ) -> list[Times]:
-    """Call with each service in turns. If a peer's call fails in some round, its note says so."""
+    """Call with each service in turns. If a peer's call fails in some round, its note says so.
+
+    A turn whose strike has missed the leader has measured nothing, and is taken again.
+    """
+
+    def take(service: Service) -> float:
+        wait_until_idle([pid for each in services for pid in each.pids()])
+        return call(service)
+
     values: list[list[float]] = [[] for _ in services]
     failures: list[list[str]] = [[] for _ in services]
     for at in in_turns(len(services), rounds):
-        wait_until_idle([pid for service in services for pid in service.pids()])
         try:
-            values[at].append(call(services[at]))
+            values[at].append(retried(services[at], partial(take, services[at]), (NoPauseError,)))
         except RuntimeError as error:
-            if services[at].kind == "ours":
+            if services[at].runs_our_code:
                 raise
             failures[at].append(str(error))
     found = [*map(Times.of, services, values)]

@@ -24,7 +24,7 @@ OURS, FLOOR = "ringleader", "floor"
 #: PySyncObj at its defaults, and with its best settings.
 DEFAULT_PEER, TUNED_PEER = "PySyncObj", "PySyncObj, tuned"
 KINDS = {OURS: "ours", DEFAULT_PEER: "peer"}
-ROUNDS = scaled(5, 1)
+ROUNDS = scaled(3 if ONLY_PAGE else 5, 1)
 TURN_SECONDS = scaled(0.5 if ONLY_PAGE else 1.0, 0.1)
 WARM_UP_SECONDS = scaled(0.2, 0.02)
 #: The leader is killed this long after the calls begin, and they go on for twice as long.

@@ -18,7 +18,8 @@ from ringleader.node.local import SHARDS
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import load_config
 
-#: After a node has started, the leads have gone to the preferred nodes within this time.
+#: Within this time of its start, a node has caught up, and has taken the leads of a new cluster.
+#: A node that fails again and again gets them back later, because that wait doubles each time.
 SETTLED_SECONDS = 4.0
 PROBED_KEY = "key:00000000"
 
@@ -114,9 +115,11 @@ class Ringleader(Service):
         self._settle()
         leader = cluster.leader(PROBED_KEY)
         others = [address(node) for node in cluster.nodes.values() if node.name != leader]
-        pause = pause_after("resp", others, lambda: cluster.kill(leader))
-        self._start_nodes(leader)
-        return pause
+        try:
+            return pause_after("resp", others, lambda: cluster.kill(leader))
+        finally:
+            cluster.kill(leader)
+            self._start_nodes(leader)
 
     def restart(self) -> tuple[float, int]:
         """Kill all nodes and start them: seconds until all serve, and the most memory of one."""

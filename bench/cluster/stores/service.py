@@ -3,9 +3,16 @@
 from __future__ import annotations
 
 import subprocess
+from collections.abc import Callable
 from pathlib import Path
+from typing import TypeVar
 
 from bench.cluster.generator import HERE, Place, Sample, Work
+from bench.support.cases import progress
+
+TRIES = 3
+
+_T = TypeVar("_T")
 
 
 class Service:
@@ -22,6 +29,11 @@ class Service:
     def store(self) -> Service:
         """The service that has to be started for this one."""
         return self
+
+    @property
+    def runs_our_code(self) -> bool:
+        """Whether its server or its client is ringleader, so that no failure may be passed over."""
+        return self.kind == "ours"
 
     def missing(self) -> str | None:
         """Return why it cannot run here."""
@@ -53,6 +65,23 @@ class Service:
     def fail_over(self) -> float:
         """Kill the leader and start it again. Return the seconds until a write was acknowledged."""
         raise NotImplementedError
+
+
+def retried(
+    service: Service, call: Callable[[], _T], errors: tuple[type[Exception], ...] | None = None
+) -> _T:
+    """Call up to `TRIES` times while `call` raises one of `errors`, and print each such failure.
+
+    By default, these are the errors of a peer that stalls or breaks off, and none of ours.
+    """
+    if errors is None:
+        errors = () if service.runs_our_code else (RuntimeError, AssertionError)
+    for _ in range(TRIES - 1):
+        try:
+            return call()
+        except errors as error:
+            progress(f"Trying {service.name} again after this failure: {error}")
+    return call()
 
 
 class Client(Service):

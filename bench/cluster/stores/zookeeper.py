@@ -108,9 +108,10 @@ class ZooKeeper(Members):
             for work in self._works:
                 self.load(work, WORK_SECONDS)
                 wait_until_idle(self.pids())
-            share = (self._compiler_seconds() - before_s) / (time.monotonic() - lap_s)
+            took_s = time.monotonic() - lap_s
+            share = (self._compiler_seconds() - before_s) / took_s
             calm_laps = calm_laps + 1 if share < COMPILING_SHARE_MAX else 0
-        self._warmed_s = time.monotonic() - began_s
+            self._warmed_s += took_s
 
     def _compiler_seconds(self) -> float:
         """Return the CPU time that the JIT compilers of all members have used."""
