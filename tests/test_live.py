@@ -1,4 +1,4 @@
-"""`ringleader.live` without servers.  tests/cluster/test_live_rings.py has real ones."""
+"""`ringleader.live` without a cluster.  tests/cluster/test_live_rings.py has real ones."""
 
 from __future__ import annotations
 
@@ -10,12 +10,15 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from queue import Queue
 from typing import Any
 
 import pytest
+import redis
 from hypothesis import given
 from hypothesis import strategies as st
+from support.store_parts import redis_server
 
 from ringleader import HashRing, Node, errors, limits, live
 from ringleader.live import entries, store
@@ -150,7 +153,7 @@ def test_copies_are_plain_and_changes_are_refused(client: Client, ring: live.Liv
         assert each == HashRing(["a", "b"], vnodes=8)
 
 
-@pytest.mark.parametrize("answer", [{}, {b"a": b'{"weight": 0}'}, {b"a": b"?"}])
+@pytest.mark.parametrize("answer", [{b"a": b'{"weight": 0}'}, {b"a": b"?"}])
 def test_without_members(client: Client, ring: live.LiveRing, answer: object) -> None:
     version, client.answer = ring.version, answer
     until(lambda: ring.version != version)
@@ -160,6 +163,45 @@ def test_without_members(client: Client, ring: live.LiveRing, answer: object) ->
     client.have("b", "a")
     until(lambda: ring.version == version)
     assert ring["k"] == HashRing(["a", "b"], vnodes=8)["k"]
+
+
+def test_a_key_that_vanishes_empties_the_ring_only_if_that_is_allowed(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    client = Client()
+    with (
+        live.from_store(client, "k", every=0.01) as careful,
+        live.from_store(client, "k", every=0.01, allow_empty=True) as trusting,
+    ):
+        assert careful.names == trusting.names == ()
+        client.have("a")
+        until(lambda: careful.names == trusting.names == ("a",))
+        client.have()
+        until(lambda: "the key has vanished" in caplog.text and trusting.names == ())
+        assert (careful["key"], careful.stale) == ("a", True)
+        with pytest.raises(errors.EmptyRingError, match="the key 'k' has no member"):
+            trusting["key"]
+        client.have("b")
+        until(lambda: careful.names == ("b",) and not careful.stale)
+
+
+def test_redis_restarts_without_its_data(
+    tmp_path_factory: pytest.TempPathFactory, caplog: pytest.LogCaptureFixture
+) -> None:
+    folder, changes = tmp_path_factory.mktemp("redis"), Queue[tuple[str, ...]]()
+    with ExitStack() as stack:
+        with redis_server(folder) as path:
+            client = stack.enter_context(redis.Redis(unix_socket_path=str(path), retry=None))
+            client.hset("caches", mapping={"a": "{}", "b": "{}"})
+            ring = stack.enter_context(live.from_store(client, "caches", every=0.01))
+            ring.on_change(lambda old, new: changes.put(new.names))
+        with redis_server(folder):
+            until(lambda: "the key has vanished" in caplog.text)
+            assert (ring.names, ring.stale) == (("a", "b"), True)
+            client.hset("caches", mapping={"a": "{}", "c": "{}"})
+            assert changes.get(timeout=PATIENCE_S) == ("a", "c")
+            until(lambda: not ring.stale)
+            ring.close()
 
 
 def test_lookups_see_whole_rings(client: Client, ring: live.LiveRing) -> None:
@@ -237,6 +279,7 @@ def test_bad_arguments(client: Client) -> None:
         (errors.SettingError, lambda: live.from_store(single, "k")),
         (errors.SettingTypeError, lambda: live.from_store(client, anything)),
         (errors.SettingError, lambda: live.from_store(client, "k", every=0)),
+        (errors.SettingTypeError, lambda: live.from_store(client, "k", allow_empty=anything)),
         (errors.SettingError, lambda: live.from_store(client, "k", vnodes=0)),
         (errors.SettingError, lambda: live.from_cell("", "/caches")),
         (errors.SettingError, lambda: live.from_cell("", "caches")),

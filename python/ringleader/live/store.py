@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from inspect import iscoroutine
 from typing import Any
 
-from ringleader.errors import SettingError, SettingTypeError
+from ringleader.errors import EmptyRingError, SettingError, SettingTypeError
 from ringleader.live.ring import LiveRing, Source
 from ringleader.locks.protocol.calls import seconds
 from ringleader.locks.wire import now
@@ -20,19 +20,26 @@ def from_store(
     key: str | bytes,
     *,
     every: float = 1.0,
+    allow_empty: bool = False,
     vnodes: int = 160,
     hash: str = "xxh3",
     seed: int = 0,
 ) -> LiveRing:
     """Follow the members in a hash of the store, or of a Redis. Each field is a member.
 
-    A missing key has no members. The ring is stale after a poll has failed, or if the last answer
-    is older than two intervals and a second. If the first poll fails, the client's error is raised.
+    The ring is stale after a poll has failed, or if the last answer is older than two intervals
+    and a second. If the first poll fails, the client's error is raised.
+
+    A key that is missing at the start has no members. If the key vanishes later, as when Redis
+    restarts without its data, the last ring stays and is stale, and a warning is logged. The ring
+    follows the key again as soon as it exists, so write all members back with one `HSET`.
 
     Args:
         client: a client of redis-py, not of its asyncio. It stays yours to use and to close. Give
             it a `socket_timeout`, or a dead server can keep the ring stale for long.
         every: seconds between polls. Each reads the whole hash.
+        allow_empty: whether a key that vanishes empties the ring. Redis deletes a hash with its
+            last field, so pass True if you remove all members on purpose.
         vnodes, hash, seed: as for `HashRing`. All followers need the same.
     """
     if not callable(getattr(client, "execute_command", None)):
@@ -42,13 +49,16 @@ def from_store(
     if not isinstance(key, str | bytes):
         raise SettingTypeError(f"key must be str or bytes, not {type(key).__name__}")
     seconds("every", every, 0.01, 86_400)
-    return LiveRing(_Poller(client, key, every), vnodes=vnodes, hash=hash, seed=seed)
+    if not isinstance(allow_empty, bool):
+        raise SettingTypeError(f"allow_empty must be a bool, not {type(allow_empty).__name__}")
+    return LiveRing(_Poller(client, key, every, allow_empty), vnodes=vnodes, hash=hash, seed=seed)
 
 
 class _Poller(Source):
-    def __init__(self, client: Any, key: str | bytes, every_s: float) -> None:
+    def __init__(self, client: Any, key: str | bytes, every_s: float, allow_empty: bool) -> None:
         super().__init__(f"the key {key!r}", every_s)
         self._client, self._key = client, key
+        self._allow_empty, self._has_existed = allow_empty, False
         self._trust_s, self._current_until = 2 * every_s + _LATE_S, 0.0
 
     def is_current(self) -> bool:
@@ -57,7 +67,15 @@ class _Poller(Source):
     def _step(self) -> None:
         asked_s = now()
         try:
-            self.tell(sorted(self._read().items()))
+            found = self._read()
+            if found:
+                self._has_existed = True
+            elif self._has_existed and not self._allow_empty:
+                raise EmptyRingError(
+                    "the key has vanished, so the last ring stays; write the members again, "
+                    "or pass allow_empty=True if all of them may leave"
+                )
+            self.tell(sorted(found.items()))
         except BaseException:
             self._current_until = 0.0
             raise
