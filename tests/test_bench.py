@@ -33,7 +33,12 @@ def no_load() -> str | None:
 
 
 #: Suites that need more than Python.
-LACKING = {"cluster": no_load, "locks": no_load, "wan": lambda: no_load() or wan.missing()}
+LACKING = {
+    "clients": lambda: None if shutil.which("memcached") else "memcached is not installed",
+    "cluster": no_load,
+    "locks": no_load,
+    "wan": lambda: no_load() or wan.missing(),
+}
 
 pytestmark = [
     pytest.mark.soak,

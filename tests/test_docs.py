@@ -76,6 +76,8 @@ def test_the_python_of_a_page(page: str) -> None:
         "howto/choose.md",
         "howto/move-data.md",
         "howto/replicas.md",
+        "howto/router.md",
+        "howto/switch.md",
         "start/ring.md",
     ],
 )

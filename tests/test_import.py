@@ -25,6 +25,8 @@ if spec := importlib.util.find_spec("ringleader.compat"):
 #: Code that runs without NumPy only on the compiled kernels.
 WITHOUT_NUMPY_IF_COMPILED = [
     "from ringleader import kernels; kernels.simd()",
+    "from ringleader.compat.pymemcache import Hasher; Hasher(['a']).get_node('k')",
+    "from ringleader.compat.kafka import partitioner; partitioner(b'k', [0], [0])",
 ]
 needs_kernels = pytest.mark.skipif(kernels.PURE, reason="the compiled kernels are not in use")
 

@@ -112,6 +112,7 @@ OUTSIDE: dict[str, set[str]] = {
     "sim": {"numpy", "cloudpickle"},
     "sim.scenarios": {"numpy", "msgspec"},
     "locks": set(),
+    "compat.kafka": {"kafka"},
     "runtime": {"msgspec"},
     "runtime.base.loop": {"uvloop"},
     "runtime.groups": {"msgspec", "structlog"},

@@ -78,6 +78,7 @@ SECTIONS = (
             "bounded/assign_bounded[1.25]",
         ),
     ),
+    Section("Inside other clients", ("clients",), lists_all=True),
     Section(
         "Consensus in one process",
         (

@@ -37,6 +37,7 @@ class Library:
 
 #: A contestant's name contains the names of its libraries, and the page adds their versions.
 LIBRARIES = {
+    "aiokafka": Library("Its default partitioner runs without a broker.", "aiokafka.partitioner"),
     "cassandra-driver": Library(
         "It uses its C extension for tokens, and a replica map that was computed beforehand.",
         "cassandra.cmurmur3",
@@ -59,6 +60,10 @@ LIBRARIES = {
         python_min=(3, 13),
     ),
     "jump-consistent-hash": Library("It uses its C extension, which takes one value.", "jump"),
+    "kafka-python": Library(
+        "Its default partitioner runs without a broker, on the library's own metadata.",
+        "kafka.partitioner.abc",
+    ),
     "libraft": Library(
         "A C program runs the whole group, with its storage and its messages in memory. "
         "Followers learn of a commit with the next entries, which saves messages."
@@ -77,7 +82,9 @@ LIBRARIES = {
     "polars-hash": Library("It computes the same hash as ours, inside Polars.", "polars_hash"),
     "pyarrow": Library("It holds the Arrow columns.", "pyarrow"),
     "pymemcache": Library(
-        "Its `RendezvousHash` chooses the same nodes as ours does.", "pymemcache.client.rendezvous"
+        "Its `RendezvousHash` chooses the same nodes as ours does. In `get_many`, only the hasher "
+        "differs, and the time includes that of the servers.",
+        "pymemcache.client.rendezvous",
     ),
     "PySyncObj": Library(
         "Three processes talk over TCP, with a journal and a dump file. It neither syncs nor "

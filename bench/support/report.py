@@ -26,6 +26,7 @@ TITLES = {
     "tables": "Maglev, jump hash, multi-probe hashing",
     "placers": "Rendezvous, AnchorHash, MementoHash",
     "formats": "The formats of other software",
+    "clients": "Adapters for pymemcache and Kafka",
     "churn": "Lookups while nodes come and go",
     "hashing": "Hash functions",
     "curve": "The time of a lookup against the size of the ring",

@@ -1,0 +1,61 @@
+"""Compiled partitioners for Kafka producers. Every key stays in its partition.
+
+For aiokafka, write `AIOKafkaProducer(partitioner=partitioner)`. For kafka-python, write
+`KafkaProducer(partitioner=Partitioner())`. Both hash keys with MurmurHash2, as these libraries and
+Kafka's Java client do by default.
+
+    >>> partitioner(b"user:42", [0, 1, 2, 3, 4, 5], [0, 1, 2, 3, 4, 5])
+    1
+"""
+
+from __future__ import annotations
+
+from ringleader import kernels
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+__all__ = ["Partitioner", "murmur2", "partitioner"]
+
+murmur2 = kernels.clients.murmur2
+partitioner = kernels.clients.partitioner
+
+
+class Partitioner:
+    """Replaces kafka-python's `DefaultPartitioner`, in versions 2 and 3 of that library.
+
+    Version 2 calls the instance with the arguments of `partitioner`. Version 3 calls `partition`.
+    """
+
+    __call__ = staticmethod(partitioner)
+
+    def __init__(self) -> None:
+        # Version 3 requires an instance of its own abstract class, which version 2 does not have.
+        try:
+            from kafka.partitioner import Partitioner as Abstract
+        except ImportError:
+            return
+        Abstract.register(Partitioner)
+
+    def partition(
+        self,
+        topic: str,
+        key: object,
+        serialized_key: bytes | bytearray | memoryview | None,
+        value: object,
+        serialized_value: object,
+        cluster: Any,
+    ) -> int:
+        """Choose the partition of a record by its serialized key, or at random if that is None.
+
+        Raises:
+            ValueError: `cluster`, the producer's metadata, does not have the topic.
+        """
+        if topic not in cluster.topics():
+            raise ValueError(f"the cluster's metadata has no topic {topic!r}")
+        partitions = sorted(cluster.partitions_for_topic(topic))
+        if serialized_key is None:
+            available = list(cluster.available_partitions_for_topic(topic))
+            return partitioner(None, partitions, available)
+        return partitioner(serialized_key, partitions, ())
