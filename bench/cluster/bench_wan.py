@@ -33,6 +33,9 @@ CUT_MS = (80,) if SMALL else (30, 80, 150)
 CUT_ROUNDS = scaled(3, 1)
 #: Writes pause when none is acknowledged for a round trip and so much more.
 GAP_SECONDS = 0.05
+#: The wait before eu takes the lead back after a cut. It doubles with each cut, so the default
+#: would reach 32 s. It has no part in a failover.
+SETTLE_MS = 100
 
 
 class Far(Ringleader):
@@ -46,7 +49,13 @@ class Far(Ringleader):
         for a, b in combinations(DCS, 2):
             expected.setdefault(a, {})[b] = 2e3 * network.links[a, b].delay
         one_each = dict.fromkeys(DCS, 1)
-        super().__init__(dcs=one_each, leaders=["eu"], replicas=one_each, round_trips=expected)
+        super().__init__(
+            dcs=one_each,
+            leaders=["eu"],
+            replicas=one_each,
+            round_trips=expected,
+            timing={"settle_ms": SETTLE_MS},
+        )
         self.network = network
 
     def start(self, directory: Path) -> None:
