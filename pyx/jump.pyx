@@ -1,12 +1,15 @@
 """Jump consistent hash: the state for a placer's lookups, and the bare function."""
 
 cimport cython
+from cpython.long cimport PyLong_AsLongLongAndOverflow, PyLong_AsUnsignedLongLong
 from cpython.pycapsule cimport PyCapsule_New
 from libc.stdint cimport uint32_t, uint64_t
 
 from csrc.jump cimport RL_JUMP_BUCKETS_MAX, rl_jump, rl_jump_bucket, rl_jump_buckets, rl_jump_init
 from csrc.placer cimport RL_PLACER_CAPSULE
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
+
+from functools import update_wrapper
 
 rl_simd()
 
@@ -52,6 +55,33 @@ cdef class State:
 def bucket(uint64_t value, uint32_t bucket_count):
     """The bucket of a 64-bit value; bucket_count is checked by the caller."""
     return rl_jump_bucket(value, bucket_count)
+
+
+def direct_bucket(general):
+    """Give `JumpHash.bucket` a direct path for an int in range. `general` takes all other calls."""
+
+    def bucket(self, value):
+        cdef uint64_t word
+        if type(value) is int and _as_word(value, &word):
+            state = self.table.state
+            if type(state) is State:
+                return rl_jump_bucket(word, (<State>state)._jump.bucket_count)
+        return general(self, value)
+
+    return update_wrapper(bucket, general)
+
+
+cdef bint _as_word(object value, uint64_t *word) except -1:
+    """Write the two's complement of an int, or return False if it does not fit in 64 bits."""
+    cdef int overflow
+    word[0] = <uint64_t>PyLong_AsLongLongAndOverflow(value, &overflow)
+    if overflow <= 0:
+        return overflow == 0
+    try:
+        word[0] = PyLong_AsUnsignedLongLong(value)
+    except OverflowError:
+        return False
+    return True
 
 
 def buckets(

@@ -34,6 +34,7 @@ from csrc.arrow cimport (
     rl_arrow_type_init,
 )
 from csrc.base cimport rl_store64
+from csrc.direct cimport RL_COLUMN_CALLS_CAPSULE, rl_column_calls
 from csrc.hash cimport rl_span
 from csrc.keys cimport (
     RL_BLOCK_KEYS, RL_KEYS_CAPSULE, RL_KEYS_CORRUPT, RL_KEYS_NO_MEMORY, RL_KEYS_NULL, RL_KEYS_OK,
@@ -171,7 +172,7 @@ cdef class Column:
     def needs_gil(self):
         return bool(self._keys.needs_gil)
 
-    def overlaps(self, uintptr_t address, size_t nbytes):
+    cpdef bint overlaps(self, uintptr_t address, size_t nbytes) except -1:
         cdef const rl_cells *cells = &self._cells
         cdef ptrdiff_t reach
         if self._keys == &self._arrow.keys:
@@ -253,7 +254,7 @@ cdef class Column:
             rl_scratch_free(&scratch)
         return out
 
-    def has_ints(self, Py_ssize_t lo, Py_ssize_t hi):
+    cpdef bint has_ints(self, Py_ssize_t lo, Py_ssize_t hi) except -1:
         cdef Py_ssize_t at
         if not 0 <= lo <= hi <= len(self):
             raise ValueError(f"[{lo}, {hi}) lies outside a column of {len(self)} keys")
@@ -474,3 +475,21 @@ cdef int raise_stream_error(ArrowArrayStream *stream, int error) except -1:
     cdef const char *text = stream.get_last_error(stream)
     reason = f"error {error}" if text == NULL else (<bytes>text).decode("utf-8", "replace")
     raise ColumnError(f"the Arrow stream failed: {reason}")
+
+
+cdef object open_column(object keys, const rl_keys **view):
+    cdef Column column = Column.__new__(Column, keys)
+    view[0] = column._keys
+    return column
+
+
+cdef bint column_has_ints(object column) except -1:
+    return (<Column>column).has_ints(0, <Py_ssize_t>(<Column>column)._keys.count)
+
+
+cdef bint column_overlaps(object column, uintptr_t address, size_t nbytes) except -1:
+    return (<Column>column).overlaps(address, nbytes)
+
+
+cdef rl_column_calls column_calls = rl_column_calls(open_column, column_has_ints, column_overlaps)
+_calls = PyCapsule_New(&column_calls, RL_COLUMN_CALLS_CAPSULE, NULL)

@@ -5,19 +5,20 @@ and state, and looks up keys. `PlacerBase` holds the cell that readers take a pl
 """
 
 cimport cython
-from cpython.pycapsule cimport PyCapsule_GetPointer
+from cpython.object cimport PyTypeObject
+from cpython.pycapsule cimport PyCapsule_GetPointer, PyCapsule_New
 from cpython.ref cimport PyObject
 from libc.stdint cimport uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
+from libc.string cimport memset
 
+from csrc.direct cimport RL_TABLE_CALLS_CAPSULE, rl_decimal, rl_table_calls
 from csrc.hash cimport rl_hash_bytes, rl_hash_spans, rl_hash_words, rl_span
 from csrc.keys cimport RL_BLOCK_KEYS, RL_KEYS_CAPSULE, rl_keys, rl_scratch, rl_scratch_free
 from csrc.placer cimport RL_PLACER_CAPSULE, rl_placer, rl_placer_word_spans
 from csrc.pykey cimport rl_key_release, rl_key_room, rl_key_span, rl_pykey_init
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
 from csrc.tablecell cimport rl_cell_take
-
-import numpy as np
 
 from ringleader.errors import (
     EmptyRingError,
@@ -33,6 +34,12 @@ cdef extern from "Python.h":
     # Clips to what fits when the error is NULL, which the declaration in cpython.number forbids.
     Py_ssize_t PyNumber_AsSsize_t(object number, PyObject *overflow_error) except? -1
     bint PyIndex_Check(object number) noexcept
+
+cdef enum:
+    FEW_KEYS = 64
+    # The room on the stack for one key's replicas: their positions, and a bit for every node.
+    FEW_REPLICAS = 64
+    FEW_SEEN_WORDS = 512
 
 rl_pykey_init(KeyTypeError, KeyRangeError, KeyEncodingError)
 rl_simd()  # decided here, under the import lock, and then only read
@@ -59,13 +66,15 @@ cdef class Placer:
     """Nodes and an algorithm's state for them. Immutable once a reader can see it.
 
     `state` is None when no node has a positive weight.  `nodes` is a tuple, or another sequence
-    that creates its items on demand and has `names`.
+    that creates its items on demand and has `names`. If its `is_numbered` is true, each name is the
+    decimal text of its position.
     """
 
     cdef const rl_placer *_placer
     cdef readonly object state
     cdef readonly object nodes
     cdef readonly object names
+    cdef bint _is_numbered
     cdef readonly Py_ssize_t live_count
     # Policy -> its replica kernel on this placer (placement/located.py).
     cdef readonly dict policies
@@ -81,6 +90,7 @@ cdef class Placer:
             self.names = tuple([node.name for node in <tuple>nodes])
         else:
             self.names = nodes.names
+            self._is_numbered = getattr(nodes, "is_numbered", False)
         self.state = state
         self.live_count = 0
         if state is not None:
@@ -160,24 +170,46 @@ cdef class Placer:
         self._placer.owners(self._placer, &value, 1, &position)
         return position
 
+    cdef inline object _name(self, Py_ssize_t position):
+        if self._is_numbered:
+            return rl_decimal(<uint32_t>position)
+        return self.names[position]
+
     def walk(self, key, n):
         """The positions of the first `n` distinct nodes of one key, as a list."""
-        cdef Py_ssize_t wanted = self._check_wanted(n)
+        return self._walk(key, n, False)
+
+    cdef list _walk(self, key, n, bint as_names):
+        cdef size_t wanted = <size_t>self._check_wanted(n), at
+        cdef size_t seen_words = self._placer.node_count // 64 + 1
+        cdef uint32_t few[FEW_REPLICAS]
+        cdef uint64_t few_seen[FEW_SEEN_WORDS]
+        cdef uint32_t *found = few
+        cdef uint64_t *seen = few_seen
+        cdef uint64_t *heap = NULL
         cdef uint64_t value
         cdef rl_span span
         cdef rl_key_room room
-        cdef uint32_t[::1] found = np.empty(wanted, dtype=np.uint32)
-        cdef uint64_t[::1] seen = np.zeros(len(self.nodes) // 64 + 1, dtype=np.uint64)
-        if self._placer.span_replicas != NULL:
-            rl_key_span(key, -1, &span, &room)
-            self._placer.span_replicas(
-                self._placer, &span, 1, <size_t>wanted, &found[0], &seen[0]
-            )
-            rl_key_release(&room)
-            return np.asarray(found).tolist()
-        value = self._hash(key)
-        self._placer.replicas(self._placer, &value, 1, <size_t>wanted, &found[0], &seen[0])
-        return np.asarray(found).tolist()
+        if wanted <= FEW_REPLICAS and seen_words <= FEW_SEEN_WORDS:
+            memset(seen, 0, seen_words * sizeof(uint64_t))
+        else:
+            seen = heap = <uint64_t *>calloc(seen_words + wanted // 2 + 1, sizeof(uint64_t))
+            if heap == NULL:
+                raise MemoryError()
+            found = <uint32_t *>(heap + seen_words)
+        try:
+            if self._placer.span_replicas != NULL:
+                rl_key_span(key, -1, &span, &room)
+                self._placer.span_replicas(self._placer, &span, 1, wanted, found, seen)
+                rl_key_release(&room)
+            else:
+                value = self._hash(key)
+                self._placer.replicas(self._placer, &value, 1, wanted, found, seen)
+            if as_names:
+                return [self._name(found[at]) for at in range(wanted)]
+            return [found[at] for at in range(wanted)]
+        finally:
+            free(heap)
 
     cdef int _run(
         self, column, size_t width, uint32_t *out, size_t lo, size_t hi, bint replicas
@@ -196,16 +228,22 @@ cdef class Placer:
             seen = <uint64_t *>calloc(self._placer.node_count // 64 + 1, sizeof(uint64_t))
             if seen == NULL:
                 raise MemoryError()
-        if keys.needs_gil:
-            done = self._blocks(keys, width, out, lo, hi, replicas, &scratch, seen)
-        else:
-            with nogil:
-                done = self._blocks(keys, width, out, lo, hi, replicas, &scratch, seen)
+        done = self._find(keys, width, out, lo, hi, replicas, &scratch, seen)
         free(seen)
         rl_scratch_free(&scratch)
         if not done:
             column.raise_error(scratch.error, scratch.error_index)
         return 0
+
+    cdef inline bint _find(
+        self, const rl_keys *keys, size_t width, uint32_t *out, size_t lo, size_t hi,
+        bint replicas, rl_scratch *scratch, uint64_t *seen,
+    ) noexcept:
+        # For a few keys, releasing the GIL would cost more than the lookups.
+        if keys.needs_gil or (keys.is_words and hi - lo <= FEW_KEYS):
+            return self._blocks(keys, width, out, lo, hi, replicas, scratch, seen)
+        with nogil:
+            return self._blocks(keys, width, out, lo, hi, replicas, scratch, seen)
 
     cdef bint _blocks(
         self, const rl_keys *keys, size_t width, uint32_t *out, size_t lo, size_t hi,
@@ -250,6 +288,22 @@ cdef class Placer:
                 placer.owners(placer, buffer, size, to)
             at += size
         return True
+
+
+cdef bint _owners_in(
+    object table, const rl_keys *keys, uint32_t *out, size_t lo, size_t hi, rl_scratch *scratch
+) noexcept:
+    return (<Placer>table).live_count != 0 and (<Placer>table)._find(
+        keys, 1, out, lo, hi, False, scratch, NULL
+    )
+
+
+cdef object _name_in(object table, uint32_t position):
+    return (<Placer>table)._name(position)
+
+
+cdef rl_table_calls _table_calls = rl_table_calls(<PyTypeObject *>Placer, _owners_in, _name_in)
+_calls = PyCapsule_New(&_table_calls, RL_TABLE_CALLS_CAPSULE, NULL)
 
 
 cdef object _raise_empty(object nodes):
@@ -302,7 +356,7 @@ cdef class PlacerBase:
         cdef Placer placer = <Placer>rl_cell_take(self._cell)
         if self._int_key is not None and PyIndex_Check(key):
             key = self._int_key(key)
-        return placer.names[placer._owner(key)]
+        return placer._name(placer._owner(key))
 
     def get_node(self, key):
         """The name of the node that owns `key`; the same as `locator[key]`.
@@ -314,4 +368,26 @@ cdef class PlacerBase:
         cdef Placer placer = <Placer>rl_cell_take(self._cell)
         if self._int_key is not None and PyIndex_Check(key):
             key = self._int_key(key)
-        return placer.names[placer._owner(key)]
+        return placer._name(placer._owner(key))
+
+    def _replicas(self, Placer table, n):
+        """The replica kernel for a policy on `table`. A subclass implements it."""
+        table._check_wanted(n)
+        raise NotImplementedError
+
+    def get_nodes(self, key, n):
+        """The names of the key's replicas, owner first: `n` distinct nodes, or those of a policy.
+
+        Raises:
+            TooFewNodes: fewer than `n` nodes have a positive weight, or n < 1.
+            PolicyError: the nodes cannot satisfy the policy.
+            SettingTypeError: `n` is neither an int nor a policy.
+            KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key.
+            EmptyRingError: no node has a positive weight.
+        """
+        cdef Placer placer = <Placer?>self.table  # a subclass may override the property
+        if self._int_key is not None and PyIndex_Check(key):
+            key = self._int_key(key)
+        if PyIndex_Check(n):
+            return placer._walk(key, n, True)
+        return self._replicas(placer, n).names(placer, key)

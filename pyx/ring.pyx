@@ -1,12 +1,14 @@
 """A ring's table of points, and the lock-free cell that readers take it from."""
 
 cimport cython
+from cpython.object cimport PyTypeObject
 from cpython.pycapsule cimport PyCapsule_GetPointer, PyCapsule_New
 from cpython.ref cimport PyObject
 from libc.stdint cimport UINT32_MAX, uint32_t, uint64_t, uintptr_t
 from libc.stdlib cimport calloc, free
-from libc.string cimport memcpy, memmove
+from libc.string cimport memcpy
 
+from csrc.direct cimport RL_TABLE_CALLS_CAPSULE, rl_table_calls
 from csrc.hash cimport (
     rl_hash_bytes, rl_hash_spans, rl_hash_words, rl_hasher, rl_hasher_init, rl_span,
 )
@@ -24,7 +26,6 @@ from csrc.tablecell cimport rl_cell_take, rl_names_at, rl_sole_owner
 from itertools import count as _counter
 
 import numpy as np
-cimport numpy as cnp
 
 from ringleader.errors import (
     EmptyRingError,
@@ -41,7 +42,6 @@ cdef extern from "Python.h":
     Py_ssize_t PyNumber_AsSsize_t(object number, PyObject *overflow_error) except? -1
     bint PyIndex_Check(object number) noexcept
 
-cnp.import_array()
 rl_pykey_init(KeyTypeError, KeyRangeError, KeyEncodingError)
 rl_simd()  # decided here, under the import lock, and then only read
 
@@ -62,25 +62,6 @@ def simd_force(int level):
     """Make `level` the one in force; the caller has checked that the CPU has it."""
     if rl_simd_force(level) != 0:
         raise ValueError(f"SIMD level {level} is not supported here")
-
-
-def copy_owners(cnp.ndarray owners not None, out, column not None):
-    """Copy a result of `owners_of` to `out`. False if `out` does not fit, or overlaps the keys."""
-    if not (_is_owners(owners) and _is_owners(out)):
-        return False
-    if len(out) != len(owners) or column.shares_memory(out):
-        return False
-    memmove(cnp.PyArray_DATA(out), cnp.PyArray_DATA(owners), <size_t>cnp.PyArray_NBYTES(owners))
-    return True
-
-
-cdef inline bint _is_owners(object array) except -1:
-    return (
-        cnp.PyArray_CheckExact(array)
-        and cnp.PyArray_TYPE(array) == cnp.NPY_UINT32
-        and cnp.PyArray_NDIM(array) == 1
-        and cnp.PyArray_ISCARRAY(array)
-    )
 
 
 cdef inline uint64_t _hash(const rl_hasher *hasher, object key) except? 0:
@@ -445,18 +426,6 @@ cdef class Table:
         if lo < hi:
             self._run(column, 1, &out[0], <size_t>lo, <size_t>hi, False)
 
-    def owners_of(self, column not None):
-        """A new array with the positions of the owners of all keys of the column.
-
-        For short columns: it costs a third of `lookup` and an array made in Python.
-        """
-        self._check_points()
-        cdef cnp.npy_intp count = len(column)
-        cdef cnp.ndarray owners = cnp.PyArray_SimpleNew(1, &count, cnp.NPY_UINT32)
-        if count:
-            self._run(column, 1, <uint32_t *>cnp.PyArray_DATA(owners), 0, <size_t>count, False)
-        return owners
-
     def lookup_replicas(
         self, column not None, uint32_t[:, ::1] out not None, Py_ssize_t lo, Py_ssize_t hi
     ):
@@ -504,17 +473,22 @@ cdef class Table:
             seen = <uint64_t *>calloc(<size_t>self._ranks.shape[0] // 64 + 1, sizeof(uint64_t))
             if seen == NULL:
                 raise MemoryError()
-        # For a few keys, releasing the GIL would cost more than the lookups.
-        if keys.needs_gil or (keys.is_words and hi - lo <= RL_BLOCK_KEYS):
-            done = self._blocks(keys, width, out, lo, hi, replicas, &scratch, seen)
-        else:
-            with nogil:
-                done = self._blocks(keys, width, out, lo, hi, replicas, &scratch, seen)
+        done = self._find(keys, width, out, lo, hi, replicas, &scratch, seen)
         free(seen)
         rl_scratch_free(&scratch)
         if not done:
             column.raise_error(scratch.error, scratch.error_index)
         return 0
+
+    cdef inline bint _find(
+        self, const rl_keys *keys, size_t width, uint32_t *out, size_t lo, size_t hi,
+        bint replicas, rl_scratch *scratch, uint64_t *seen,
+    ) noexcept:
+        # For a few keys, releasing the GIL would cost more than the lookups.
+        if keys.needs_gil or (keys.is_words and hi - lo <= RL_BLOCK_KEYS):
+            return self._blocks(keys, width, out, lo, hi, replicas, scratch, seen)
+        with nogil:
+            return self._blocks(keys, width, out, lo, hi, replicas, scratch, seen)
 
     cdef bint _blocks(
         self, const rl_keys *keys, size_t width, uint32_t *out, size_t lo, size_t hi,
@@ -597,6 +571,22 @@ cdef uint32_t[::1] _ranks_of(uint32_t[::1] ids, Py_ssize_t id_bound):
     for i in range(ids.shape[0]):
         ranks[ids[i]] = <uint32_t>i
     return ranks
+
+
+cdef bint _owners_in(
+    object table, const rl_keys *keys, uint32_t *out, size_t lo, size_t hi, rl_scratch *scratch
+) noexcept:
+    return (<Table>table).live_count != 0 and (<Table>table)._find(
+        keys, 1, out, lo, hi, False, scratch, NULL
+    )
+
+
+cdef object _name_in(object table, uint32_t position):
+    return (<Table>table)._names_by_id[(<Table>table)._ids[position]]
+
+
+cdef rl_table_calls _table_calls = rl_table_calls(<PyTypeObject *>Table, _owners_in, _name_in)
+_calls = PyCapsule_New(&_table_calls, RL_TABLE_CALLS_CAPSULE, NULL)
 
 
 cdef object _raise_empty(tuple nodes):

@@ -57,7 +57,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "forks": set(),
     "_reference": {"forks"},
     "kernels": {"_native", "_reference"},
-    "containers": set(),
+    "containers": {"kernels"},
     "keys": {"kernels", "containers"},
     "hashing": {"kernels", "keys"},
     "placement": {"_lazy", "_text", "forks", "kernels", "containers", "keys", "hashing"},

@@ -13,11 +13,11 @@ import numpy as np
 import pytest
 from numpy.typing import NDArray
 
-from bench.lookups.loops import FOR_EACH_KEY
+from bench.lookups.loops import FOR_EACH_KEY, subscript_loop
 from bench.lookups.splitmix import splitmix_column
 from bench.support import peers, yardstick
-from bench.support.cases import LEVELS, at_level, names, sample, scaled, words
-from bench.support.harness import Absent, AtMost, Case, Compare, Contestant, Goal
+from bench.support.cases import LEVELS, at_level, names, sample, scaled, user_keys, words
+from bench.support.harness import Absent, AtMost, Case, Compare, Contestant, Faster, Goal
 from ringleader._reference import hashing as reference
 from ringleader._reference import jump as reference_jump
 from ringleader.placement import JumpHash, Maglev, MultiProbe
@@ -141,6 +141,48 @@ def test_jump_one_by_one(compare: Compare) -> None:
             f"`JumpHash`: find the bucket of one hash value, {NODES:,} nodes",
             "call",
             [own, jump_package(JUMP_PACKAGE, values)],
+            [Faster(1, JUMP_PACKAGE)],
+        )
+    )
+
+
+def jump_package_on_text(name: str, keys: list[str]) -> Contestant | Absent:
+    """The peer gives the bucket's number, and is spared turning it into a name."""
+    if reason := peers.missing(JUMP_PACKAGE, "xxhash"):
+        return Absent(name, reason)
+    from jump import hash as bucket
+    from xxhash import xxh3_64_intdigest as hashed
+
+    count = NODES
+
+    def run() -> int:
+        for key in keys:
+            answer: int = bucket(hashed(key.encode()), count)
+        return answer
+
+    def answers() -> list[int]:
+        return [bucket(hashed(key.encode()), count) for key in keys]
+
+    assert answers() == JumpHash(NODES).lookup(keys).tolist()
+    return Contestant(name, run, len(keys), answers=answers)
+
+
+def test_jump_text(compare: Compare) -> None:
+    keys, jump = user_keys(SCALAR_KEYS), JumpHash(NODES)
+    peer = f"{JUMP_PACKAGE} with xxhash"
+    own = Contestant(
+        "ringleader",
+        subscript_loop(jump, keys),
+        len(keys),
+        "ours",
+        answers=lambda: [int(jump[key]) for key in keys],
+    )
+    compare(
+        Case(
+            f"`JumpHash`: look up one string, {NODES:,} nodes",
+            "call",
+            [own, jump_package_on_text(peer, keys)],
+            [Faster(1, peer)],
         )
     )
 

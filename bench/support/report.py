@@ -15,6 +15,7 @@ TITLES = {
     "bulk_u64": "Columns of integers",
     "strings": "Columns of text",
     "scalar": "One key at a time",
+    "requests": "The few keys of one request",
     "replicas": "Replicas",
     "change": "Building and changing a ring",
     "policy": "Replicas across datacenters",

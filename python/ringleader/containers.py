@@ -1,37 +1,330 @@
 """What differs between lists, NumPy, pandas, Polars and Arrow: reading, nulls, and taking rows.
 
-A library is imported only for a container that needs it.
+`recognise` decides what a container is, and returns it as a `Container` that knows the rest. A
+library is imported only for a container that needs it.
 """
 
 from __future__ import annotations
 
+import array
 import sys
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache
 from importlib import import_module
-from typing import Any
+from typing import Any, ClassVar
 
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader.errors import MissingExtra
+from ringleader import kernels
+from ringleader.errors import KeyTypeError, MissingExtra
+
+Column = kernels.keys.Column
+
+_SINGLE = (str, bytes, bytearray, memoryview, int, np.generic)
 
 
-def library(name: str, purpose: str) -> Any:
-    """Import a package that ringleader does not depend on."""
-    try:
-        return import_module(name)
-    except ModuleNotFoundError as error:
-        raise MissingExtra(f"{purpose} needs {name}: pip install {name}") from error
+def recognise(keys: Any) -> Container:
+    """Decide what kind of container `keys` is. If it is none, reading it raises the error."""
+    if isinstance(keys, list | tuple):
+        return _Objects(keys)
+    if isinstance(keys, np.ndarray):
+        return _Array(keys)
+    if isinstance(keys, Container):
+        return keys
+    if isinstance(keys, Column):
+        return _Converted(keys)
+    if isinstance(keys, (*_SINGLE, Mapping)):
+        return _Mistake(keys)
+    package = _package(keys.__class__)
+    if package == "pandas" and hasattr(keys, "shape"):
+        return _Pandas(keys)
+    if package == "polars" and hasattr(keys, "shape"):
+        return _Polars(keys)
+    if _exports_arrow(keys):
+        return _Narwhals(keys) if package == "narwhals" else _Arrow(keys)
+    if hasattr(keys, "__array__"):
+        return _ArrayLike(keys)
+    if isinstance(keys, array.array):
+        return _StandardArray(keys)
+    return _Iterable(keys) if isinstance(keys, Iterable) else Container(keys)
 
 
-def _is(keys: Any, package: str, *classes: str) -> bool:
-    module = sys.modules.get(package)
-    if module is not None:
-        for name in classes:
-            if isinstance(keys, getattr(module, name, ())):
-                return True
-    return False
+def read(keys: Any, first: int = 0) -> Column | None:
+    """The `Column` of a container, or None if the container can only be iterated."""
+    kind = type(keys)
+    if kind is list or kind is tuple or kind is np.ndarray:
+        try:
+            return Column(keys, first)
+        except KeyTypeError:
+            pass  # an empty array may have any type
+    return recognise(keys).column(first)
+
+
+def nulls(keys: Any) -> NDArray[np.bool_]:
+    """Which keys of a container are missing."""
+    return recognise(keys).rows().nulls()
+
+
+class Container:
+    """A container of keys whose kind is known.
+
+    Only the result of `rows` has to support `nulls`, `take` and `part`.
+
+    Attributes:
+        keys: the container itself.
+        family: whose container it is: "polars", "pandas", "arrow", or "numpy" for all others.
+    """
+
+    family: ClassVar[str] = "numpy"
+
+    def __init__(self, keys: Any) -> None:
+        self.keys = keys
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter(self.keys)
+
+    def column(self, first: int = 0) -> Column | None:
+        """The keys as a `Column` whose errors count from `first`. None: they must be iterated."""
+        try:
+            return self._read(first)
+        except (TypeError, ValueError, OverflowError, NotImplementedError):  # also those of pyarrow
+            # Without values, libraries guess float or null as the type.
+            other = [] if self._is_empty() else self._second_choice()
+            if other is None:
+                raise
+        return Column(other, first)
+
+    def _read(self, first: int) -> Column | None:
+        return Column(self.keys, first)
+
+    def _is_empty(self) -> bool:
+        shape = getattr(self.keys, "shape", None)
+        return shape == (0,) or (self.family != "numpy" and shape == (0, 1))
+
+    def _second_choice(self) -> Any:
+        """Another form of a container that could not be read as it is, or None."""
+        return None
+
+    def rows(self) -> Container:
+        """The same keys in a container whose rows can be selected. A stream is read to its end."""
+        Column(self.keys)  # raises the error
+        return self
+
+    def nulls(self) -> NDArray[np.bool_]:
+        """Which keys are missing: null, masked, None, NaN, or pandas' NA and NaT."""
+        marks: set[type] = {type(None)}
+        with suppress(KeyError, AttributeError):
+            marks |= {type(sys.modules["pandas"].NA), type(sys.modules["pandas"].NaT)}
+        floats = (float, np.floating)
+        found = (type(key) in marks or (isinstance(key, floats) and key != key) for key in self)
+        return np.fromiter(found, bool, len(self.keys))
+
+    def take(self, rows: NDArray[np.intp]) -> Container:
+        """The keys of these rows, in a container of the same library."""
+        return type(self)(self.keys.take(rows))
+
+    def part(self, lo: int, hi: int) -> Any:
+        """The keys of the rows lo ... hi-1, as their library holds them."""
+        return self.keys[lo:hi]
+
+
+class _Mistake(Container):
+    """One key or a mapping. Most can be iterated, but that is not what the caller means."""
+
+    def column(self, first: int = 0) -> Column | None:
+        raise self._error()
+
+    def rows(self) -> Container:
+        raise self._error()
+
+    def _error(self) -> KeyTypeError:
+        name = type(self.keys).__name__
+        if isinstance(self.keys, _SINGLE):
+            return KeyTypeError(
+                f"{name} is one key, not a column of keys; "
+                "use get_node(key), or pass a list with the key"
+            )
+        return KeyTypeError(f"{name} is a mapping, not a column of keys; pass a list of its keys")
+
+
+class _Converted(Container):
+    """A `Column`."""
+
+    def _read(self, first: int) -> Column | None:
+        column: Column = self.keys
+        return column
+
+
+class _Objects(Container):
+    """A list or a tuple."""
+
+    def rows(self) -> Container:
+        return _Objects(list(self.keys))
+
+    def take(self, rows: NDArray[np.intp]) -> Container:
+        keys = self.keys
+        return _Objects([keys[row] for row in rows.tolist()])
+
+
+class _Iterable(_Objects):
+    """Keys that can only be iterated."""
+
+    def _read(self, first: int) -> Column | None:
+        return None
+
+
+class _StandardArray(_Objects):
+    """An `array.array`. It is read in place, and its batches are lists."""
+
+    def _read(self, first: int) -> Column | None:
+        return Column(np.asarray(self.keys), first)
+
+
+class _Array(Container):
+    """A NumPy array."""
+
+    def rows(self) -> Container:
+        if self.keys.ndim != 1:
+            self.column()  # raises the error
+        return self
+
+    def nulls(self) -> NDArray[np.bool_]:
+        keys = self.keys
+        if keys.dtype.kind in "OT":
+            return _Objects(keys.tolist()).nulls()
+        masked = np.ma.getmaskarray(keys)
+        return masked | np.isnan(np.asarray(keys)) if keys.dtype.kind == "f" else masked
+
+
+class _ArrayLike(Container):
+    """An object that NumPy converts to an array."""
+
+    def _read(self, first: int) -> Column | None:
+        return Column(np.asarray(self.keys), first)
+
+    def rows(self) -> Container:
+        return _Array(np.asanyarray(self.keys)).rows()
+
+
+class _Exporter(Container):
+    """A column or a frame of a library that may export both Arrow and NumPy."""
+
+    def _read(self, first: int) -> Column | None:
+        keys = self.keys
+        has_array = hasattr(keys, "__array__")
+        # A pandas Series holds a NumPy array, so Arrow is not needed. Some versions export Arrow
+        # only with pyarrow installed, and Arrow would guess one type for mixed objects.
+        holds_array = has_array and isinstance(getattr(keys, "dtype", None), np.dtype)
+        if not holds_array and (_exports_arrow(keys) or not has_array):
+            try:
+                return Column(self._for_export(), first)
+            except ImportError:
+                if not has_array:
+                    raise
+        return Column(np.asarray(keys), first)
+
+    def _for_export(self) -> Any:
+        """What to read in place of the container."""
+        return self.keys
+
+    def rows(self) -> Container:
+        if self.keys.shape[1:] not in ((), (1,)):
+            self.column()  # raises the error
+        return self
+
+
+class _Pandas(_Exporter):
+    """A Series, an Index, an extension array or a DataFrame of pandas."""
+
+    family = "pandas"
+
+    def _is_one_column_frame(self) -> bool:
+        return isinstance(self.keys, sys.modules["pandas"].DataFrame) and self.keys.shape[1] == 1
+
+    def _for_export(self) -> Any:
+        # pandas exports the index of a filtered frame as one more column.
+        return self.keys.reset_index(drop=True) if self._is_one_column_frame() else self.keys
+
+    def _second_choice(self) -> Any:
+        keys = self.keys
+        if self._is_one_column_frame():
+            return keys.iloc[:, 0].to_numpy(object)
+        if keys.ndim == 1 and not isinstance(keys.dtype, np.dtype):
+            return keys.to_numpy(object)  # Arrow has no sparse columns, and no mixed categories
+        return None
+
+    def nulls(self) -> NDArray[np.bool_]:
+        return np.asarray(self.keys.isna(), dtype=bool).reshape(len(self.keys))
+
+    def part(self, lo: int, hi: int) -> Any:
+        return getattr(self.keys, "iloc", self.keys)[lo:hi]
+
+
+class _Polars(_Exporter):
+    """A Series or a DataFrame of Polars. A frame of one column is held as that column."""
+
+    family = "polars"
+
+    def __init__(self, keys: Any) -> None:
+        polars = sys.modules["polars"]
+        if isinstance(keys, polars.DataFrame) and keys.width == 1:
+            keys = keys.to_series()
+        self.keys = keys
+        # Polars exports the addresses of objects, and no mark tells them from keys of 8 bytes.
+        self._has_objects = type(getattr(keys, "dtype", None)) is polars.Object
+
+    def _for_export(self) -> Any:
+        return self.keys.to_list() if self._has_objects else self.keys
+
+    def nulls(self) -> NDArray[np.bool_]:
+        keys = self.keys
+        if self._has_objects:
+            return _Objects(keys.to_list()).nulls()
+        if len(getattr(keys.dtype, "fields", ())) == 1:
+            keys = keys.struct[0]  # the only field of a struct is the key
+        return np.asarray(keys.is_null(), dtype=bool)
+
+    def take(self, rows: NDArray[np.intp]) -> Container:
+        return _Polars(self.keys.gather(rows))
+
+
+class _Arrow(_Exporter):
+    """Any other object with the Arrow PyCapsule protocol."""
+
+    family = "arrow"
+
+    def _is_empty(self) -> bool:
+        pa = sys.modules.get("pyarrow")
+        if pa is not None and isinstance(self.keys, pa.Array | pa.ChunkedArray):
+            return len(self.keys) == 0
+        return super()._is_empty()
+
+    def rows(self) -> Container:
+        pa = library("pyarrow", "selecting rows of an Arrow column")
+        is_stream = hasattr(self.keys, "__arrow_c_stream__")
+        column = pa.chunked_array(self.keys if is_stream else [pa.array(self.keys)])
+        if pa.types.is_struct(column.type) and column.type.num_fields == 1:
+            column = column.flatten()[0]
+        if pa.types.is_dictionary(column.type):
+            parts = [_no_views(pa, chunk.dictionary).take(chunk.indices) for chunk in column.chunks]
+            return _Arrow(pa.chunked_array(parts) if parts else column)
+        return _Arrow(_no_views(pa, column))
+
+    def nulls(self) -> NDArray[np.bool_]:
+        return np.asarray(self.keys.is_null(), dtype=bool)
+
+
+class _Narwhals(_Arrow):
+    """A wrapper of Narwhals around the container of another library."""
+
+    def _for_export(self) -> Any:
+        inner = recognise(self.keys.to_native())
+        return inner._for_export() if isinstance(inner, _Exporter) else inner.keys
+
+    def rows(self) -> Container:
+        return recognise(self.keys.to_native()).rows()
 
 
 @lru_cache(maxsize=64)
@@ -41,75 +334,8 @@ def _package(kind: type) -> str:
     return next((name for name in packages if name in ("pandas", "polars", "narwhals")), "")
 
 
-def family(keys: Any) -> str:
-    """Whose container this is: "polars", "pandas", "arrow", or "numpy" for all others."""
-    package = _package(keys.__class__)
-    if package in ("pandas", "polars") and hasattr(keys, "shape"):
-        return package
-    if hasattr(keys, "__arrow_c_stream__") or hasattr(keys, "__arrow_c_array__"):
-        return "arrow"
-    return "numpy"
-
-
-def _unwrapped(keys: Any) -> Any:
-    """The container inside a wrapper of Narwhals, and the only column of a Polars frame."""
-    if _package(keys.__class__) == "narwhals":
-        keys = keys.to_native()
-    return keys.to_series() if _is(keys, "polars", "DataFrame") and keys.width == 1 else keys
-
-
-def is_polars_series(keys: Any) -> bool:
-    return _package(keys.__class__) == "polars" and isinstance(keys, sys.modules["polars"].Series)
-
-
-def without_addresses(series: Any) -> Any:
-    """Polars exports the addresses of objects, and no mark tells them from keys of 8 bytes."""
-    return series.to_list() if type(series.dtype) is sys.modules["polars"].Object else series
-
-
-def for_export(keys: Any) -> Any:
-    """What to read in place of a container that exports Arrow."""
-    if not _package(keys.__class__):
-        return keys
-    keys = _unwrapped(keys)
-    if is_polars_series(keys):
-        return without_addresses(keys)
-    # pandas exports the index of a filtered frame as one more column.
-    if _is(keys, "pandas", "DataFrame") and keys.shape[1] == 1:
-        return keys.reset_index(drop=True)
-    return keys
-
-
-def second_choice(keys: Any) -> Any:
-    """Another form of a container that could not be read as it is, or None."""
-    shape = getattr(keys, "shape", None)
-    if _is(keys, "pyarrow", "Array", "ChunkedArray"):
-        shape = (len(keys),)
-    is_frame = family(keys) != "numpy"
-    # Without values, libraries guess float or null as the type.
-    if not isinstance(keys, memoryview) and (shape == (0,) or (is_frame and shape == (0, 1))):
-        return []
-    if _is(keys, "pandas", "DataFrame") and keys.shape[1] == 1:
-        return keys.iloc[:, 0].to_numpy(object)
-    if family(keys) == "pandas" and keys.ndim == 1 and not isinstance(keys.dtype, np.dtype):
-        return keys.to_numpy(object)  # Arrow has no sparse columns, and no mixed categories
-    return None
-
-
-def indexable(keys: Any) -> Any:
-    """The same keys in a container that `nulls` and `take` know. A stream is read to its end."""
-    keys = _unwrapped(keys)
-    if family(keys) != "arrow":
-        return keys
-    pa = library("pyarrow", "selecting rows of an Arrow column")
-    is_stream = hasattr(keys, "__arrow_c_stream__")
-    column = pa.chunked_array(keys if is_stream else [pa.array(keys)])
-    if pa.types.is_struct(column.type) and column.type.num_fields == 1:
-        column = column.flatten()[0]
-    if pa.types.is_dictionary(column.type):
-        parts = [_no_views(pa, chunk.dictionary).take(chunk.indices) for chunk in column.chunks]
-        return pa.chunked_array(parts) if parts else column
-    return _no_views(pa, column)
+def _exports_arrow(keys: Any) -> bool:
+    return hasattr(keys, "__arrow_c_stream__") or hasattr(keys, "__arrow_c_array__")
 
 
 def _no_views(pa: Any, column: Any) -> Any:
@@ -118,40 +344,12 @@ def _no_views(pa: Any, column: Any) -> Any:
     return column if kind is None else column.cast(kind())
 
 
-def nulls(keys: Any) -> NDArray[np.bool_]:
-    """Which keys are missing: null, masked, None, NaN, or pandas' NA and NaT."""
-    kind = family(keys)
-    if kind == "pandas":
-        return np.asarray(keys.isna(), dtype=bool).reshape(len(keys))
-    if kind != "numpy":
-        keys = for_export(keys)
-        if is_polars_series(keys) and len(getattr(keys.dtype, "fields", ())) == 1:
-            keys = keys.struct[0]  # the only field of a struct is the key
-        if not isinstance(keys, list):
-            return np.asarray(keys.is_null(), dtype=bool)
-    if isinstance(keys, np.ndarray):
-        if keys.dtype.kind not in "OT":
-            masked = np.ma.getmaskarray(keys)
-            return masked | np.isnan(np.asarray(keys)) if keys.dtype.kind == "f" else masked
-        keys = keys.tolist()
-    marks: set[type] = {type(None)}
-    with suppress(KeyError, AttributeError):
-        marks |= {type(sys.modules["pandas"].NA), type(sys.modules["pandas"].NaT)}
-    floats = (float, np.floating)
-    found = (type(key) in marks or (isinstance(key, floats) and key != key) for key in keys)
-    return np.fromiter(found, bool, len(keys))
-
-
-def take(keys: Any, rows: NDArray[np.intp]) -> Any:
-    """The keys of these rows, in a container of the same library."""
-    if isinstance(keys, list | tuple):
-        return [keys[row] for row in rows.tolist()]
-    return keys.gather(rows) if family(keys) == "polars" else keys.take(rows)
-
-
-def part(keys: Any, lo: int, hi: int) -> Any:
-    """The keys of the rows lo ... hi-1."""
-    return getattr(keys, "iloc", keys)[lo:hi]
+def library(name: str, purpose: str) -> Any:
+    """Import a package that ringleader does not depend on."""
+    try:
+        return import_module(name)
+    except ModuleNotFoundError as error:
+        raise MissingExtra(f"{purpose} needs {name}: pip install {name}") from error
 
 
 def arrow_bytes(cells: Any) -> int:

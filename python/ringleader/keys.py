@@ -11,9 +11,8 @@ of the table, fetched while the keys before it are looked up.
 
 from __future__ import annotations
 
-import array
 import threading
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
 from operator import index
@@ -24,7 +23,6 @@ from numpy.typing import DTypeLike, NDArray
 
 from ringleader import containers, kernels
 from ringleader.errors import (
-    KeyTypeError,
     OutputError,
     OutputTypeError,
     SettingError,
@@ -41,9 +39,6 @@ __all__ = ["Column", "Key", "KeyColumn", "as_column", "compute", "key_bytes"]
 
 Column = kernels.keys.Column
 key_bytes = kernels.keys.key_bytes
-
-_DIRECT = (list, tuple, np.ndarray)
-_SINGLE = (str, bytes, bytearray, memoryview, int, np.generic)
 
 
 class ArrowStream(Protocol):
@@ -76,74 +71,8 @@ def as_column(keys: KeyColumn, first: int = 0) -> Column:
         KeyTypeError: `keys` is a single key or a mapping, or contains objects that are not keys.
         ColumnError: `keys` is damaged, or has more than one dimension.
     """
-    column = _random_access(keys, first)
+    column = containers.read(keys, first)
     return Column(list(cast("Iterable[Key]", keys)), first) if column is None else column
-
-
-def as_rows(keys: Any) -> Any:
-    """The same keys in a container whose rows can be selected (`containers.take`)."""
-    _check_many(keys)
-    if containers.family(keys) != "numpy":
-        keys = containers.indexable(keys)
-    elif hasattr(keys, "__array__"):
-        keys = np.asanyarray(keys)
-    elif isinstance(keys, Iterable):
-        return list(keys)
-    else:
-        Column(keys)  # raises the error
-    shape: tuple[int, ...] = getattr(keys, "shape", (0,))
-    if len(shape) != 1 and (isinstance(keys, np.ndarray) or shape[1:] != (1,)):
-        as_column(keys)  # raises the error
-    return keys
-
-
-def _check_many(keys: Any) -> None:
-    if isinstance(keys, _SINGLE):
-        raise KeyTypeError(
-            f"{type(keys).__name__} is one key, not a column of keys; "
-            "use get_node(key), or pass a list with the key"
-        )
-    if isinstance(keys, Mapping):
-        raise KeyTypeError(
-            f"{type(keys).__name__} is a mapping, not a column of keys; pass a list of its keys"
-        )
-
-
-def _random_access(keys: Any, first: int = 0) -> Column | None:
-    """Convert a container with random access to a `Column`. None: `keys` can only be iterated."""
-    try:
-        return _as_it_is(keys, first)
-    except (TypeError, ValueError, OverflowError, NotImplementedError):  # also those of pyarrow
-        other = containers.second_choice(keys)
-        if other is None:
-            raise
-    return Column(other, first)
-
-
-def _as_it_is(keys: Any, first: int) -> Column | None:
-    if isinstance(keys, _DIRECT):
-        return Column(keys, first)
-    if isinstance(keys, Column):
-        return keys
-    if containers.is_polars_series(keys):
-        return Column(containers.without_addresses(keys), first)
-    _check_many(keys)
-    has_array = hasattr(keys, "__array__")
-    # A pandas Series holds a NumPy array, so Arrow is not needed. Some versions export Arrow only
-    # with pyarrow installed, and Arrow would guess one type for mixed objects.
-    if has_array and isinstance(getattr(keys, "dtype", None), np.dtype):
-        return Column(np.asarray(keys), first)
-    if hasattr(keys, "__arrow_c_stream__") or hasattr(keys, "__arrow_c_array__"):
-        try:
-            return Column(containers.for_export(keys), first)
-        except ImportError:
-            if not has_array:
-                raise
-    if has_array or isinstance(keys, array.array):
-        return Column(np.asarray(keys), first)
-    if isinstance(keys, Iterable):
-        return None
-    return Column(keys)  # raises the error
 
 
 def compute(
@@ -165,21 +94,13 @@ def compute(
         OutputError, OutputTypeError: `out` does not fit the results.
         SettingError, SettingTypeError: `threads` is invalid.
     """
-    kind = type(keys)
-    if kind is list or kind is tuple or kind is np.ndarray:
-        try:
-            column = Column(keys)
-        except KeyTypeError:
-            column = as_column(keys)  # an empty array may have any type
-    else:
-        found = _random_access(keys)
-        if found is None:
-            iterable = cast("Iterable[Key]", keys)
-            if out is None:
-                _check_threads(threads)
-                return _compute_iterator(iter(iterable), kernel, dtype, width)
-            found = Column(list(iterable))
-        column = found
+    column = containers.read(keys)
+    if column is None:
+        iterable = cast("Iterable[Key]", keys)
+        if out is None:
+            _check_threads(threads)
+            return _compute_iterator(iter(iterable), kernel, dtype, width)
+        column = Column(list(iterable))
     if type(threads) is not int or threads != 1:
         threads = _check_threads(threads)
     count = len(column)

@@ -179,15 +179,6 @@ def test_only_the_range_asked_for_is_written(ring: ModuleType) -> None:
             table.lookup(column(ring, KEYS), out, lo, hi)
 
 
-@pytest.mark.parametrize("count", [0, 1, 10, 1_500])
-def test_an_array_of_all_owners(ring: ModuleType, count: int) -> None:
-    table = ring.Table(XXH3, 0, 0, named("a", "b", "c"), [10, 20, 30])
-    for keys in (np.arange(count, dtype=np.uint64), [f"user:{i}" for i in range(count)]):
-        made = table.owners_of(column(ring, keys))
-        assert (made.dtype, made.shape) == (np.uint32, (count,))
-        assert made.tolist() == owners(ring, table, keys)
-
-
 def test_one_node_owns_the_whole_circle(ring: ModuleType) -> None:
     for counts in ([1], [160]):
         assert ring.Table(XXH3, 0, 0, named("only"), counts).arcs() == [2**64]
@@ -204,8 +195,6 @@ def test_an_empty_table_refuses_lookups(ring: ModuleType) -> None:
         assert table.tokens().tolist() == []
         with pytest.raises(EmptyRingError, match=message):
             owners(ring, table, ["k"])
-        with pytest.raises(EmptyRingError, match=message):
-            table.owners_of(column(ring, ["k"]))
         with pytest.raises(EmptyRingError, match=message):
             replicas(ring, table, ["k"], 1)
 

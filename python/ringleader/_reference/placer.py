@@ -171,3 +171,16 @@ class PlacerBase:
 
     def get_node(self, key: Any) -> str:
         return self[key]
+
+    def _replicas(self, table: Placer, n: Any) -> Any:
+        table.check_wanted(n)
+        raise NotImplementedError
+
+    def get_nodes(self, key: Any, n: Any) -> list[str]:
+        placer = self.table
+        if self._int_key is not None:
+            key = self._int_key(key)
+        if not hasattr(n, "__index__"):
+            names: list[str] = self._replicas(placer, n).names(placer, key)
+            return names
+        return [placer.nodes[position].name for position in placer.walk(key, n)]

@@ -174,25 +174,11 @@ class Table:
         for i, data in enumerate(column.tolist(lo, hi), start=lo):
             out[i] = self.owner(data)
 
-    def owners_of(self, column: Column) -> NDArray[np.uint32]:
-        owners = np.empty(len(column), np.uint32)
-        self.lookup(column, owners, 0, len(column))
-        return owners
-
     def lookup_replicas(self, column: Column, out: NDArray[np.uint32], lo: int, hi: int) -> None:
         self._check_range(column, len(out), lo, hi)
         self.check_wanted(out.shape[1])
         for i, data in enumerate(column.tolist(lo, hi), start=lo):
             out[i] = self.walk(data, out.shape[1])
-
-
-def copy_owners(owners: NDArray[np.uint32], out: object, column: Column) -> bool:
-    if type(out) is not np.ndarray or out.dtype != np.uint32 or out.shape != owners.shape:
-        return False
-    if not out.flags.carray or column.shares_memory(out):
-        return False
-    out[...] = owners
-    return True
 
 
 def raise_empty(nodes: tuple[Any, ...]) -> None:

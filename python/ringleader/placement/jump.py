@@ -70,6 +70,8 @@ class _NumberNames(Sequence[str]):
 class _Numbered(Sequence[Node]):
     """Nodes with these names, created on access. A million buckets take no memory."""
 
+    is_numbered = True
+
     def __init__(self, count: int) -> None:
         self.names = _NumberNames(count)
 
@@ -306,6 +308,7 @@ class JumpHash(CopyMixin, PlacerLocator):
 
     # --- the bare function ----------------------------------------------------------------------
 
+    @kernels.jump.direct_bucket
     def bucket(self, value: int) -> int:
         """The bucket of a 64-bit value that is not hashed. This is the paper's function.
 

@@ -175,6 +175,7 @@ class Located(TableLocator):
         ints = getattr(self, "_int_key", None)  # a subclass may have only `table`
         return kernel if ints is None else ints.around(kernel)
 
+    @kernels.lookups.direct_lookup
     def lookup(
         self,
         keys: KeyColumn,
@@ -221,6 +222,7 @@ class Located(TableLocator):
         table.check_wanted(1)
         return compute(keys, self._keyed(table.lookup), np.uint32, None, None, threads)
 
+    @kernels.lookups.direct_lookup_names
     def lookup_names(
         self,
         keys: KeyColumn,
@@ -250,6 +252,7 @@ class Located(TableLocator):
         table = self.table
         return named(partial(self._lookup_in, table, threads), table.names, keys, to, nulls)
 
+    @kernels.lookups.direct_group_keys
     def group_keys(
         self, keys: KeyColumn, *, rows: bool = False, threads: int = 1, nulls: Nulls = "refuse"
     ) -> dict[str, Any]:
@@ -294,7 +297,8 @@ class Located(TableLocator):
             SettingTypeError: `n` is neither an int nor a policy.
         """
         if nulls != "refuse":
-            return with_nulls(partial(self.lookup_replicas, n=n, threads=threads), keys, nulls, out)
+            lookup = partial(self.lookup_replicas, n=n, threads=threads)
+            return with_nulls(lambda rows: lookup(rows.keys), keys, nulls, out)
         table = self.table
         if isinstance(n, Replicas):
             placing = self._replicas(table, n)
@@ -476,23 +480,8 @@ class PlacerLocator(Located, kernels.placer.PlacerBase):
         @property
         def table(self) -> kernels.placer.Placer: ...
 
-    def get_nodes(self, key: Key, n: int | Replicas) -> list[str]:
-        """The names of the key's replicas, owner first: `n` distinct nodes, or those of a policy.
-
-        Raises:
-            TooFewNodes: fewer than `n` nodes have a positive weight, or n < 1.
-            PolicyError: the nodes cannot satisfy the policy.
-            SettingTypeError: `n` is neither an int nor a policy.
-            KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key.
-            EmptyRingError: no node has a positive weight.
-        """
-        placer: kernels.placer.Placer = self.table
-        if self._int_key is not None:
-            key = self._int_key(key)
-        if isinstance(n, Replicas):
-            return self._replicas(placer, n).names(placer, key)
-        names = placer.names
-        return [names[position] for position in placer.walk(key, n)]
+        def get_nodes(self, key: Key, n: int | Replicas) -> list[str]:
+            """The names of the key's replicas, owner first (`PlacerBase`)."""
 
     def _placing(self, table: Any, policy: Replicas) -> Placing:
         table.check_wanted(1)

@@ -9,8 +9,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringleader import containers, limits
+from ringleader.containers import Container, recognise
 from ringleader.errors import KeyTypeError, SettingError
-from ringleader.keys import Column, KeyColumn, as_column, as_rows, check_out
+from ringleader.keys import Column, KeyColumn, as_column, check_out
 
 #: The position of no node.
 NO_NODE = 2**32 - 1
@@ -18,7 +19,7 @@ NO_NODE = 2**32 - 1
 Nulls: TypeAlias = Literal["refuse", "skip", "keep"]
 Library: TypeAlias = Literal["arrow", "pandas", "polars", "numpy"]
 Positions: TypeAlias = NDArray[np.uint32]
-Lookup: TypeAlias = Callable[[KeyColumn], Positions]
+Lookup: TypeAlias = Callable[[Container], Positions]
 
 _WORDS = {"nulls": get_args(Nulls), "to": get_args(Library)}
 
@@ -28,18 +29,22 @@ def _check(name: str, word: object) -> None:
         raise SettingError(f"{name}={word!r} is not one of {', '.join(map(repr, _WORDS[name]))}")
 
 
-def _of_every_row(lookup: Lookup, keys: KeyColumn, nulls: Nulls) -> Positions:
-    """Look keys up. Unless nulls are refused, they get `NO_NODE`."""
+def _ready(keys: Container, nulls: Nulls, needs_rows: bool = False) -> Container:
+    """Check `nulls`, and return the keys in a container with rows if these will be selected."""
     _check("nulls", nulls)
+    return keys.rows() if needs_rows or nulls != "refuse" else keys
+
+
+def _of_every_row(lookup: Lookup, keys: Container, nulls: Nulls) -> Positions:
+    """Look keys up. Unless nulls are refused, they get `NO_NODE`, and `keys` must have rows."""
     if nulls == "refuse":
         return lookup(keys)
-    keys = as_rows(keys)
-    missing = containers.nulls(keys)
+    missing = keys.nulls()
     if not missing.any():
         return lookup(keys)
     if missing.all():
-        return np.full((len(missing), *lookup([]).shape[1:]), NO_NODE, np.uint32)
-    if getattr(getattr(keys, "dtype", None), "kind", None) == "f":
+        return np.full((len(missing), *lookup(recognise([])).shape[1:]), NO_NODE, np.uint32)
+    if getattr(getattr(keys.keys, "dtype", None), "kind", None) == "f":
         raise KeyTypeError(
             "floats are not keys; if gaps have turned integers into floats, read or convert them "
             'as a type with nulls, such as "Int64" in pandas'
@@ -47,15 +52,15 @@ def _of_every_row(lookup: Lookup, keys: KeyColumn, nulls: Nulls) -> Positions:
     # The first key stands in for the nulls, so that errors name the caller's rows.
     rows, first = np.arange(len(missing)), int(missing.argmin())
     rows[missing] = first
-    as_column(containers.part(keys, first, first + 1), first).tolist()
-    positions = lookup(containers.take(keys, rows))
+    as_column(keys.part(first, first + 1), first).tolist()
+    positions = lookup(keys.take(rows))
     positions[missing] = NO_NODE
     return positions
 
 
 def with_nulls(lookup: Lookup, keys: KeyColumn, nulls: Nulls, out: Positions | None) -> Positions:
     """See `Located.lookup`."""
-    positions = _of_every_row(lookup, keys, nulls)
+    positions = _of_every_row(lookup, _ready(recognise(keys), nulls), nulls)
     if nulls == "skip":
         positions = positions[(positions if positions.ndim == 1 else positions[:, 0]) != NO_NODE]
     if out is None:
@@ -67,10 +72,11 @@ def with_nulls(lookup: Lookup, keys: KeyColumn, nulls: Nulls, out: Positions | N
 
 def named(lookup: Lookup, names: Sequence[str], keys: Any, to: Library | None, nulls: Nulls) -> Any:
     """See `Located.lookup_names`."""
-    kind = containers.family(keys) if to is None else to
+    container = recognise(keys)
+    kind = container.family if to is None else to
     _check("to", kind)
     package = containers.library("pyarrow" if kind == "arrow" else kind, f"to={kind!r}")
-    codes = _of_every_row(lookup, keys, nulls).view(np.int32)  # NO_NODE is -1
+    codes = _of_every_row(lookup, _ready(container, nulls), nulls).view(np.int32)  # NO_NODE is -1
     is_labeled = kind == "pandas" and isinstance(keys, package.Series | package.DataFrame)
     index = keys.index if is_labeled else None
     if nulls == "skip":
@@ -97,10 +103,8 @@ def grouped(
     lookup: Lookup, names: Sequence[str], keys: KeyColumn, rows: bool, nulls: Nulls
 ) -> dict[Any, Any]:
     """See `Located.group_keys`."""
-    _check("nulls", nulls)
-    if not rows:
-        keys = as_rows(keys)
-    positions = _of_every_row(lookup, keys, nulls)
+    container = _ready(recognise(keys), nulls, needs_rows=not rows)
+    positions = _of_every_row(lookup, container, nulls)
     if not len(positions):
         return {}
     # NumPy sorts up to 16 bits in linear time. NO_NODE stays the highest value.
@@ -109,9 +113,9 @@ def grouped(
     narrow = narrow[order]
     starts = [0, *(np.flatnonzero(narrow[1:] != narrow[:-1]) + 1).tolist()]
     owners = positions[order[starts]].tolist()
-    ordered = order if rows else containers.take(keys, order)
+    ordered = recognise(order) if rows else container.take(order)
     return {
-        None if owner == NO_NODE else names[owner]: containers.part(ordered, lo, hi)
+        None if owner == NO_NODE else names[owner]: ordered.part(lo, hi)
         for owner, lo, hi in zip(owners, starts, [*starts[1:], len(order)], strict=True)
         if owner != NO_NODE or nulls == "keep"
     }

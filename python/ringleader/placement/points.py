@@ -7,23 +7,19 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import numpy as np
-from numpy import ndarray
 from numpy.typing import NDArray
 
 from ringleader import kernels, limits
-from ringleader.errors import KeyTypeError, PolicyError
-from ringleader.keys import Column, Kernel, Key, KeyColumn
-from ringleader.limits import BLOCK_KEYS
+from ringleader.errors import PolicyError
+from ringleader.keys import Kernel, Key, KeyColumn
 from ringleader.placement.located import Located
 from ringleader.placement.locator import CopyMixin
 from ringleader.placement.node import Node
-from ringleader.placement.owners import Nulls
 from ringleader.placement.ranges import Ranges, Space
 from ringleader.placement.stats import RingStats
 from ringleader.placement.topology import Replicas
 
 Self = TypeVar("Self", bound="PointRing")
-_ONE = 1  # compared by identity, as True and 1.0 are refused
 
 
 class PointRing(CopyMixin, Located, kernels.ring.RingBase):
@@ -52,32 +48,6 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
 
         def to_bytes(self) -> bytes:
             """Save the ring."""
-
-    def lookup(
-        self,
-        keys: KeyColumn,
-        out: NDArray[np.uint32] | None = None,
-        threads: int = 1,
-        nulls: Nulls = "refuse",
-    ) -> NDArray[np.uint32]:
-        # With few keys the call overhead dominates, so this path keeps it small.
-        kind = type(keys)
-        if (kind is ndarray or kind is list) and threads is _ONE and nulls == "refuse":
-            try:
-                column = Column(keys)
-            except KeyTypeError:  # an empty array may have any type
-                return super().lookup(keys, out)
-            if len(column) <= BLOCK_KEYS and (
-                self._int_key is None or not column.has_ints(0, len(column))
-            ):
-                owners = self.table.owners_of(column)
-                if out is None:
-                    return owners
-                if kernels.ring.copy_owners(owners, out, column):
-                    return out
-        return super().lookup(keys, out, threads, nulls)
-
-    lookup.__doc__ = Located.lookup.__doc__
 
     @property
     def point_count(self) -> int:

@@ -1,0 +1,19 @@
+from cpython.object cimport PyTypeObject
+from libc.stdint cimport uint32_t, uintptr_t
+from csrc.keys cimport rl_keys, rl_scratch
+
+cdef extern from "direct.h":
+    const char *RL_COLUMN_CALLS_CAPSULE
+    const char *RL_TABLE_CALLS_CAPSULE
+    ctypedef struct rl_column_calls:
+        object (*open)(object keys, const rl_keys **view)
+        bint (*has_ints)(object column) except -1
+        bint (*overlaps)(object column, uintptr_t address, size_t nbytes) except -1
+    ctypedef struct rl_table_calls:
+        PyTypeObject *type
+        bint (*owners)(
+            object table, const rl_keys *keys, uint32_t *out, size_t lo, size_t hi,
+            rl_scratch *scratch,
+        ) noexcept
+        object (*name)(object table, uint32_t position)
+    object rl_decimal(uint32_t number)

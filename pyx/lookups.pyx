@@ -1,0 +1,288 @@
+"""The entry points of `lookup`, `lookup_names` and `group_keys`, with their direct path.
+
+Each function here decorates a method of `Located`. The compiled method answers a call by itself if
+the keys are exactly a list, a tuple or a NumPy array, there is one thread, and nulls are refused.
+It passes any other call on to the method that it decorates, which gives the same results and
+errors. Like that method, it reads `self.table` once, so a subclass may override the property.
+"""
+
+from cpython.exc cimport PyErr_CheckSignals
+from cpython.list cimport PyList_New, PyList_SET_ITEM
+from cpython.mem cimport PyMem_Free, PyMem_Malloc
+from cpython.object cimport Py_TYPE
+from cpython.pycapsule cimport PyCapsule_GetPointer
+from cpython.ref cimport Py_INCREF
+from libc.stdint cimport UINT32_MAX, uint32_t, uint64_t, uintptr_t
+from libc.string cimport memcpy, memset
+
+from csrc.direct cimport (
+    RL_COLUMN_CALLS_CAPSULE, RL_TABLE_CALLS_CAPSULE, rl_column_calls, rl_table_calls,
+)
+from csrc.keys cimport RL_BLOCK_KEYS, rl_keys, rl_scratch, rl_scratch_free
+
+from functools import update_wrapper
+
+from ringleader._native.keys import _calls as _of_columns
+from ringleader._native.placer import _calls as _of_placers
+from ringleader._native.ring import _calls as _of_rings
+from ringleader.errors import ColumnError, KeyTypeError
+from ringleader.limits import KERNEL_RUN_KEYS
+
+cdef extern from "pyarrays.h":
+    enum: NPY_INTP
+    enum: NPY_OBJECT
+    enum: NPY_UINT32
+    bint rl_is_array(object array) except -1
+    bint rl_takes_positions(object array, size_t count) except -1
+    object rl_array_new(size_t count, int type)
+    void *rl_array_data(object array) noexcept
+    void rl_array_put(object array, size_t at, object item) noexcept
+    object rl_array_take(object array, object rows)
+    object rl_array_part(object array, size_t lo, size_t hi)
+
+cdef enum:
+    INSERTION_SORT_KEYS_MAX = 32
+
+cdef const rl_column_calls *columns = <const rl_column_calls *>PyCapsule_GetPointer(
+    _of_columns, RL_COLUMN_CALLS_CAPSULE
+)
+cdef const rl_table_calls *rings = <const rl_table_calls *>PyCapsule_GetPointer(
+    _of_rings, RL_TABLE_CALLS_CAPSULE
+)
+cdef const rl_table_calls *placers = <const rl_table_calls *>PyCapsule_GetPointer(
+    _of_placers, RL_TABLE_CALLS_CAPSULE
+)
+cdef size_t run_keys = KERNEL_RUN_KEYS
+
+
+ctypedef struct Call:
+    const rl_keys *keys
+    const rl_table_calls *table
+
+
+def direct_lookup(general):
+    """Give `Located.lookup` its direct path."""
+
+    def lookup(self, keys, out=None, threads=1, nulls="refuse"):
+        cdef Call call
+        cdef uint32_t positions[RL_BLOCK_KEYS]
+        table = self.table
+        column = _open(&call, table, keys, threads, nulls)
+        if column is not None and out is None:
+            found = rl_array_new(call.keys.count, NPY_UINT32)
+            _find(&call, self, table, column, <uint32_t *>rl_array_data(found))
+            return found
+        if column is not None and _fits(&call, column, out):
+            _find(&call, self, table, column, positions)  # an error leaves `out` unchanged
+            if _fits(&call, column, out):  # a key's own code may have run meanwhile
+                memcpy(rl_array_data(out), positions, call.keys.count * sizeof(uint32_t))
+                return out
+        return general(self, keys, out, threads, nulls)
+
+    return update_wrapper(lookup, general)
+
+
+def direct_lookup_names(general):
+    """Give `Located.lookup_names` its direct path."""
+
+    def lookup_names(self, keys, *, to=None, threads=1, nulls="refuse"):
+        cdef Call call
+        cdef uint32_t *positions
+        if to is None or (type(to) is str and <str>to == "numpy"):
+            table = self.table
+            column = _open(&call, table, keys, threads, nulls)
+            if column is not None:
+                positions = <uint32_t *>_allocate(call.keys.count * sizeof(uint32_t))
+                try:
+                    _find(&call, self, table, column, positions)
+                    return _names(&call, table, positions)
+                finally:
+                    PyMem_Free(positions)
+        return general(self, keys, to=to, threads=threads, nulls=nulls)
+
+    return update_wrapper(lookup_names, general)
+
+
+def direct_group_keys(general):
+    """Give `Located.group_keys` its direct path."""
+
+    def group_keys(self, keys, *, rows=False, threads=1, nulls="refuse"):
+        cdef Call call
+        cdef uint64_t *room
+        cdef uint32_t *positions
+        cdef size_t count
+        if rows is False or rows is True:
+            table = self.table
+            # The list may change while its batches are made.
+            held = tuple(<list>keys) if type(keys) is list and rows is False else keys
+            column = _open(&call, table, held, threads, nulls)
+            if column is not None:
+                count = call.keys.count
+                room = <uint64_t *>_allocate(2 * count * sizeof(uint64_t))
+                positions = <uint32_t *>(room + count)
+                try:
+                    _find(&call, self, table, column, positions)
+                    return _batches(
+                        &call, table, None if rows else held, _sorted(positions, count, room)
+                    )
+                finally:
+                    PyMem_Free(room)
+        return general(self, keys, rows=rows, threads=threads, nulls=nulls)
+
+    return update_wrapper(group_keys, general)
+
+
+cdef object _open(Call *call, table, keys, threads, nulls):
+    """Return the `Column` of the keys and fill `call`, or return None if the path is not direct."""
+    if Py_TYPE(table) == rings.type:
+        call.table = rings
+    elif Py_TYPE(table) == placers.type:
+        call.table = placers
+    else:
+        return None
+    if not (type(threads) is int and threads == 1 and type(nulls) is str and nulls == "refuse"):
+        return None
+    if not (type(keys) is list or type(keys) is tuple or rl_is_array(keys)):
+        return None
+    try:
+        column = columns.open(keys, &call.keys)
+    except (KeyTypeError, ColumnError):  # an empty array may have any type
+        return None
+    return column if call.keys.count <= UINT32_MAX else None
+
+
+cdef bint _fits(const Call *call, column, out) except -1:
+    """Whether the column is short, and `out` can take its positions."""
+    cdef size_t count = call.keys.count
+    return (
+        count <= RL_BLOCK_KEYS
+        and rl_takes_positions(out, count)
+        and not columns.overlaps(column, <uintptr_t>rl_array_data(out), count * sizeof(uint32_t))
+    )
+
+
+cdef void *_allocate(size_t nbytes) except NULL:
+    cdef void *memory = PyMem_Malloc(nbytes)
+    if memory == NULL:
+        raise MemoryError()
+    return memory
+
+
+cdef int _find(const Call *call, locator, table, column, uint32_t *out) except -1:
+    """out[i] = the position of the owner of key i."""
+    cdef size_t count = call.keys.count, lo = 0, hi
+    cdef rl_scratch scratch = rl_scratch(NULL, 0, 0, 0)
+    cdef bint done
+    int_keys = getattr(locator, "_int_key", None)
+    if int_keys is not None and columns.has_ints(column):
+        return _find_with(int_keys.around(table.lookup), table, column, count, out)
+    while True:
+        hi = min(count, lo + run_keys)
+        done = call.table.owners(table, call.keys, out, lo, hi, &scratch)
+        rl_scratch_free(&scratch)
+        if not done:
+            table.check_wanted(1)
+            column.raise_error(scratch.error, scratch.error_index)
+        if hi == count:
+            return 0
+        PyErr_CheckSignals()
+        lo = hi
+
+
+cdef int _find_with(kernel, table, column, size_t count, uint32_t *out) except -1:
+    """The same, with a kernel that is called through Python."""
+    cdef size_t lo = 0
+    table.check_wanted(1)
+    found = rl_array_new(count, NPY_UINT32)
+    while lo < count:
+        kernel(column, found, lo, min(count, lo + run_keys))
+        PyErr_CheckSignals()
+        lo += run_keys
+    memcpy(out, rl_array_data(found), count * sizeof(uint32_t))
+    return 0
+
+
+cdef object _names(const Call *call, table, const uint32_t *positions):
+    """The names at these positions, as an array of objects."""
+    cdef size_t count = call.keys.count, at
+    cdef list known
+    names = rl_array_new(count, NPY_OBJECT)
+    # A numbered bucket creates its name each time. In a long column, equal names share one str.
+    if count > RL_BLOCK_KEYS and <size_t>len(table.nodes) <= count:
+        known = [call.table.name(table, <uint32_t>at) for at in range(<size_t>len(table.nodes))]
+        for at in range(count):
+            rl_array_put(names, at, known[positions[at]])
+    else:
+        for at in range(count):
+            rl_array_put(names, at, call.table.name(table, positions[at]))
+    return names
+
+
+cdef const uint64_t *_sorted(const uint32_t *positions, size_t count, uint64_t *room) noexcept:
+    """The pairs `position << 32 | row`, ascending.
+
+    `room` has 2 * count words, and `positions` may lie in its second half.
+    """
+    cdef uint64_t *pairs = room
+    cdef uint64_t *spare = room + count
+    cdef uint64_t pair, used_bits = 0
+    cdef uint32_t starts[256]
+    cdef uint32_t total
+    cdef size_t at, to, digit
+    cdef int shift = 32
+    for at in range(count):
+        pairs[at] = <uint64_t>positions[at] << 32 | at
+        used_bits |= pairs[at]
+    if count <= INSERTION_SORT_KEYS_MAX:
+        for at in range(1, count):
+            pair, to = pairs[at], at
+            while to > 0 and pairs[to - 1] > pair:
+                pairs[to] = pairs[to - 1]
+                to -= 1
+            pairs[to] = pair
+        return pairs
+    while shift < 64 and used_bits >> shift:  # a radix sort, which keeps the rows in order
+        memset(starts, 0, sizeof(starts))
+        for at in range(count):
+            starts[pairs[at] >> shift & 255] += 1
+        total = 0
+        for digit in range(256):
+            starts[digit], total = total, total + starts[digit]
+        for at in range(count):
+            digit = pairs[at] >> shift & 255
+            spare[starts[digit]] = pairs[at]
+            starts[digit] += 1
+        pairs, spare = spare, pairs
+        shift += 8
+    return pairs
+
+
+cdef dict _batches(const Call *call, table, keys, const uint64_t *pairs):
+    """The keys of a tuple or an array by the name of their owner; their rows if `keys` is None."""
+    cdef size_t count = call.keys.count, lo = 0, hi, at
+    cdef uint32_t position
+    cdef Py_ssize_t *rows
+    cdef dict batches = {}
+    ordered = None
+    if type(keys) is not tuple:
+        ordered = rl_array_new(count, NPY_INTP)
+        rows = <Py_ssize_t *>rl_array_data(ordered)
+        for at in range(count):
+            rows[at] = <uint32_t>pairs[at]
+        if keys is not None:
+            ordered = rl_array_take(keys, ordered)
+    while lo < count:
+        position, hi = <uint32_t>(pairs[lo] >> 32), lo + 1
+        while hi < count and pairs[hi] >> 32 == position:
+            hi += 1
+        if ordered is None:
+            batch = PyList_New(<Py_ssize_t>(hi - lo))
+            for at in range(lo, hi):
+                key = (<tuple>keys)[<uint32_t>pairs[at]]
+                Py_INCREF(key)
+                PyList_SET_ITEM(batch, <Py_ssize_t>(at - lo), key)
+        else:
+            batch = rl_array_part(ordered, lo, hi)
+        batches[call.table.name(table, position)] = batch
+        lo = hi
+    return batches

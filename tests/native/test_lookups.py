@@ -1,0 +1,217 @@
+"""The direct path of `lookup`, `lookup_names` and `group_keys` against the general path."""
+
+from __future__ import annotations
+
+import gc
+import inspect
+import pickle
+import sys
+import warnings
+from collections.abc import Callable
+from typing import Any
+
+import numpy as np
+import pytest
+
+from ringleader import HashRing, errors, kernels, limits
+from ringleader.placement import (
+    IntKeyWarning,
+    JumpHash,
+    KetamaRing,
+    Maglev,
+    RedisSlots,
+    Rendezvous,
+    located,
+)
+from ringleader.placement.located import Located
+
+pytestmark = pytest.mark.skipif(kernels.PURE, reason="the reference has no direct path")
+
+NAMES = [f"10.0.0.{number}:11211" for number in range(1, 10)]
+CALLS: list[tuple[str, dict[str, Any]]] = [
+    ("lookup", {}),
+    ("lookup_names", {}),
+    ("lookup_names", {"to": "numpy"}),
+    ("group_keys", {}),
+    ("group_keys", {"rows": True}),
+]
+
+
+def changed_ring() -> HashRing:
+    """A ring whose points hold ids that are no longer positions."""
+    ring = HashRing(NAMES)
+    ring.add_node("0")
+    ring.remove_node(NAMES[4])
+    return ring
+
+
+LOCATORS: dict[str, Callable[[], Any]] = {
+    "ring": changed_ring,
+    "ring of 300": lambda: HashRing(map(str, range(300)), vnodes=4),
+    "empty ring": HashRing,
+    "ketama text": lambda: KetamaRing(NAMES, int_keys="text"),
+    "slots bytes": lambda: RedisSlots(NAMES, int_keys="bytes"),
+    "maglev": lambda: Maglev(NAMES, table_size=101),
+    "drained": lambda: Rendezvous({"a": 0}),
+    "pymemcache": lambda: Rendezvous(NAMES, flavor="pymemcache", int_keys="text"),
+    "jump": lambda: JumpHash(1000),
+    "largest jump": lambda: JumpHash(limits.JUMP_BUCKETS_MAX),
+}
+
+
+def columns() -> list[Any]:
+    texts = [f"user:{number}" for number in range(40)]
+    numbers = np.arange(-20, 20)
+    return [
+        *(texts[:count] for count in (0, 1, 10, 32, 33)),
+        list(range(limits.BLOCK_KEYS + 1)),
+        ("é", b"b", bytearray(b"c"), 2**64 - 1, -1, np.int8(3), "é"),
+        *(numbers, numbers[::-3], numbers.astype(">i2"), np.broadcast_to(7, 5), numbers[:0]),
+        *(np.array(texts, kind) for kind in "USO"),
+        np.array([text * 5 for text in texts], np.dtypes.StringDType()),
+        np.zeros(3, "V4"),
+        *(["a", None], ["a", 1.5], [2**64], ["\ud800"], [True], np.array(["a", "\ud800"])),
+        *(np.array([]), np.ones(2), np.ones((2, 2), int), np.array(5)),
+    ]
+
+
+def described(result: Any) -> Any:
+    """All that a caller can see of a result, including the types and the order of a dict."""
+    if isinstance(result, dict):
+        return [(name, described(batch)) for name, batch in result.items()]
+    if isinstance(result, np.ndarray):
+        flags = result.flags
+        return type(result), result.dtype, flags.writeable, flags.c_contiguous, result.tolist()
+    return type(result), [id(key) for key in result]
+
+
+def outcome(call: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+    try:
+        return described(call(*arguments, **options))
+    except errors.RingleaderError as error:
+        return type(error), str(error)
+
+
+@pytest.mark.parametrize("make", LOCATORS.values(), ids=LOCATORS)
+def test_results_and_errors_are_those_of_the_general_path(make: Callable[[], Any]) -> None:
+    locator = make()
+    for keys in columns():
+        for name, options in CALLS:
+            direct = getattr(Located, name)
+            wanted = outcome(direct.__wrapped__, locator, keys, **options)
+            assert outcome(direct, locator, keys, **options) == wanted, (name, options, keys)
+
+
+def test_plain_containers_do_not_take_the_general_path(monkeypatch: pytest.MonkeyPatch) -> None:
+    for general in ("compute", "named", "grouped"):
+        monkeypatch.delattr(located, general)
+    for locator in (changed_ring(), JumpHash(5), KetamaRing(NAMES, int_keys="text")):
+        for keys in (["a", 1], ("a", 1), np.arange(2)):
+            for name, options in CALLS:
+                assert len(getattr(locator, name)(keys, **options)) > 0
+
+
+@pytest.mark.parametrize("name", ["lookup", "lookup_names", "group_keys"])
+def test_bad_settings_are_refused(name: str) -> None:
+    call = getattr(HashRing(NAMES), name)
+    for threads in (True, 1.0, None):
+        with pytest.raises(errors.SettingTypeError, match="threads"):
+            call(["a"], threads=threads)
+    for options in ({"threads": 0}, {"nulls": None}, {"nulls": "drop"}):
+        with pytest.raises(errors.SettingError):
+            call(["a"], **options)
+
+
+def test_out_is_written_only_if_all_is_well() -> None:
+    for locator in (HashRing(NAMES), JumpHash(9)):
+        out = np.full(3, 77, np.uint32)
+        with pytest.raises(errors.KeyTypeError, match="position 2"):
+            locator.lookup(["a", "b", None], out)
+        frozen = out.view()
+        frozen.flags.writeable = False
+        for unfit in (out[:2], out[::-1], out.astype(">u4"), out.view(np.int32), frozen, [0] * 3):
+            with pytest.raises((errors.OutputError, errors.OutputTypeError)):
+                locator.lookup(["a", "b", "c"], unfit)
+        with pytest.raises(errors.OutputError, match="overlaps"):
+            locator.lookup(out[::-1], out)
+        assert out.tolist() == [77] * 3
+        assert locator.lookup(["a", "b", "c"], out) is out
+        assert [locator.names[at] for at in out] == [locator[key] for key in "abc"]
+
+
+def test_a_column_of_more_than_one_run() -> None:
+    keys = np.arange(limits.KERNEL_RUN_KEYS + 3)
+    for locator in (HashRing(NAMES), RedisSlots(NAMES, int_keys="bytes")):
+        assert locator.lookup(keys)[-6:].tolist() == locator.lookup(keys[-6:]).tolist()
+
+
+def test_a_subclass_may_override_the_table_and_the_methods() -> None:
+    other = Maglev(["x", "y"], table_size=101)
+
+    class Redirected(Maglev):
+        @property
+        def table(self) -> Any:
+            return other.table
+
+        def lookup_names(self, keys: Any, **options: Any) -> Any:
+            return super().lookup_names([key.lower() for key in keys], **options)
+
+    locator = Redirected(NAMES, table_size=101)
+    assert locator.lookup_names(["A", "B"]).tolist() == [other["a"], other["b"]]
+    assert locator.group_keys(["a"]) == {other["a"]: ["a"]}
+    assert locator.get_nodes("a", 2) == other.get_nodes("a", 2)
+
+
+def test_the_methods_look_like_methods_in_python() -> None:
+    ring = HashRing(NAMES)
+    assert list(inspect.signature(ring.group_keys).parameters) == [
+        "keys",
+        "rows",
+        "threads",
+        "nulls",
+    ]
+    assert "each node one batch" in str(ring.group_keys.__doc__)
+    assert pickle.loads(pickle.dumps(ring.lookup_names))(keys=["a"]).tolist() == [ring["a"]]
+
+
+def test_the_warning_about_int_keys_names_the_caller() -> None:
+    for name, options in CALLS:
+        call = getattr(KetamaRing(NAMES), name)
+        with warnings.catch_warnings(record=True) as seen:
+            warnings.simplefilter("always")
+            for keys in (["a"], ["a", 1], [2]):
+                call(keys, **options)
+        assert [(each.category, each.filename) for each in seen] == [(IntKeyWarning, __file__)]
+
+
+def test_batches_outlive_the_keys_and_leave_no_reference() -> None:
+    ring, key = HashRing(NAMES), "".join(["a long key"] * 5)
+    batch = ring.group_keys(np.array([key], np.dtypes.StringDType()))[ring[key]]
+    gc.collect()
+    assert batch.tolist() == [key]
+    watched = (key, ring[key], ring.table, batch.dtype)
+    before = [sys.getrefcount(each) for each in watched]
+    for name, options in CALLS * 3:
+        for keys in ([key], np.array([key], object), [key, None]):
+            outcome(getattr(ring, name), keys, **options)
+    del keys
+    assert [sys.getrefcount(each) for each in watched] == before
+
+
+def test_equal_names_of_a_long_column_share_their_memory() -> None:
+    assert len({id(name) for name in JumpHash(100).lookup_names(np.arange(5000))}) == 100
+
+
+@pytest.mark.parametrize("count", [1, 11, 32_767, 32_768, limits.JUMP_BUCKETS_MAX])
+def test_numbered_buckets_for_one_key(count: int) -> None:
+    jump: Any = JumpHash(count)
+    for n in {1, min(count, 64), min(count, 65)}:
+        (row,) = jump.lookup_replicas(["a"], n).tolist()
+        assert jump.get_nodes("a", n) == [str(position) for position in row]
+        assert jump["a"] == str(row[0])
+    general = inspect.unwrap(JumpHash.bucket)
+    for value in (0, -1, -(2**63), 2**63 - 1, 2**63, 2**64 - 1):
+        assert jump.bucket(value) == general(jump, value)
+    for value in (2**64, -(2**63) - 1):
+        with pytest.raises(errors.KeyRangeError):
+            jump.bucket(value)
