@@ -40,7 +40,10 @@ if BUILD not in VARIANTS:
 JOBS = os.cpu_count() or 1
 #: Compiled once; each kernel takes out of it what it needs.
 C_SOURCES = sorted(path.as_posix() for path in Path("csrc").glob("*.c"))
-C_HEADERS = sorted(path.as_posix() for at in ("csrc", "pyx") for path in Path(at).glob("*.h"))
+#: The public header of the C API, which is installed with the package.
+INCLUDE = "python/ringleader/include"
+HEADER_FOLDERS = ("csrc", "pyx", INCLUDE)
+C_HEADERS = sorted(path.as_posix() for at in HEADER_FOLDERS for path in Path(at).glob("*.h"))
 #: Cython's own helpers (memoryviews above all) are compiled once here, not once per module.
 HELPERS = "ringleader._native._cyutility"
 
@@ -137,7 +140,7 @@ if sys.platform == "linux" and not is_checked:
 def changed_at(path: str) -> float:
     """When a C file, or a header of ours that it includes, was last changed."""
     own = re.findall(r'^\s*#\s*include "([\w/]+\.h)"', Path(path).read_text("utf-8"), re.MULTILINE)
-    found = [f"{at}/{name}" for name in own for at in ("csrc", "pyx")]
+    found = [f"{at}/{name}" for name in own for at in HEADER_FOLDERS]
     headers = [changed_at(header) for header in found if header in C_HEADERS]
     return max([os.path.getmtime(path), *headers])
 
@@ -204,7 +207,7 @@ def extension(name: str, source: str, depends: list[str]) -> Extension:
         name,
         sources=[source],
         depends=depends,
-        include_dirs=["csrc", "pyx", numpy.get_include()],
+        include_dirs=["csrc", "pyx", INCLUDE, numpy.get_include()],
         define_macros=macros,
         extra_compile_args=[*c_args, *glue_args],
         extra_link_args=link_args,

@@ -74,6 +74,7 @@ def test_the_python_of_a_page(page: str) -> None:
         "design/raft.md",
         "howto/availability.md",
         "howto/choose.md",
+        "howto/compiled.md",
         "howto/move-data.md",
         "howto/replicas.md",
         "howto/router.md",

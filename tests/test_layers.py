@@ -92,6 +92,8 @@ MAY_IMPORT: dict[str, set[str]] = {
     "sim.scenarios.objects": {"sim", "consensus", "runtime.groups", "services.objects"},
     "sim.scenarios.cluster": {"sim", "sim.scenarios.store", *ALL_RUNTIME, *STORE},
     "availability": {"placement"},
+    "capi": {"kernels"},
+    "numba": {"capi", "kernels", "placement"},
     "_engines": {"containers", "placement"},
     "spark": {"placement", "_engines"},
     "dask": {"placement", "_engines"},
@@ -100,7 +102,7 @@ MAY_IMPORT: dict[str, set[str]] = {
         *(ALL_RUNTIME - {"consensus"} | STORE | LOCKS | SCENARIOS),
     },
     "__main__": {"cli"},
-    "__init__": {"_lazy", "kernels", "placement"},
+    "__init__": {"_lazy", "capi", "kernels", "placement"},
 }
 #: What each folder or module may import from outside the standard library. The default is NumPy.
 OUTSIDE: dict[str, set[str]] = {
@@ -109,6 +111,7 @@ OUTSIDE: dict[str, set[str]] = {
     "_reference": {"numpy", "pyarrow", "typing_extensions", "msgspec"},
     "spark": {"pyspark", "pyarrow"},
     "dask": {"dask", "pandas"},
+    "numba": {"numpy", "numba", "llvmlite"},
     "sim": {"numpy", "cloudpickle"},
     "sim.scenarios": {"numpy", "msgspec"},
     "locks": set(),

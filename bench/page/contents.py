@@ -44,6 +44,8 @@ SECTIONS = (
             "replicas/get_nodes",
             "replicas/lookup_replicas",
             "policy/get_nodes",
+            "compiled/one_key",
+            "compiled/second_thread",
         ),
     ),
     Section(
@@ -116,6 +118,7 @@ SECTIONS = (
 
 #: Other forms of ours that get a row of their own, by the case.
 VARIANTS = {
+    "compiled/second_thread": ("ringleader, with `ring[key]` instead of a snapshot",),
     "bulk_u64/bulk_u64[medium]": ("ringleader, without SIMD",),
     "raft/propose_to_applied[3-1]": ("ringleader, with `Driver`",),
     "raft/propose_to_applied[3-1024]": (

@@ -29,6 +29,7 @@ TITLES = {
     "formats": "The formats of other software",
     "clients": "Adapters for pymemcache and Kafka",
     "churn": "Lookups while nodes come and go",
+    "compiled": "Snapshots, from compiled code and from threads",
     "hashing": "Hash functions",
     "curve": "The time of a lookup against the size of the ring",
     "quorum": "Quorums and timers",

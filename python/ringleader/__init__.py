@@ -22,16 +22,19 @@ from ringleader._lazy import lazy_exports
 
 TYPE_CHECKING = False  # importing `typing` would take longer than all the rest
 if TYPE_CHECKING:
-    from ringleader.placement import HashRing, Node, Replicas
+    from ringleader.capi import get_include
+    from ringleader.placement import HashRing, Node, Replicas, Snapshot
 
 #: Names that are imported on first use, and their modules.
 _HOMES = {
     "HashRing": "placement.ring",
     "Node": "placement.node",
     "Replicas": "placement.topology",
+    "Snapshot": "placement.snapshot",
+    "get_include": "capi",
 }
 
-__all__ = ["HashRing", "Node", "Replicas", "__version__"]
+__all__ = ["HashRing", "Node", "Replicas", "Snapshot", "__version__", "get_include"]
 
 __version__ = "0.2.0"
 

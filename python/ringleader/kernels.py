@@ -12,7 +12,7 @@ silent fallback: if a kernel is missing or broken, or NumPy is too old, that use
 
 What readers can see never changes. A ring patches a copy of its table, which equals a newly built
 one, bit for bit. A log continues in new memory instead of overwriting a view. A buffer is reused
-only if its reference count proves that nobody reads it. A free-threaded build (not tested yet)
+only if its reference count proves that nobody reads it. A free-threaded build
 cannot know that cheaply, so it copies. It reads a table's cell with `PyList_GetItemRef`.
 """
 
@@ -62,6 +62,7 @@ __all__ = [
     "simd",
     "simd_supported",
     "slots",
+    "snapshot",
     "writer",
 ]
 
@@ -98,6 +99,7 @@ if TYPE_CHECKING:
         requests,
         ring,
         slots,
+        snapshot,
         writer,
     )
 
@@ -126,6 +128,7 @@ KERNELS = (
     "requests",
     "ring",
     "slots",
+    "snapshot",
     "writer",
 )
 #: Kernels without C code for this operating system. Their reference implementations are used.

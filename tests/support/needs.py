@@ -15,6 +15,7 @@ PACKAGES = {
     "/usr/share/java/curator-recipes.jar": "libcurator-recipes-java",
     "/usr/share/java/zookeeper.jar": "zookeeper",
     "bash": "bash",
+    "c++": "g++",
     "cc": "gcc",
     "chromedriver": "chromium-driver",
     "chromium": "chromium",

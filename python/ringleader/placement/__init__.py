@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from ringleader.placement.ring import HashRing
     from ringleader.placement.ringfile import load_locator, load_ring, locator_from_bytes
     from ringleader.placement.slots import RedisSlots
+    from ringleader.placement.snapshot import Snapshot
     from ringleader.placement.stats import RingStats, SampledStats
     from ringleader.placement.tokens import TokenRing
     from ringleader.placement.topology import Replicas
@@ -61,6 +62,7 @@ _HOMES = {
     "Replicas": "topology",
     "RingStats": "stats",
     "SampledStats": "stats",
+    "Snapshot": "snapshot",
     "Space": "ranges",
     "Step": "plan",
     "TokenRing": "tokens",
@@ -102,6 +104,7 @@ __all__ = [
     "Replicas",
     "RingStats",
     "SampledStats",
+    "Snapshot",
     "Space",
     "Step",
     "TokenRing",

@@ -24,6 +24,7 @@ from ringleader.keys import Column, Kernel, Key, KeyColumn, compute
 from ringleader.placement.locator import TableLocator
 from ringleader.placement.node import Node
 from ringleader.placement.owners import Library, Nulls, grouped, named, with_nulls
+from ringleader.placement.snapshot import NodeNames, Snapshot
 from ringleader.placement.stats import SampledStats, ideal_shares
 from ringleader.placement.topology import Replicas, closeness
 from ringleader.placement.values import checked_int as checked_int
@@ -169,6 +170,26 @@ class Located(TableLocator):
     def int_keys(self) -> str | None:
         """In other systems' formats: "text" or "bytes" if one was chosen. Otherwise None."""
         return None if self._int_key is None else self._int_key.choice
+
+    def snapshot(self) -> Snapshot:
+        """The present state as an immutable `Snapshot`, for threads and for compiled code. O(1).
+
+            >>> from ringleader import HashRing
+            >>> ring = HashRing(["cache-1", "cache-2", "cache-3"])
+            >>> snapshot = ring.snapshot()
+            >>> ring.remove_node("cache-3")
+            >>> snapshot["user:42"], ring["user:42"]
+            ('cache-3', 'cache-2')
+
+        Raises:
+            EmptyRingError: no node has a positive weight.
+        """
+        table = self.table
+        table.check_wanted(1)
+        nodes, ints = table.nodes, getattr(self, "_int_key", None)
+        names = NodeNames(nodes) if isinstance(nodes, tuple) else table.names
+        choice = None if ints is None else ints.choice
+        return Snapshot(table, names, choice, ints if choice is None else None)
 
     def _keyed(self, kernel: Kernel) -> Kernel:
         """`kernel`, with int keys hashed as `int_keys` says."""

@@ -1,0 +1,91 @@
+"""Lookups in one state of a locator, in plain Python. They ask the state's table.
+
+The C API has no reference implementation, because compiled code cannot call one.
+"""
+
+from __future__ import annotations
+
+import operator
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from ringleader._reference.keys import Column, int_as_text, key_bytes
+from ringleader.errors import EmptyRingError, SettingTypeError, TooFewNodes
+
+
+class SnapshotBase:
+    """The base class of `Snapshot`: the lookups of one key, and the kernels for columns."""
+
+    __slots__ = ("_int_keys", "_names", "_table", "_watcher")
+
+    def __init__(
+        self, table: Any, names: Sequence[str], int_keys: str | None = None, watcher: Any = None
+    ) -> None:
+        if hasattr(self, "_table"):
+            raise TypeError("the snapshot is already initialised and may be in use")
+        if table.live_count == 0:
+            raise EmptyRingError("a snapshot needs a node that has a positive weight")
+        if table.live_count > len(names):
+            raise ValueError(f"the table has more than {len(names)} nodes")
+        self._table = table
+        self._names = names
+        self._int_keys = int_keys
+        self._watcher = watcher
+
+    def _column_of(self, key: Any) -> Column:
+        if self._watcher is not None and hasattr(key, "__index__"):
+            self._watcher(key)
+        return Column([key_bytes(int_as_text(key) if self._int_keys == "text" else key)])
+
+    def __len__(self) -> int:
+        return len(self._names)
+
+    def __getitem__(self, key: Any) -> str:
+        return self._names[self.position(key)]
+
+    def get_node(self, key: Any) -> str:
+        return self[key]
+
+    def position(self, key: Any) -> int:
+        found = np.empty(1, np.uint32)
+        self._table.lookup(self._column_of(key), found, 0, 1)
+        return int(found[0])
+
+    def get_nodes(self, key: Any, n: int) -> list[str]:
+        found = np.empty((1, self._check_wanted(n)), np.uint32)
+        self._table.lookup_replicas(self._column_of(key), found, 0, 1)
+        return [self._names[position] for position in found[0].tolist()]
+
+    def _check_wanted(self, n: int) -> int:
+        if isinstance(n, bool) or not hasattr(n, "__index__"):
+            raise SettingTypeError(
+                f"n must be an int, not {type(n).__name__}; a snapshot takes no policy, "
+                "but the locator's copy() does"
+            )
+        if not 1 <= operator.index(n) <= self._table.live_count:
+            raise TooFewNodes(
+                f"n={n} distinct nodes were asked for; ask for at least 1, and at most the "
+                f"{self._table.live_count} that own keys in this snapshot"
+            )
+        return operator.index(n)
+
+    def _lookup(self, column: Column, out: NDArray[np.uint32], lo: int, hi: int) -> None:
+        self._run(self._table.lookup, column, out, lo, hi)
+
+    def _lookup_replicas(self, column: Column, out: NDArray[np.uint32], lo: int, hi: int) -> None:
+        self._check_wanted(out.shape[1])
+        self._run(self._table.lookup_replicas, column, out, lo, hi)
+
+    def _run(
+        self, kernel: Callable[..., None], column: Column, out: NDArray[np.uint32], lo: int, hi: int
+    ) -> None:
+        if not 0 <= lo <= hi <= len(column) or hi > len(out):
+            raise ValueError("the range lies outside the column or out")
+        texts = column.ints_as_text(lo, hi) if self._int_keys == "text" else None
+        if texts is None:
+            kernel(column, out, lo, hi)
+        else:
+            kernel(texts, out[lo:hi], 0, hi - lo)

@@ -1,0 +1,176 @@
+"""`Snapshot`: one state of a locator, for threads and for compiled code.
+
+Only the lookups of columns need NumPy, so they import it when they are called.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+
+from ringleader import kernels, limits
+from ringleader.errors import NodeTypeError
+
+TYPE_CHECKING = False  # importing `typing` would take longer than all the rest
+if TYPE_CHECKING:
+    from typing import Any, NoReturn
+
+    import numpy as np
+    from numpy.typing import NDArray
+
+    from ringleader.keys import Kernel, KeyColumn
+    from ringleader.placement.node import Node
+    from ringleader.placement.owners import Library, Nulls
+
+
+class NodeNames(Sequence[str]):
+    """The names of a tuple of nodes. Unlike a tuple of names, it is made in O(1)."""
+
+    def __init__(self, nodes: tuple[Node, ...]) -> None:
+        self._nodes = nodes
+
+    def __len__(self) -> int:
+        return len(self._nodes)
+
+    def __getitem__(self, at: Any) -> Any:
+        return self._nodes[at].name
+
+    def __iter__(self) -> Iterator[str]:
+        return (node.name for node in self._nodes)
+
+
+class Snapshot(kernels.snapshot.SnapshotBase):
+    """An immutable state of a locator. `ring.snapshot()` takes one in O(1).
+
+        >>> from ringleader import HashRing
+        >>> ring = HashRing(["cache-1", "cache-2", "cache-3"])
+        >>> snapshot = ring.snapshot()
+        >>> ring.remove_node("cache-3")
+        >>> snapshot["user:42"], snapshot.names[snapshot.position("user:42")]
+        ('cache-3', 'cache-3')
+
+    It gives the answers that the locator gave when the snapshot was taken, so its positions always
+    fit its `names`. It keeps the tables of that state in memory for as long as it exists.
+
+    Any number of threads may share a snapshot. `ringleader.numba` and the C API look up keys in it
+    without the interpreter.
+    """
+
+    __slots__ = ("__weakref__", "_name_tuple")
+    _name_tuple: tuple[str, ...]
+
+    def __init__(
+        self,
+        table: Any = None,
+        names: Sequence[str] | None = None,
+        int_keys: str | None = None,
+        watcher: Any = None,
+    ) -> None:
+        # `names` is immutable, and may make its items on demand. `watcher` is the `IntKeys` of a
+        # locator that warns of int keys.
+        if names is None:
+            raise NodeTypeError("a Snapshot is not constructed; call snapshot() on a locator")
+        super().__init__(table, names, int_keys, watcher)
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The names of all nodes, by position."""
+        if not hasattr(self, "_name_tuple"):
+            self._name_tuple = tuple(self._names)
+        return self._name_tuple
+
+    @property
+    def int_keys(self) -> str | None:
+        """In other systems' formats: "text" or "bytes" if one was chosen. Otherwise None."""
+        return self._int_keys
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._names)
+
+    def __contains__(self, name: object) -> bool:
+        return getattr(name, "name", name) in self._all_names()
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} of {len(self)} nodes>"
+
+    def copy(self) -> Snapshot:
+        """Another object for the same state, in O(1).
+
+        On free-threaded Python, threads with a copy each never count references to one object.
+        """
+        return Snapshot(self._table, self._names, self._int_keys, self._watcher)
+
+    def __copy__(self) -> Snapshot:
+        return self.copy()
+
+    def __deepcopy__(self, memo: dict[int, Any]) -> Snapshot:
+        return self.copy()
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(
+            "a Snapshot cannot be pickled; send the locator or the path of its file, and take the "
+            "snapshot in the other process"
+        )
+
+    def _all_names(self) -> Sequence[str]:
+        """`names`, unless they are so many numbered buckets that a tuple would fill the memory."""
+        return self.names if len(self) <= limits.CATEGORIES_MAX else self._names
+
+    def _watched(self, kernel: Kernel) -> Kernel:
+        return kernel if self._watcher is None else self._watcher.around(kernel)
+
+    def lookup(
+        self,
+        keys: KeyColumn,
+        out: NDArray[np.uint32] | None = None,
+        threads: int = 1,
+        nulls: Nulls = "refuse",
+    ) -> NDArray[np.uint32]:
+        """The position in `names` of each key's owner. The arguments are those of a locator."""
+        from ringleader.keys import compute
+        from ringleader.placement.owners import with_nulls
+
+        if nulls != "refuse":
+            return with_nulls(partial(self.lookup, threads=threads), keys, nulls, out)
+        return compute(keys, self._watched(self._lookup), "uint32", None, out, threads)
+
+    def lookup_replicas(
+        self,
+        keys: KeyColumn,
+        n: int,
+        out: NDArray[np.uint32] | None = None,
+        threads: int = 1,
+        nulls: Nulls = "refuse",
+    ) -> NDArray[np.uint32]:
+        """The positions of the first `n` distinct nodes of each key, owner first.
+
+        The arguments are those of a locator, but `n` cannot be a policy.
+        """
+        from ringleader.keys import compute
+        from ringleader.placement.owners import with_nulls
+
+        n = self._check_wanted(n)
+        if nulls != "refuse":
+            return with_nulls(partial(self.lookup_replicas, n=n, threads=threads), keys, nulls, out)
+        return compute(keys, self._watched(self._lookup_replicas), "uint32", n, out, threads)
+
+    def lookup_names(
+        self,
+        keys: KeyColumn,
+        *,
+        to: Library | None = None,
+        threads: int = 1,
+        nulls: Nulls = "refuse",
+    ) -> Any:
+        """The name of each key's owner. The arguments and the result are those of a locator."""
+        from ringleader.placement.owners import named
+
+        return named(partial(self.lookup, threads=threads), self._all_names(), keys, to, nulls)
+
+    def group_keys(
+        self, keys: KeyColumn, *, rows: bool = False, threads: int = 1, nulls: Nulls = "refuse"
+    ) -> dict[str, Any]:
+        """The keys by the name of their owner. The arguments are those of a locator."""
+        from ringleader.placement.owners import grouped
+
+        return grouped(partial(self.lookup, threads=threads), self._all_names(), keys, rows, nulls)

@@ -1,0 +1,322 @@
+"""Lookups in one state of a locator, and the C API for them. This module does not load NumPy.
+
+A lookup of one key counts no reference to anything that threads share.
+"""
+
+cimport cython
+from cpython.number cimport PyNumber_Index
+from cpython.pycapsule cimport PyCapsule_GetPointer
+from cpython.ref cimport PyObject
+from libc.stdint cimport uint32_t, uint64_t, uintptr_t
+from libc.stdlib cimport calloc, free, malloc
+
+from csrc.hash cimport rl_span
+from csrc.keys cimport RL_BLOCK_KEYS, RL_KEYS_CAPSULE, rl_keys, rl_scratch, rl_scratch_free
+from csrc.placer cimport RL_PLACER_CAPSULE, rl_placer
+from csrc.pykey cimport rl_key_release, rl_key_room, rl_key_span, rl_pykey_init
+from csrc.ring cimport RL_RING_CAPSULE, rl_ring_view
+from csrc.simd cimport rl_simd, rl_simd_force
+from csrc.snapshot cimport (
+    RL_OWNER_NO_MEMORY, RL_OWNER_SURROGATE, rl_owner_bytes, rl_owner_i64, rl_owner_text,
+    rl_owner_u64, rl_replicas_bytes, rl_snapshot, rl_snapshot_lookup, rl_snapshot_of_placer,
+    rl_snapshot_of_ring, rl_snapshot_seen_words,
+)
+
+from ringleader.errors import (
+    EmptyRingError,
+    KeyEncodingError,
+    KeyRangeError,
+    KeyTypeError,
+    NodeTypeError,
+    SettingTypeError,
+    TooFewNodes,
+)
+
+cdef extern from "Python.h":
+    # Clips to what fits when the error is NULL, which the declaration in cpython.number forbids.
+    Py_ssize_t PyNumber_AsSsize_t(object number, PyObject *overflow_error) except? -1
+    bint PyIndex_Check(object number) noexcept
+
+cdef extern from "namecache.h":
+    ctypedef struct rl_name_cache:
+        PyObject *names
+        uint32_t count
+    object rl_name_at(rl_name_cache *cache, uint32_t position)
+    void rl_name_cache_free(rl_name_cache *cache) noexcept
+
+cdef extern from "apitable.h":
+    rl_snapshot *rl_api_share(const rl_snapshot *model, object owner) except NULL
+    object rl_api_capsule(rl_snapshot *(*acquire)(object) except NULL)
+
+rl_pykey_init(KeyTypeError, KeyRangeError, KeyEncodingError)
+rl_simd()  # decided here, under the import lock, and then only read
+
+
+def simd():
+    """The level in force in this module."""
+    return rl_simd()
+
+
+def simd_force(int level):
+    """Make `level` the one in force; the caller has checked that the CPU has it."""
+    if rl_simd_force(level) != 0:
+        raise ValueError(f"SIMD level {level} is not supported here")
+
+
+@cython.no_gc_clear  # the C snapshot points into the table for as long as this object exists
+@cython.auto_pickle(False)
+cdef class SnapshotBase:
+    """The base class of `Snapshot`: the lookups of one key, and the kernels for columns."""
+
+    cdef rl_snapshot _c  # its live_count is 0 until it is initialised
+    cdef rl_name_cache _cache
+    cdef readonly object _table
+    cdef readonly object _names
+    cdef readonly object _int_keys
+    cdef readonly object _watcher  # None, or a function that sees each int key
+
+    def __init__(self, table not None, names not None, int_keys=None, watcher=None):
+        if self._table is not None:
+            raise TypeError("the snapshot is already initialised and may be in use")
+        cdef uint32_t count = len(names), live = table.live_count
+        cdef bint as_text = int_keys == "text"
+        cdef const rl_placer *placer
+        if live == 0:
+            raise EmptyRingError("a snapshot needs a node that has a positive weight")
+        if live > count:
+            raise ValueError(f"the table has more than {count} nodes")
+        state = getattr(table, "state", None)
+        if state is None:
+            rl_snapshot_of_ring(
+                &self._c,
+                <const rl_ring_view *>PyCapsule_GetPointer(table.capsule, RL_RING_CAPSULE),
+                count, live, as_text,
+            )
+        else:
+            placer = <const rl_placer *>PyCapsule_GetPointer(state.capsule, RL_PLACER_CAPSULE)
+            rl_snapshot_of_placer(&self._c, placer, count, as_text)
+        self._table = table
+        self._names = names
+        self._int_keys = int_keys
+        self._watcher = watcher
+        self._cache.names = <PyObject *>names
+        self._cache.count = count
+
+    def __dealloc__(self):
+        rl_name_cache_free(&self._cache)
+
+    cdef inline int _check_made(self) except -1:
+        if self._c.live_count == 0:
+            raise TypeError("the snapshot is not initialised; take one with ring.snapshot()")
+        return 0
+
+    cdef inline object _name(self, uint32_t position):
+        if position >= self._cache.count:
+            raise ValueError(f"the table has more than {self._cache.count} nodes")
+        return rl_name_at(&self._cache, position)
+
+    cdef object _int_key(self, object key):
+        """The key to hash instead of `key`, which has `__index__`."""
+        cdef rl_span span
+        cdef rl_key_room room
+        if self._watcher is not None:
+            self._watcher(key)
+        if not self._c.ints_as_text or isinstance(key, (str, bytes)):
+            return key
+        rl_key_span(key, -1, &span, &room)  # refuses a bool, and an int out of range
+        rl_key_release(&room)
+        return str(PyNumber_Index(key))
+
+    cdef inline bint _is_special_int(self, object key) noexcept:
+        return (self._c.ints_as_text or self._watcher is not None) and PyIndex_Check(key)
+
+    cdef inline Py_ssize_t _position(self, object key) except -1:
+        self._check_made()
+        if self._is_special_int(key):
+            return self._position_of_bytes(self._int_key(key))
+        return self._position_of_bytes(key)
+
+    cdef inline Py_ssize_t _position_of_bytes(self, object key) except -1:
+        cdef rl_span span
+        cdef rl_key_room room
+        rl_key_span(key, -1, &span, &room)
+        cdef uint32_t position = rl_owner_bytes(&self._c, span.data, span.size)
+        rl_key_release(&room)
+        return position
+
+    def __len__(self):
+        return self._c.node_count
+
+    def __getitem__(self, key):
+        """The name of the node that owns `key`."""
+        return self._name(<uint32_t>self._position(key))
+
+    # The interpreter calls a method without binding without counting references to it.
+    @cython.binding(False)
+    def get_node(self, key):
+        """The name of the node that owns `key`; the same as `snapshot[key]`.
+
+        Raises:
+            KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key.
+        """
+        return self._name(<uint32_t>self._position(key))
+
+    @cython.binding(False)
+    def position(self, key):
+        """The position in `names` of the node that owns `key`, which compiled code gets too.
+
+        Raises:
+            KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key.
+        """
+        return self._position(key)
+
+    @cython.binding(False)
+    def get_nodes(self, key, n):
+        """The names of the first `n` distinct nodes of `key`, owner first.
+
+        Raises:
+            TooFewNodes: fewer than `n` nodes have a positive weight, or n < 1.
+            SettingTypeError: `n` is not an int. For a policy, use the locator's `copy()`.
+            KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key.
+        """
+        cdef size_t wanted = <size_t>self._wanted(n), found, i
+        cdef rl_span span
+        cdef rl_key_room room
+        if self._is_special_int(key):
+            key = self._int_key(key)
+        cdef uint32_t *positions = <uint32_t *>malloc(wanted * sizeof(uint32_t))
+        if positions == NULL:
+            raise MemoryError()
+        try:
+            rl_key_span(key, -1, &span, &room)
+            found = rl_replicas_bytes(&self._c, span.data, span.size, wanted, positions)
+            rl_key_release(&room)
+            if found == 0:
+                raise MemoryError()
+            return [self._name(positions[i]) for i in range(found)]
+        finally:
+            free(positions)
+
+    def _check_wanted(self, n):
+        """Return a number of distinct nodes as an int. Raises if it cannot be met."""
+        return self._wanted(n)
+
+    cdef Py_ssize_t _wanted(self, object n) except -1:
+        self._check_made()
+        if isinstance(n, bool) or not PyIndex_Check(n):
+            raise SettingTypeError(
+                f"n must be an int, not {type(n).__name__}; a snapshot takes no policy, "
+                "but the locator's copy() does"
+            )
+        cdef Py_ssize_t wanted = PyNumber_AsSsize_t(n, NULL)
+        if not 1 <= wanted <= <Py_ssize_t>self._c.live_count:
+            raise TooFewNodes(
+                f"n={n} distinct nodes were asked for; ask for at least 1, and at most the "
+                f"{self._c.live_count} that own keys in this snapshot"
+            )
+        return wanted
+
+    def _lookup(self, column not None, uint32_t[::1] out not None, Py_ssize_t lo, Py_ssize_t hi):
+        """out[lo:hi] = the positions of the owners of keys [lo, hi) of the column."""
+        self._check_made()
+        if _has_keys(column, out.shape[0], lo, hi):
+            self._run(column, 1, &out[lo], lo, hi)
+
+    def _lookup_replicas(
+        self, column not None, uint32_t[:, ::1] out not None, Py_ssize_t lo, Py_ssize_t hi
+    ):
+        """out[lo:hi] = the positions of the first out.shape[1] distinct nodes of each key."""
+        cdef size_t wanted = <size_t>self._wanted(out.shape[1])
+        if _has_keys(column, out.shape[0], lo, hi):
+            self._run(column, wanted, &out[lo, 0], lo, hi)
+
+    cdef int _run(
+        self, column, size_t wanted, uint32_t *out, Py_ssize_t lo, Py_ssize_t hi
+    ) except -1:
+        if self._c.ints_as_text:
+            texts = column.ints_as_text(lo, hi)
+            if texts is not None:
+                column, lo, hi = texts, 0, hi - lo
+        cdef const rl_keys *keys = <const rl_keys *>PyCapsule_GetPointer(
+            column.capsule, RL_KEYS_CAPSULE
+        )
+        cdef rl_scratch scratch = rl_scratch(NULL, 0, 0, 0)
+        cdef uint64_t *seen = NULL
+        cdef bint done
+        if wanted > 1:
+            seen = <uint64_t *>calloc(rl_snapshot_seen_words(&self._c), sizeof(uint64_t))
+            if seen == NULL:
+                raise MemoryError()
+        if keys.needs_gil:
+            done = _blocks(&self._c, keys, wanted, out, <size_t>lo, <size_t>hi, &scratch, seen)
+        else:
+            with nogil:
+                done = _blocks(&self._c, keys, wanted, out, <size_t>lo, <size_t>hi, &scratch, seen)
+        free(seen)
+        rl_scratch_free(&scratch)
+        if not done:
+            column.raise_error(scratch.error, scratch.error_index)
+        return 0
+
+    @property
+    def _address(self):
+        """The address of the `rl_snapshot`, which lives as long as this object."""
+        self._check_made()
+        return <uintptr_t>&self._c
+
+
+cdef bint _has_keys(column, Py_ssize_t size, Py_ssize_t lo, Py_ssize_t hi) except -1:
+    if not 0 <= lo <= hi <= len(column) or hi > size:
+        raise ValueError("the range lies outside the column or out")
+    return lo < hi
+
+
+cdef bint _blocks(
+    const rl_snapshot *snapshot, const rl_keys *keys, size_t wanted, uint32_t *out, size_t lo,
+    size_t hi, rl_scratch *scratch, uint64_t *seen,
+) noexcept nogil:
+    """Look up keys [lo, hi), a block at a time. False if a key cannot be decoded."""
+    cdef uint64_t buffer[RL_BLOCK_KEYS]
+    cdef rl_span spans[RL_BLOCK_KEYS]
+    cdef const uint64_t *words = NULL
+    cdef size_t size
+    while lo < hi:
+        size = min(hi - lo, <size_t>RL_BLOCK_KEYS)
+        if keys.is_words:
+            words = keys.words(keys, lo, size, buffer, scratch)
+            if words == NULL:
+                return False
+        else:
+            size = keys.spans(keys, lo, size, spans, scratch)
+            if size == 0:
+                return False
+        rl_snapshot_lookup(snapshot, words, spans, size, wanted, out, seen)
+        out += size * wanted
+        lo += size
+    return True
+
+
+cdef rl_snapshot *_acquire(object locator) except NULL:
+    taken = locator
+    if not isinstance(locator, (SnapshotBase, type)) and hasattr(locator, "snapshot"):
+        taken = locator.snapshot()
+    if not isinstance(taken, SnapshotBase):
+        raise NodeTypeError(
+            f"{type(locator).__name__} has no snapshot; pass one of ringleader's locators, such as "
+            "a HashRing, or its snapshot()"
+        )
+    (<SnapshotBase>taken)._check_made()
+    return rl_api_share(&(<SnapshotBase>taken)._c, taken)
+
+
+#: The capsule of the `rl_api` in include/ringleader.h.
+C_API = rl_api_capsule(_acquire)
+#: What `ringleader.numba` calls, and the two results of `owner_text` that are no positions.
+ADDRESSES = {
+    "owner_u64": <uintptr_t>&rl_owner_u64,
+    "owner_i64": <uintptr_t>&rl_owner_i64,
+    "owner_bytes": <uintptr_t>&rl_owner_bytes,
+    "owner_text": <uintptr_t>&rl_owner_text,
+}
+SURROGATE = RL_OWNER_SURROGATE
+NO_MEMORY = RL_OWNER_NO_MEMORY
