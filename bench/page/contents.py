@@ -86,7 +86,7 @@ SECTIONS = (
             "bounded/assign_bounded[1.25]",
         ),
     ),
-    Section("Inside other clients", ("clients",), lists_all=True),
+    Section("Inside other clients", ("clients", "dropins"), lists_all=True),
     Section(
         "Consensus in one process",
         (

@@ -59,6 +59,7 @@ LIBRARIES = {
         "fastring",
         python_min=(3, 13),
     ),
+    "hashring": Library("It has 120 points for each node.", "hashring"),
     "jump-consistent-hash": Library("It uses its C extension, which takes one value.", "jump"),
     "kafka-python": Library(
         "Its default partitioner runs without a broker, on the library's own metadata.",
@@ -99,7 +100,10 @@ LIBRARIES = {
     "Swift": Library(
         "OpenStack's `RingBuilder` gets the same devices and zones.", "swift.common.ring.builder"
     ),
-    "tooz": Library("It has 160 points for each node, and gets `bytes`.", "tooz.hashring"),
+    "tooz": Library(
+        "It gets `bytes`. A node has 160 points, or the default of 32 beside the drop-in.",
+        "tooz.hashring",
+    ),
     "uhashring": Library(
         "It has 160 points for each node. Its Ketama mode chooses the same nodes as `KetamaRing`.",
         "uhashring",

@@ -28,6 +28,7 @@ TITLES = {
     "placers": "Rendezvous, AnchorHash, MementoHash",
     "formats": "The formats of other software",
     "clients": "Adapters for pymemcache and Kafka",
+    "dropins": "The drop-ins for uhashring, hashring and tooz",
     "churn": "Lookups while nodes come and go",
     "compiled": "Snapshots, from compiled code and from threads",
     "hashing": "Hash functions",

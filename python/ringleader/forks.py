@@ -14,10 +14,13 @@ import time
 import warnings
 from collections.abc import Callable
 from contextlib import nullcontext
-from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary
 
 from ringleader import limits
+
+TYPE_CHECKING = False  # `typing` is slow to import
+if TYPE_CHECKING:
+    from typing import Any
 
 __all__ = ["Lock", "cached_property"]
 

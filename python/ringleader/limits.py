@@ -5,7 +5,9 @@ Each `assert` is a relation that the code relies on. It runs at import.
 
 from __future__ import annotations
 
-from typing import Final
+TYPE_CHECKING = False  # `typing` is slow to import
+if TYPE_CHECKING:
+    from typing import Final
 
 # --- keys -----------------------------------------------------------------------------------
 KEY_INT_MIN: Final = -(2**63)

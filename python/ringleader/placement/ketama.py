@@ -102,6 +102,7 @@ class KetamaRing(ListedRing):
     3% of the keys have another server. Unequal weights can round differently too, so compare the
     two on your own servers before you switch. uhashring also hashes a `bytes` key as its `repr`,
     `b'user:1'`: pass `repr(key)` here. Without `hash_fn="ketama"`, its ring is unrelated.
+    `ringleader.compat.uhashring` reproduces both of its rings exactly.
 
     Weights are whole numbers. If one weight changes, `total` changes, and so does the number of
     points of all other servers. Keys then also move between servers whose weights did not change:
