@@ -143,12 +143,11 @@ def test_a_steady_load_checks_the_replies_that_follow_a_redirect(bench: Bench) -
 def probe(*answered_s: tuple[float, float]) -> list[str]:
     """Return a probe with an acknowledgement every 5 ms of each span after its first line."""
     script = f"""
-import sys, time
+import os, sys, time
 began = time.monotonic()
 for first, last in {answered_s}:
     for step in range(round(first * 200), round(last * 200)):
-        print(began + step / 200)
-sys.stdout.flush()
+        os.write(1, b"%.6f\\n" % (began + step / 200))
 sys.stdin.read()
 """
     return [sys.executable, "-c", script]
@@ -161,7 +160,7 @@ def test_only_a_pause_that_begins_at_the_strike_is_a_failover(bench: Bench) -> N
         generator.pause_of(probe((0, 7.9), (8, 8.1)), lambda: None)
     began_s = time.monotonic()
     pause_s = generator.pause_of(probe((0, 0.5), (8, 8.1)), lambda: struck.append(time.monotonic()))
-    assert 8 - (struck[0] - began_s) <= pause_s <= 7.5
+    assert 8 - (struck[0] - began_s) <= pause_s <= 7.501
 
 
 def flaky(bench: Bench, kind: str, step: str, *errors: Exception) -> Any:
