@@ -1,10 +1,12 @@
-"""The code of docs/howto/engines.md beside each engine's own hash: count the rows of 8 owners.
+"""Spark, Dask and Ray with a ring, beside each engine's own hash: count the rows of 8 owners.
 
     .ci/engines && build/venv-engines/bin/python -m bench.owners [--keys N] [ENGINE ...]
 
 The keys are 64-bit integers in 8 parts, in memory.  The own hash gives a number modulo 8, the ring
 a name.  Both take turns; the time is the best of the rounds after the first.  It is the CPU time of
-all the engine's processes, which other load changes less than the clock's.
+all the engine's processes, which other load changes less than the clock's.  Spark also runs a
+Python function that does nothing: the goal is to take at most 1.2 times as long as that.
+bench/lookups/bench_engines.py measures Polars and DuckDB.
 """
 
 from __future__ import annotations
@@ -33,12 +35,8 @@ NODES = PARTS = 8
 RING = HashRing([f"node-{number}" for number in range(NODES)])
 CORES = os.cpu_count() or 1
 
-#: The table with the ring's owners, that with the engine's, and what counts the rows of either.
-Case = Iterator[tuple[Any, Any, Callable[[Any], Any]]]
-
-
-def placed(engine: str, **names: Any) -> Any:
-    return local.run_recipe(engine, ring=RING, **names)["placed"]
+#: The tables to count, by the way in which they get their owners, and what counts their rows.
+Case = Iterator[tuple[dict[str, Any], Callable[[Any], Any]]]
 
 
 def parts(keys: int) -> list[Any]:
@@ -46,43 +44,36 @@ def parts(keys: int) -> list[Any]:
 
 
 def in_spark(keys: int) -> Case:
+    from pyspark.sql.functions import arrow_udf
+
+    from ringleader.spark import with_owner
+
+    def zeros(batch: pa.Array) -> pa.Array:
+        return pa.array(np.zeros(len(batch), np.int32))
+
     with local.spark(CORES) as spark:
         df = spark.range(0, keys, 1, PARTS).cache()
-        own = df.selectExpr("id", f"pmod(xxhash64(id), {NODES}) AS owner")
-        yield placed("Spark", df=df), own, lambda it: it.groupBy("owner").count().collect()
+        tables = {
+            "ring": with_owner(df, "id", RING),
+            "own hash": df.selectExpr("id", f"pmod(xxhash64(id), {NODES}) AS owner"),
+            "empty function": df.withColumn("owner", arrow_udf(zeros, "int")("id")),
+        }
+        yield tables, lambda it: it.groupBy("owner").count().collect()
 
 
 def in_dask(keys: int) -> Case:
     import dask.dataframe as dd
     from pandas.util import hash_pandas_object  # what `shuffle` uses
 
+    from ringleader.dask import with_owner
+
     def add(part: Any) -> Any:
         return part.assign(owner=hash_pandas_object(part["id"], index=False) % NODES)
 
     with local.dask_workers(CORES):
         df = dd.from_pandas(pa.concat_tables(parts(keys)).to_pandas(), npartitions=PARTS).persist()
-        own = df.map_partitions(add)
-        yield placed("Dask", df=df), own, lambda it: it["owner"].value_counts().compute().items()
-
-
-def in_polars(keys: int) -> Case:
-    import polars as pl
-
-    df = pl.from_arrow(pa.concat_tables(parts(keys)), rechunk=False).lazy()
-    own = df.with_columns(owner=pl.col("id").hash() % NODES)
-    yield placed("Polars", df=df), own, lambda it: it.group_by("owner").len().collect().rows()
-
-
-def in_duckdb(keys: int) -> Case:
-    import duckdb
-
-    def count(it: Any) -> Any:
-        return it.aggregate("owner, count(*)").fetchall()
-
-    with duckdb.connect() as db:
-        db.execute(f"CREATE TABLE keys AS SELECT range AS id FROM range({keys})")
-        df = db.table("keys")
-        yield placed("DuckDB", db=db, df=df), df.select(f"*, hash(id) % {NODES} AS owner"), count
+        tables = {"ring": with_owner(df, "id", RING), "own hash": df.map_partitions(add)}
+        yield tables, lambda it: it["owner"].value_counts().compute().items()
 
 
 def in_ray(keys: int) -> Case:
@@ -106,16 +97,10 @@ def in_ray(keys: int) -> Case:
 
         df = ray.data.from_arrow(parts(keys))
         own = df.map_batches(add, batch_format="pyarrow", batch_size=None)
-        yield placed("Ray", df=df), own, count
+        yield {"ring": local.run_recipe("Ray", df=df, ring=RING)["placed"], "own hash": own}, count
 
 
-ENGINES = {
-    "Spark": in_spark,
-    "Dask": in_dask,
-    "Polars": in_polars,
-    "DuckDB": in_duckdb,
-    "Ray": in_ray,
-}
+ENGINES = {"Spark": in_spark, "Dask": in_dask, "Ray": in_ray}
 
 
 def cpu_s() -> float:
@@ -126,18 +111,19 @@ def cpu_s() -> float:
     return total
 
 
-def measure(engine: str, keys: int, rounds: int) -> list[float]:
-    """CPU seconds with the ring, and with the engine's own hash."""
+def measure(engine: str, keys: int, rounds: int) -> dict[str, float]:
+    """The CPU seconds of each way to find the owners."""
     expected = dict(zip(RING.names, np.bincount(RING.lookup(np.arange(keys))), strict=True))
-    times: list[list[float]] = [[], []]
-    with contextmanager(ENGINES[engine])(keys) as (ours, own, count):
+    times: dict[str, list[float]] = {}
+    with contextmanager(ENGINES[engine])(keys) as (tables, count):
         for _ in range(1 + rounds):
-            for df, taken in zip((ours, own), times, strict=True):
+            for name, df in tables.items():
                 began = cpu_s()
                 counts = dict(count(df))
-                taken.append(cpu_s() - began)
-                assert counts == expected if df is ours else sum(counts.values()) == keys, counts
-    return [min(taken[1:]) for taken in times]
+                times.setdefault(name, []).append(cpu_s() - began)
+                assert sum(counts.values()) == keys, counts
+                assert name != "ring" or counts == expected, counts
+    return {name: min(taken[1:]) for name, taken in times.items()}
 
 
 def main() -> None:
@@ -150,10 +136,10 @@ def main() -> None:
         parser.error(f"{', '.join(unknown)}: choose from {', '.join(ENGINES)}")
     if options.keys < 1000 or options.rounds < 1:
         parser.error("it takes at least 1000 keys and 1 round")
-    print("| engine | ring | own hash |\n| --- | ---: | ---: |")
+    print("| engine | owners by | CPU seconds |\n| --- | --- | ---: |")
     for engine in options.engines or ENGINES:
-        ours, own = measure(engine, options.keys, options.rounds)
-        print(f"| {engine} | {ours:.2f} | {own:.2f} |", flush=True)
+        for name, seconds in measure(engine, options.keys, options.rounds).items():
+            print(f"| {engine} | {name} | {seconds:.2f} |", flush=True)
 
 
 if __name__ == "__main__":

@@ -22,6 +22,8 @@ ASSIGN = ["-m", "ringleader", "assign", "--nodes", "a,b,c", "--force", "-o", "ow
 COMMANDS = {
     "import numpy": ["-c", "import numpy"],
     "import ringleader": ["-c", "import ringleader"],
+    "from ringleader import HashRing": ["-c", "from ringleader import HashRing"],
+    "ringleader --help": ["-m", "ringleader", "--help"],
     f"assign, {KEYS} lines of text": [*ASSIGN, "keys.txt"],
     f"assign, {KEYS} rows of CSV": [*ASSIGN, "keys.csv", "--column", "key"],
 }
@@ -51,7 +53,7 @@ def main() -> None:
         rounds = [[measure(each, folder) for each in COMMANDS.values()] for _ in range(1 + runs)]
     for at, name in enumerate(COMMANDS):
         cpu, clock = zip(*(each[at] for each in rounds[1:]), strict=True)  # the first warms up
-        print(f"{name:28} CPU {median(cpu):.3f} s   clock {median(clock):.3f} s")
+        print(f"{name:32} CPU {median(cpu):.3f} s   clock {median(clock):.3f} s")
 
 
 if __name__ == "__main__":

@@ -13,6 +13,7 @@ from ringleader import kernels
 #: Code that must run without loading NumPy.
 WITHOUT_NUMPY = [
     "import ringleader.placement, ringleader.errors, ringleader.limits",
+    "from ringleader.cli.app import app; app.make_context('ringleader', ['up']).get_help()",
     "from ringleader import Node; Node('a', weight=2)",
     """
 import importlib.util, pkgutil

@@ -95,8 +95,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "capi": {"kernels"},
     "numba": {"capi", "kernels", "placement"},
     "_engines": {"containers", "placement"},
-    "spark": {"placement", "_engines"},
-    "dask": {"placement", "_engines"},
+    **{name: {"placement", "_engines"} for name in ("polars", "duckdb", "spark", "dask")},
     "cli": {
         *("containers", "availability", "locks", "node", "replicated", "sim"),
         *(ALL_RUNTIME - {"consensus"} | STORE | LOCKS | SCENARIOS),
@@ -109,6 +108,8 @@ OUTSIDE: dict[str, set[str]] = {
     "_native": {"numpy", "typing_extensions"},  # stubs: no run-time import
     # typing_extensions for type checkers only, msgspec for what only a node uses.
     "_reference": {"numpy", "pyarrow", "typing_extensions", "msgspec"},
+    "polars": {"numpy", "polars"},
+    "duckdb": {"duckdb", "pyarrow"},
     "spark": {"pyspark", "pyarrow"},
     "dask": {"dask", "pandas"},
     "numba": {"numpy", "numba", "llvmlite"},

@@ -46,6 +46,9 @@ SECTIONS = (
             "policy/get_nodes",
             "compiled/one_key",
             "compiled/second_thread",
+            "engines/polars",
+            "engines/duckdb",
+            "imports/adapter",
         ),
     ),
     Section(
@@ -120,6 +123,8 @@ SECTIONS = (
 VARIANTS = {
     "compiled/second_thread": ("ringleader, with `ring[key]` instead of a snapshot",),
     "bulk_u64/bulk_u64[medium]": ("ringleader, without SIMD",),
+    "engines/duckdb": ("ringleader, as a SQL function",),
+    "imports/adapter": ("ringleader, its own `HashRing`, with NumPy",),
     "raft/propose_to_applied[3-1]": ("ringleader, with `Driver`",),
     "raft/propose_to_applied[3-1024]": (
         "ringleader, with `Driver`",

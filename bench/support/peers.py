@@ -43,7 +43,8 @@ LIBRARIES = {
         "cassandra.cmurmur3",
     ),
     "DuckDB": Library(
-        "It runs an `ASOF JOIN` on its own tables, with all cores, and may answer in any order.",
+        "It works on its own tables, with all cores, and may answer in any order. For a ring, it "
+        "runs an `ASOF JOIN`.",
         "duckdb",
     ),
     "essential-paxos": Library(

@@ -29,6 +29,8 @@ TITLES = {
     "formats": "The formats of other software",
     "clients": "Adapters for pymemcache and Kafka",
     "dropins": "The drop-ins for uhashring, hashring and tooz",
+    "engines": "Polars and DuckDB",
+    "imports": "The time of an import",
     "churn": "Lookups while nodes come and go",
     "compiled": "Snapshots, from compiled code and from threads",
     "hashing": "Hash functions",

@@ -1,10 +1,10 @@
-"""What `ringleader.spark` and `ringleader.dask` share: checks, and the lookup that workers run."""
+"""What the modules for Polars, DuckDB, Spark and Dask share: checks, and the lookup of a batch."""
 
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable
 from copy import deepcopy
-from typing import Any
+from typing import Any, Literal, TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
@@ -19,15 +19,34 @@ from ringleader.errors import (
 )
 from ringleader.placement import Locator
 
+#: Whether a null key is an error, or gets a null owner.
+Nulls: TypeAlias = Literal["refuse", "keep"]
+
 
 class Owners:
     """Looks up batches of the column `key`, in the ring as it is now.
 
     Engines compute later, and may repeat a task. A ring that changed meanwhile would give one key
     two owners.
+
+    Args:
+        has_ints: whether the keys are known to be integers.
+        joins_filters: whether the engine may look up rows that an earlier filter drops.
+        subject: what errors call the keys, if they are not a column.
     """
 
-    def __init__(self, ring: Locator, key: Hashable, has_ints: bool) -> None:
+    def __init__(
+        self,
+        ring: Locator,
+        key: Hashable,
+        nulls: Nulls = "refuse",
+        *,
+        has_ints: bool = False,
+        joins_filters: bool = False,
+        subject: str = "",
+    ) -> None:
+        if not isinstance(nulls, str) or nulls not in ("refuse", "keep"):
+            raise SettingError(f"nulls={nulls!r} is not one of 'refuse', 'keep'")
         # Asked of the class: the object would list all its nodes, however many.
         if not all(hasattr(type(ring), name) for name in ("lookup", "names", "__len__")):
             raise SettingTypeError(
@@ -35,33 +54,49 @@ class Owners:
             )
         if len(ring) > limits.CATEGORIES_MAX:
             raise LimitError(f"ring has {len(ring):,} nodes; at most {limits.CATEGORIES_MAX:,} fit")
-        self.ring = deepcopy(ring)
+        self.ring: Any = deepcopy(ring)
         self.key = key
+        self.keeps_nulls = nulls == "keep"
+        self.subject = subject or f"column {key!r}"
+        self._joins_filters = joins_filters
         # EmptyRingError and IntKeyWarning belong here, not in the log of a worker.
-        self.ring.lookup([0 if has_ints else ""])
+        self.positions([0 if has_ints else ""])
 
     def positions(self, keys: Any) -> NDArray[np.int32]:
-        """The position of each key's owner. Signed, as Spark has no other integers."""
+        """The position of each key's owner, or -1 for a null that is kept.
+
+        The positions are signed, as Spark has no other integers.
+        """
+        found: NDArray[np.uint32]
         try:
-            return self.ring.lookup(keys).view(np.int32)
+            lookup = self.ring.lookup
+            found = lookup(keys, nulls="keep") if self.keeps_nulls else lookup(keys)
         except KeyTypeError as error:
-            # A position in some batch would not help to find the row.
-            if containers.nulls(keys).any():
-                raise KeyTypeError(
-                    f"column {self.key!r} has nulls; drop or fill them first"
-                ) from None
-            if getattr(getattr(keys, "dtype", None), "kind", None) == "f":
-                raise wrong_type(self.key, keys.dtype, has_floats=True) from None
-            raise KeyTypeError(f"column {self.key!r}: {error}") from None
+            raise self._explained(error, keys) from None
+        return found.view(np.int32)
+
+    def _explained(self, error: KeyTypeError, keys: Any) -> KeyTypeError:
+        """The error in terms of the column. A position in some batch would not find the row."""
+        if not self.keeps_nulls and containers.nulls(keys).any():
+            advice = "drop or fill them first"
+            if self._joins_filters:
+                advice += (
+                    ', or pass nulls="keep", which is also needed if the lookup is part of a '
+                    "filter: the engine may run that filter before the one that drops nulls"
+                )
+            return KeyTypeError(f"{self.subject} has nulls; {advice}")
+        if getattr(getattr(keys, "dtype", None), "kind", None) == "f":
+            return wrong_type(self.subject, keys.dtype, has_floats=True)
+        return KeyTypeError(f"{self.subject}: {error}")
 
 
-def wrong_type(key: Hashable, kind: object, has_floats: bool = False) -> KeyTypeError:
+def wrong_type(subject: str, kind: object, has_floats: bool = False) -> KeyTypeError:
     advice = (
         'if nulls have turned integers into floats, read them as "Int64": floats round large ones'
         if has_floats
         else "cast it to the type that your other programs look up"
     )
-    return KeyTypeError(f"column {key!r} is {kind}, but keys are integers, text or bytes; {advice}")
+    return KeyTypeError(f"{subject} is {kind}, but keys are integers, text or bytes; {advice}")
 
 
 def check_key(key: Hashable, count: int, columns: Iterable[Hashable]) -> None:

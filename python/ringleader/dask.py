@@ -1,7 +1,7 @@
 """Owners of the rows of a Dask DataFrame. Needs the extra `dask`, on the workers too.
 
-Both functions are lazy, and use the ring as it is at the call. A null key fails the computation.
-Dask cannot see which columns they need, so select yours first.
+Both functions are lazy, and use the ring as it is at the call. By default, a null key fails the
+computation. Dask cannot see which columns they need, so select yours first.
 """
 
 from __future__ import annotations
@@ -24,10 +24,18 @@ except ImportError as error:
 __all__ = ["partition_by_owner", "with_owner"]
 
 
-def with_owner(df: DataFrame, key: Hashable, ring: Locator, column: str = "owner") -> DataFrame:
+def with_owner(
+    df: DataFrame,
+    key: Hashable,
+    ring: Locator,
+    column: str = "owner",
+    *,
+    nulls: _engines.Nulls = "refuse",
+) -> DataFrame:
     """`df` with one more column: the name of the node that owns the row's `key`.
 
-    It is categorical, and its categories are `ring.names`.
+    It is categorical, and its categories are `ring.names`. With `nulls="keep"`, a null key has a
+    null owner.
 
     Raises:
         ColumnNotFound: no column has the name `key`, or several do.
@@ -35,7 +43,7 @@ def with_owner(df: DataFrame, key: Hashable, ring: Locator, column: str = "owner
         SettingError: `column` exists.
         EmptyRingError: no node has a positive weight.
     """
-    owners = _checked(df, key, ring)
+    owners = _checked(df, key, ring, nulls)
     _engines.check_name("column", column)
     _engines.check_new(column, column in df.columns)
     names = pd.CategoricalDtype(owners.ring.names)
@@ -59,7 +67,9 @@ def partition_by_owner(df: DataFrame, key: Hashable, ring: Locator) -> DataFrame
     return result
 
 
-def _checked(df: DataFrame, key: Hashable, ring: Locator) -> _engines.Owners:
+def _checked(
+    df: DataFrame, key: Hashable, ring: Locator, nulls: _engines.Nulls = "refuse"
+) -> _engines.Owners:
     if not isinstance(df, DataFrame):
         kind = type(df)
         raise SettingTypeError(
@@ -72,8 +82,8 @@ def _checked(df: DataFrame, key: Hashable, ring: Locator) -> _engines.Owners:
     if isinstance(dtype, pd.CategoricalDtype):
         dtype = dtype.categories.dtype
     if dtype.kind not in "iuOSU":
-        raise _engines.wrong_type(key, dtype, has_floats=dtype.kind == "f")
-    return _engines.Owners(ring, key, has_ints=dtype.kind in "iu")
+        raise _engines.wrong_type(f"column {key!r}", dtype, has_floats=dtype.kind == "f")
+    return _engines.Owners(ring, key, nulls, has_ints=dtype.kind in "iu")
 
 
 def _named(

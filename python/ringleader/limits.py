@@ -23,6 +23,8 @@ THREAD_KEYS_MIN: Final = 65_536
 THREADS_MAX: Final = 1024
 #: With more nodes, a column of their names lists only those that occur in it.
 CATEGORIES_MAX: Final = 2**20
+#: The rows that `ringleader.duckdb.with_owner` reads and looks up at once.
+DUCKDB_BATCH_ROWS: Final = 2**17
 #: How long a fork waits for the changes of locators in other threads.
 FORK_WAIT_S_MAX: Final = 10
 

@@ -1,10 +1,12 @@
 """Owners of the rows of a Spark DataFrame. Needs the extra `spark`, on the executors too.
 
-Both functions are lazy, and use the ring as it is at the call. A null key fails the job.
+Both functions are lazy, and use the ring as it is at the call. By default, a null key fails the
+job.
 """
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 from ringleader import _engines
@@ -13,7 +15,7 @@ from ringleader.placement import Locator
 
 try:
     import pyarrow as pa
-    from pyspark.sql import Column, DataFrame, types
+    from pyspark.sql import Column, DataFrame, functions, types
     from pyspark.sql.pandas.functions import arrow_udf
 except ImportError as error:
     raise MissingExtra(
@@ -27,8 +29,17 @@ _udf: Any = arrow_udf  # its stubs demand an argument that it warns of
 _OTHER_KEYS = (types.StringType, types.CharType, types.VarcharType, types.BinaryType)
 
 
-def with_owner(df: DataFrame, key: str, ring: Locator, column: str = "owner") -> DataFrame:
+def with_owner(
+    df: DataFrame,
+    key: str,
+    ring: Locator,
+    column: str = "owner",
+    *,
+    nulls: _engines.Nulls = "refuse",
+) -> DataFrame:
     """`df` with one more column: the name of the node that owns the row's `key`.
+
+    With `nulls="keep"`, a null key has a null owner.
 
     Raises:
         ColumnNotFound: no column has the name `key`, or several do.
@@ -36,15 +47,14 @@ def with_owner(df: DataFrame, key: str, ring: Locator, column: str = "owner") ->
         SettingError: `column` exists.
         EmptyRingError: no node has a positive weight.
     """
-    keys, owners = _checked(df, key, ring)
+    keys, owners = _checked(df, key, ring, nulls)
     _engines.check_name("column", column)
     _engines.check_new(column, bool(_fields(df, column)))
-    names = pa.array(owners.ring.names, pa.string())
-
-    def owner(batch: pa.Array) -> pa.Array:  # Spark reads these types
-        return names.take(owners.positions(batch))
-
-    return df.withColumn(column, _udf(owner, "string")(keys))
+    # Python returns positions, which cross to the JVM faster than names. Spark folds the JSON into
+    # one constant, whereas `lit` of a list would call the JVM once for each name.
+    names = functions.from_json(functions.lit(json.dumps([*owners.ring.names])), "array<string>")
+    # `get` gives null for the position -1.
+    return df.withColumn(column, functions.get(names, _positions(keys, owners)))
 
 
 def partition_by_owner(df: DataFrame, key: str, ring: Locator) -> DataFrame:
@@ -53,16 +63,21 @@ def partition_by_owner(df: DataFrame, key: str, ring: Locator) -> DataFrame:
     Errors are those of `with_owner`.
     """
     keys, owners = _checked(df, key, ring)
+    # `repartition` would hash the positions, and so put several owners into one partition.
+    return df.repartitionById(len(owners.ring), _positions(keys, owners))
 
-    def position(batch: pa.Array) -> pa.Array:
+
+def _positions(keys: Column, owners: _engines.Owners) -> Column:
+    def position(batch: pa.Array) -> pa.Array:  # Spark reads these types
         return pa.array(owners.positions(batch))
 
-    # `repartition` would hash the positions, and so put several owners into one partition.
-    positions = _udf(position, "int")(keys)
-    return df.repartitionById(len(owners.ring), positions)
+    positions: Column = _udf(position, "int")(keys)
+    return positions
 
 
-def _checked(df: DataFrame, key: str, ring: Locator) -> tuple[Column, _engines.Owners]:
+def _checked(
+    df: DataFrame, key: str, ring: Locator, nulls: _engines.Nulls = "refuse"
+) -> tuple[Column, _engines.Owners]:
     if not isinstance(df, DataFrame):
         kind = type(df)
         raise SettingTypeError(
@@ -74,9 +89,9 @@ def _checked(df: DataFrame, key: str, ring: Locator) -> tuple[Column, _engines.O
     stored = fields[0].dataType
     has_ints = isinstance(stored, types.IntegralType)
     if not has_ints and not isinstance(stored, _OTHER_KEYS):
-        raise _engines.wrong_type(key, stored.simpleString())
+        raise _engines.wrong_type(f"column {key!r}", stored.simpleString())
     quoted = "`" + key.replace("`", "``") + "`"  # or a dot would select a field
-    return df[quoted], _engines.Owners(ring, key, has_ints)
+    return df[quoted], _engines.Owners(ring, key, nulls, has_ints=has_ints)
 
 
 def _fields(df: DataFrame, name: str) -> list[types.StructField]:

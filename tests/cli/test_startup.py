@@ -6,7 +6,11 @@ import subprocess
 import sys
 from pathlib import Path
 
+import click
 import pytest
+
+from ringleader.cli.app import MODULES, app
+from ringleader.cli.overview import GROUPS
 
 #: Of our own, what placing keys on a ring has no use for.
 OURS = {f"ringleader.{name}" for name in ("consensus", "storage", "sim", "node", "availability")}
@@ -35,6 +39,12 @@ def test_the_import_loads_only_what_a_ring_needs(tmp_path: Path) -> None:
     modules = imported_by("from ringleader import HashRing", tmp_path)
     assert packages(modules) == {"ringleader"}
     assert not modules & (OURS | SLOW | {"ringleader.cli", "logging", "tomllib", "numpy.random"})
+
+
+def test_help_lists_every_command_with_its_own_summary() -> None:
+    listed = sorted(pair for summaries in GROUPS.values() for pair in summaries.items())
+    context = click.Context(app)
+    assert listed == [(name, app.get_command(context, name).short_help) for name in sorted(MODULES)]
 
 
 @pytest.mark.parametrize(

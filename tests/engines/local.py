@@ -5,6 +5,7 @@ All listen on loopback, with no dashboard, and report to nobody.
 
 from __future__ import annotations
 
+import doctest
 import os
 import re
 import secrets
@@ -20,10 +21,22 @@ from unittest.mock import patch
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "howto" / "engines.md"
 
 
+def section(heading: str) -> str:
+    return PAGE.read_text(encoding="utf-8").split(f"\n## {heading}\n")[1].split("\n## ")[0]
+
+
+def run_examples(heading: str, setup: str = "", **names: Any) -> None:
+    """Check the output of the examples at the top of the page, and of those below this heading."""
+    assert ">>> " in section(heading)
+    text = PAGE.read_text(encoding="utf-8").split("\n## ")[0] + section(heading)
+    examples = doctest.DocTestParser().get_doctest(text, names, heading, PAGE.name, None)
+    exec(setup, examples.globs)
+    assert doctest.DocTestRunner(verbose=False).run(examples).failed == 0
+
+
 def recipe(engine: str) -> str:
-    """The code below this heading of the page."""
-    section = PAGE.read_text(encoding="utf-8").split(f"\n## {engine}\n")[1].split("\n## ")[0]
-    (code,) = re.findall(r"```python\n(.*?)```", section, re.S)
+    """The code without prompts below this heading of the page."""
+    (code,) = re.findall(r"```python\n(.*?)```", section(engine), re.S)
     return str(code)
 
 

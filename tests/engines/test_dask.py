@@ -68,11 +68,11 @@ def test_categories_that_differ_between_partitions(kind: str) -> None:
 
 def test_the_page() -> None:
     with dask.config.set({"dataframe.convert-string": True}):
-        made = local.run_recipe("Dask", df=frame(TEXTS, object), ring=RING)
+        local.run_examples("Dask")
+        df = frame(TEXTS, object)
         assert frame([1, 2], object).compute()["id"].tolist() == ["1", "2"]  # as the page warns
-        assert made["placed"]["owner"].cat.categories.tolist() == list(RING.names)
-        assert made["placed"].compute()["owner"].tolist() == owners(TEXTS)
-        assert [sorted(part["id"]) for part in partitions(made["parts"])] == by_node(TEXTS)
+        assert with_owner(df, "id", RING)["owner"].cat.categories.tolist() == list(RING.names)
+        check(df, TEXTS)
 
 
 @pytest.mark.parametrize("parts", [1, 20])
@@ -145,6 +145,12 @@ def test_nulls_are_refused(function: Any, dtype: str) -> None:
         lazy.compute()
 
 
+def test_nulls_may_be_kept() -> None:
+    found = with_owner(frame([None, *LARGE], "Int64"), "id", RING, nulls="keep").compute()["owner"]
+    assert pd.isna(found[0])
+    assert found[1:].tolist() == owners(LARGE)
+
+
 def test_integers_that_become_floats_while_they_are_read(tmp_path: Path) -> None:
     pq.write_table(pa.table({"id": [None, *LARGE]}), tmp_path / "ids.parquet")
     df = dd.read_parquet(tmp_path)
@@ -198,11 +204,9 @@ class TestWorkerProcesses:
             assert len({os.getpid(), *client.run(os.getpid).values()}) == 3
             yield
 
-    def test_the_page(self) -> None:
-        made = local.run_recipe("Dask", df=frame(LARGE), ring=RING)
-        assert made["placed"].compute()["owner"].tolist() == owners(LARGE)
-        assert [sorted(part["id"]) for part in partitions(made["parts"])] == by_node(LARGE)
-        assert sorted(made["parts"].partitions[2].compute()["id"]) == by_node(LARGE)[2]
+    def test_one_partition_can_be_computed_alone(self) -> None:
+        parts = partition_by_owner(frame(LARGE), "id", RING)
+        assert sorted(parts.partitions[2].compute()["id"]) == by_node(LARGE)[2]
 
     @pytest.mark.parametrize("name", cases.locators())
     def test_every_locator(self, name: str) -> None:

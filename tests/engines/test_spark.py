@@ -44,13 +44,17 @@ def partitions(df: Any, count: int = len(RING)) -> list[list[Any]]:
 
 
 def test_the_page(spark: Any) -> None:
+    local.run_examples("Spark", spark=spark)
+
+
+def test_other_columns_stay(spark: Any) -> None:
     df = frame(spark, {"id": TEXTS, "n": LARGE}).repartition(3)
-    made = local.run_recipe("Spark", df=df, ring=RING)
-    rows = sorted(map(tuple, made["placed"].collect()))
+    placed, parts = with_owner(df, "id", RING), partition_by_owner(df, "id", RING)
+    rows = sorted(map(tuple, placed.collect()))
     assert rows == sorted(zip(TEXTS, LARGE, owners(TEXTS), strict=True))
-    assert made["parts"].schema == df.schema
-    assert made["parts"].rdd.getNumPartitions() == len(RING)
-    assert partitions(made["parts"]) == by_node(TEXTS)
+    assert parts.schema == df.schema
+    assert parts.rdd.getNumPartitions() == len(RING)
+    assert partitions(parts) == by_node(TEXTS)
 
 
 def test_every_type_of_key(spark: Any) -> None:
@@ -107,6 +111,13 @@ def test_nulls_that_were_dropped_stay_dropped(spark: Any) -> None:
     placed = with_owner(df.dropna(), "id", RING)
     rows = placed.where(placed.owner == RING.names[0]).collect()
     assert [row.id for row in rows] == by_node(LARGE)[0]
+
+
+def test_nulls_may_be_kept_and_names_are_not_changed(spark: Any) -> None:
+    ring = HashRing(["null", "1.0", 'a"b\\', "日本 😀"])
+    assert set(owners(LARGE, ring)) == set(ring.names)
+    placed = with_owner(frame(spark, {"id": [None, *LARGE]}), "id", ring, nulls="keep")
+    assert [row.owner for row in placed.collect()] == [None, *owners(LARGE, ring)]
 
 
 @both

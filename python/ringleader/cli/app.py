@@ -29,7 +29,7 @@ class Refusal(click.ClickException):
 
 
 #: The module of each command. It is imported on demand, so that a node does not load the plotting
-#: code. Help and completion import all of them, so at their top they may import only what the
+#: code. Completion imports all of them, so at their top they may import only what the
 #: extra `cli` installs. `extras.extra_for` knows what each command needs in order to run.
 MODULES = {
     "assign": "rings.assign",
@@ -96,7 +96,7 @@ class App(click.Group):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the list of commands for `--help`, grouped by task."""
-        write_commands(self, ctx, formatter)
+        write_commands(formatter)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments, and keep a copy, from which an error about a missing package chooses

@@ -7,37 +7,65 @@ from typing import Final
 import click
 
 #: Each command is in exactly one group. Within a group, the most used ones come first.
+#: Each summary is the first paragraph of the command's own help. It is repeated here so that
+#: `--help` need not import every command, and a test keeps the two equal.
 GROUPS: Final = {
-    "Start here": ("demo", "up", "assign"),
-    "Place keys on nodes": ("ring", "balance", "plan", "plot", "availability"),
-    "Use a cluster": ("status", "lock", "cell", "bench"),
-    "Operate a cluster": (
-        "serve",
-        "cluster",
-        "join",
-        "backup",
-        "restore",
-        "fork",
-        "readdress",
-        "wal",
-        "secret",
-        "token",
-    ),
-    "Test and compare algorithms": ("simulate", "compare"),
-    "Set up your shell": ("completion",),
+    "Start here": {
+        "demo": (
+            "Place keys, kill a datacenter of a replicated store, and check that nothing is lost."
+        ),
+        "up": "Run a cluster on this machine, with one process per node.",
+        "assign": (
+            "Write the node of every key in KEYS to OUT, and show the number of keys of each node."
+        ),
+    },
+    "Place keys on nodes": {
+        "ring": "Show or draw a ring.",
+        "balance": "Show how evenly the ring in FILE loads its nodes.",
+        "plan": "Plan the data movement from the ring in OLD to the ring in NEW.",
+        "plot": "Draw the ring in FILE, or the movement from the ring in FILE to the ring in NEW.",
+        "availability": (
+            "Compute the exact availability of reads and writes, and compare other placements."
+        ),
+    },
+    "Use a cluster": {
+        "status": "Show the nodes and shards of a cluster.",
+        "lock": "Run a command while holding the lock at PATH.",
+        "cell": "Show or change the znodes and locks of the lock service.",
+        "bench": "Measure throughput and latency of a cluster, or of any Redis server.",
+    },
+    "Operate a cluster": {
+        "serve": "Run one node of a cluster.",
+        "cluster": "Grow, shrink and change a running cluster.",
+        "join": "Join a running cluster as a new node, and run that node.",
+        "backup": "Save a cluster's data to a file, or verify such a file.",
+        "restore": "Create a node's data directory from a backup.",
+        "fork": "Make a new cluster from copies of node directories, such as for staging.",
+        "readdress": "Give a stopped node the new addresses of its cluster.",
+        "wal": "Show or check the write-ahead log in a node's data directory.",
+        "secret": "Print a new secret for the members that replicate a Python class.",
+        "token": "Print the token for the clients of a replicated Python class.",
+    },
+    "Test and compare algorithms": {
+        "simulate": (
+            "Test consensus in virtual time, with crashes, partitions, bad disks and drifting "
+            "clocks."
+        ),
+        "compare": "Compare placement algorithms: evenness, movement, speed, memory.",
+    },
+    "Set up your shell": {
+        "completion": (
+            "Print the script with which a shell completes commands, options and their values."
+        ),
+    },
 }
 
 
-def write_commands(
-    app: click.Group, context: click.Context, formatter: click.HelpFormatter
-) -> None:
+def write_commands(formatter: click.HelpFormatter) -> None:
     """Write the commands for `--help` in titled sections, with their summaries aligned."""
-    width = max(map(len, app.list_commands(context)))
-    for title, names in GROUPS.items():
-        commands = {name: app.get_command(context, name) for name in names}
+    width = max(len(name) for summaries in GROUPS.values() for name in summaries)
+    for title, summaries in GROUPS.items():
         with formatter.section(title):
-            formatter.write_dl(
-                [(name.ljust(width), it.short_help or "") for name, it in commands.items() if it]
-            )
+            formatter.write_dl([(name.ljust(width), text) for name, text in summaries.items()])
     formatter.write_paragraph()
     formatter.write_text("Run `ringleader COMMAND --help` to see the options of a command.")

@@ -1,0 +1,49 @@
+"""The time of an import in a new interpreter, without the time that the interpreter takes to start.
+
+In a checkout, `import ringleader` also checks whether a source is newer than the build. An
+installed package does not, so it imports a little faster.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import ringleader
+from bench.support import peers
+from bench.support.harness import Absent, Case, Compare, Contestant, Kind, Within
+
+#: Without `site`, no .pth file imports modules in advance. `os` is one that `site` itself imports.
+PROGRAM = """
+import os, time
+began = time.perf_counter()
+from {module} import HashRing
+print(time.perf_counter() - began, HashRing.__module__)
+"""
+
+
+def importing(title: str, kind: Kind, module: str) -> Contestant:
+    path = os.pathsep.join([str(Path(ringleader.__file__).parents[1]), *sys.path])
+    environment = {**os.environ, "PYTHONPATH": path}
+    environment.pop("PYTHONDONTWRITEBYTECODE", None)  # an installed package has its bytecode
+    command = [sys.executable, "-S", "-c", PROGRAM.format(module=module)]
+
+    def output() -> list[str]:
+        return subprocess.check_output(command, env=environment, encoding="utf-8").split()
+
+    return Contestant(
+        title, lambda: float(output()[0]), 1, kind, answers=lambda: output()[1], own_clock=True
+    )
+
+
+def test_adapter(compare: Compare) -> None:
+    reason = peers.missing("uhashring")
+    contestants = [
+        importing("ringleader", "ours", "ringleader.compat.uhashring"),
+        importing("ringleader, its own `HashRing`, with NumPy", "ours", "ringleader"),
+        Absent("uhashring", reason) if reason else importing("uhashring", "peer", "uhashring"),
+    ]
+    title = "Import the replacement for uhashring's `HashRing`"
+    compare(Case(title, "import", contestants, [Within(2, "uhashring")]))
