@@ -9,13 +9,38 @@
 
 #define JUMP_MULTIPLIER 2862933555777941757u
 
+/* The paper's jump from `bucket`, for a divisor in 1 ... 2**31. */
+RL_INLINE int64_t jump_from(int64_t bucket, double divisor) {
+    return (int64_t)((double)(bucket + 1) * ((double)(INT64_C(1) << 31) / divisor));
+}
+
+#define FIXED_POINT_BUCKETS_MAX 65536u
+
+/* The same jump, or a number that is at least bucket_count if the jump is. Each jump waits for the
+ * one before, and an integer product takes a third of the time of converting to double and back.
+ *
+ * The quotient is cut to 31 binary places, which lowers the product by less than bucket + 1 <= 2**16
+ * units of the last place. The paper rounds a product below 2**32 by at most 2**9 such units. So
+ * both have the same integer part, unless the next integer is less than 2**17 units away. */
+RL_INLINE int64_t jump_in_fixed_point(int64_t bucket, double divisor, uint32_t bucket_count) {
+    const uint64_t one = UINT64_C(1) << 31;
+    double quotient = (double)(INT64_C(1) << 62) / divisor;
+    double most = (double)bucket_count * (double)one; /* keeps the product within 2**63 */
+    int64_t factor = (int64_t)(quotient < most ? quotient : most);
+    uint64_t product = (uint64_t)(bucket + 1) * (uint64_t)factor;
+    if (RL_UNLIKELY(product % one >= one - (1u << 17))) return jump_from(bucket, divisor);
+    return (int64_t)(product / one);
+}
+
 uint32_t rl_jump_bucket(uint64_t hash, uint32_t bucket_count) {
     int64_t bucket = -1, next = 0;
     while (next < (int64_t)bucket_count) {
         bucket = next;
         hash = hash * JUMP_MULTIPLIER + 1;
-        next = (int64_t)((double)(bucket + 1) *
-                         ((double)(INT64_C(1) << 31) / (double)((hash >> 33) + 1)));
+        double divisor = (double)((hash >> 33) + 1);
+        next = bucket_count <= FIXED_POINT_BUCKETS_MAX
+                   ? jump_in_fixed_point(bucket, divisor, bucket_count)
+                   : jump_from(bucket, divisor);
     }
     return (uint32_t)bucket;
 }

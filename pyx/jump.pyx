@@ -1,7 +1,7 @@
 """Jump consistent hash: the state for a placer's lookups, and the bare function."""
 
 cimport cython
-from cpython.long cimport PyLong_AsLongLongAndOverflow, PyLong_AsUnsignedLongLong
+from cpython.long cimport PyLong_AsUnsignedLongLongMask
 from cpython.pycapsule cimport PyCapsule_New
 from libc.stdint cimport uint32_t, uint64_t
 
@@ -11,7 +11,11 @@ from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
 
 from functools import update_wrapper
 
+from ringleader.limits import KEY_INT_MAX, KEY_INT_MIN
+
 rl_simd()
+
+cdef object lowest = KEY_INT_MIN, highest = KEY_INT_MAX
 
 
 def simd_supported():
@@ -61,27 +65,15 @@ def direct_bucket(general):
     """Give `JumpHash.bucket` a direct path for an int in range. `general` takes all other calls."""
 
     def bucket(self, value):
-        cdef uint64_t word
-        if type(value) is int and _as_word(value, &word):
+        if type(value) is int and lowest <= value <= highest:
             state = self.table.state
             if type(state) is State:
-                return rl_jump_bucket(word, (<State>state)._jump.bucket_count)
+                return rl_jump_bucket(
+                    PyLong_AsUnsignedLongLongMask(value), (<State>state)._jump.bucket_count
+                )
         return general(self, value)
 
     return update_wrapper(bucket, general)
-
-
-cdef bint _as_word(object value, uint64_t *word) except -1:
-    """Write the two's complement of an int, or return False if it does not fit in 64 bits."""
-    cdef int overflow
-    word[0] = <uint64_t>PyLong_AsLongLongAndOverflow(value, &overflow)
-    if overflow <= 0:
-        return overflow == 0
-    try:
-        word[0] = PyLong_AsUnsignedLongLong(value)
-    except OverflowError:
-        return False
-    return True
 
 
 def buckets(

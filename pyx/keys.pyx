@@ -23,7 +23,9 @@ from cpython.pycapsule cimport (
     PyCapsule_SetContext,
 )
 from cpython.ref cimport Py_INCREF, Py_XDECREF, PyObject
+from cpython.sequence cimport PySequence_Fast_GET_SIZE, PySequence_Fast_ITEMS
 from cpython.tuple cimport PyTuple_GET_SIZE
+from cpython.unicode cimport PyUnicode_CheckExact
 from libc.stddef cimport ptrdiff_t, size_t
 from libc.stdint cimport uint8_t, uint64_t, uintptr_t
 from libc.string cimport memcpy, memset
@@ -119,6 +121,7 @@ cdef str arrow_family(bytes format):
 
 
 @cython.final
+@cython.freelist(4)
 cdef class Column:
     """See `ringleader._reference.keys.Column`; this one reads its container in place."""
 
@@ -256,10 +259,17 @@ cdef class Column:
 
     cpdef bint has_ints(self, Py_ssize_t lo, Py_ssize_t hi) except -1:
         cdef Py_ssize_t at
-        if not 0 <= lo <= hi <= len(self):
+        cdef PyObject **items
+        if not 0 <= lo <= hi <= <Py_ssize_t>self._keys.count:
             raise ValueError(f"[{lo}, {hi}) lies outside a column of {len(self)} keys")
         if self._keys != &self._objects.keys:
             return lo < hi and self.is_words
+        if isinstance(self._owner, (list, tuple)):
+            items = PySequence_Fast_ITEMS(self._owner)
+            for at in range(lo, min(hi, PySequence_Fast_GET_SIZE(self._owner))):
+                if not PyUnicode_CheckExact(<object>items[at]) and PyIndex_Check(<object>items[at]):
+                    return True
+            return False
         for at in range(lo, hi, 1024):  # in pieces that stay in the cache
             for key in self._owner[at : min(at + 1024, hi)]:
                 if PyIndex_Check(key):

@@ -1,11 +1,12 @@
 """The entry points of `lookup`, `lookup_names` and `group_keys`, with their direct path.
 
-Each function here decorates a method of `Located`. The compiled method answers a call by itself if
+`DirectPath` decorates these methods of `Located`. A compiled method answers a call by itself if
 the keys are exactly a list, a tuple or a NumPy array, there is one thread, and nulls are refused.
 It passes any other call on to the method that it decorates, which gives the same results and
 errors. Like that method, it reads `self.table` once, so a subclass may override the property.
 """
 
+cimport cython
 from cpython.exc cimport PyErr_CheckSignals
 from cpython.list cimport PyList_New, PyList_SET_ITEM
 from cpython.mem cimport PyMem_Free, PyMem_Malloc
@@ -22,9 +23,6 @@ from csrc.keys cimport RL_BLOCK_KEYS, rl_keys, rl_scratch, rl_scratch_free
 
 from functools import update_wrapper
 
-from ringleader._native.keys import _calls as _of_columns
-from ringleader._native.placer import _calls as _of_placers
-from ringleader._native.ring import _calls as _of_rings
 from ringleader.errors import ColumnError, KeyTypeError
 from ringleader.limits import KERNEL_RUN_KEYS
 
@@ -41,33 +39,69 @@ cdef extern from "pyarrays.h":
     object rl_array_part(object array, size_t lo, size_t hi)
 
 cdef enum:
-    INSERTION_SORT_KEYS_MAX = 32
+    RANK_SORT_KEYS_MAX = 16
 
-cdef const rl_column_calls *columns = <const rl_column_calls *>PyCapsule_GetPointer(
-    _of_columns, RL_COLUMN_CALLS_CAPSULE
-)
-cdef const rl_table_calls *rings = <const rl_table_calls *>PyCapsule_GetPointer(
-    _of_rings, RL_TABLE_CALLS_CAPSULE
-)
-cdef const rl_table_calls *placers = <const rl_table_calls *>PyCapsule_GetPointer(
-    _of_placers, RL_TABLE_CALLS_CAPSULE
-)
 cdef size_t run_keys = KERNEL_RUN_KEYS
 
 
 ctypedef struct Call:
     const rl_keys *keys
+    const rl_column_calls *columns
     const rl_table_calls *table
 
 
-def direct_lookup(general):
-    """Give `Located.lookup` its direct path."""
+@cython.final
+cdef class DirectPath:
+    """The three decorators, for the kernels of columns, of rings and of placers."""
 
+    cdef const rl_column_calls *_columns
+    cdef const rl_table_calls *_rings
+    cdef const rl_table_calls *_placers
+
+    def __cinit__(self, keys, ring, placer):
+        self._columns = <rl_column_calls *>PyCapsule_GetPointer(
+            keys._calls, RL_COLUMN_CALLS_CAPSULE
+        )
+        self._rings = <rl_table_calls *>PyCapsule_GetPointer(ring._calls, RL_TABLE_CALLS_CAPSULE)
+        self._placers = <rl_table_calls *>PyCapsule_GetPointer(
+            placer._calls, RL_TABLE_CALLS_CAPSULE
+        )
+
+    def lookup(self, general):
+        return update_wrapper(_lookup(self, general), general)
+
+    def lookup_names(self, general):
+        return update_wrapper(_lookup_names(self, general), general)
+
+    def group_keys(self, general):
+        return update_wrapper(_group_keys(self, general), general)
+
+    cdef object _open(self, Call *call, table, keys, threads, nulls):
+        """Fill `call` and return the `Column` of the keys, or None if the path is not direct."""
+        call.columns = self._columns
+        if Py_TYPE(table) == self._rings.type:
+            call.table = self._rings
+        elif Py_TYPE(table) == self._placers.type:
+            call.table = self._placers
+        else:
+            return None
+        if not (type(threads) is int and threads == 1 and type(nulls) is str and nulls == "refuse"):
+            return None
+        if not (type(keys) is list or type(keys) is tuple or rl_is_array(keys)):
+            return None
+        try:
+            column = call.columns.open(keys, &call.keys)
+        except (KeyTypeError, ColumnError):  # an empty array may have any type
+            return None
+        return column if call.keys.count <= UINT32_MAX else None
+
+
+def _lookup(DirectPath path, general):
     def lookup(self, keys, out=None, threads=1, nulls="refuse"):
         cdef Call call
         cdef uint32_t positions[RL_BLOCK_KEYS]
         table = self.table
-        column = _open(&call, table, keys, threads, nulls)
+        column = path._open(&call, table, keys, threads, nulls)
         if column is not None and out is None:
             found = rl_array_new(call.keys.count, NPY_UINT32)
             _find(&call, self, table, column, <uint32_t *>rl_array_data(found))
@@ -79,18 +113,16 @@ def direct_lookup(general):
                 return out
         return general(self, keys, out, threads, nulls)
 
-    return update_wrapper(lookup, general)
+    return lookup
 
 
-def direct_lookup_names(general):
-    """Give `Located.lookup_names` its direct path."""
-
+def _lookup_names(DirectPath path, general):
     def lookup_names(self, keys, *, to=None, threads=1, nulls="refuse"):
         cdef Call call
         cdef uint32_t *positions
         if to is None or (type(to) is str and <str>to == "numpy"):
             table = self.table
-            column = _open(&call, table, keys, threads, nulls)
+            column = path._open(&call, table, keys, threads, nulls)
             if column is not None:
                 positions = <uint32_t *>_allocate(call.keys.count * sizeof(uint32_t))
                 try:
@@ -100,12 +132,10 @@ def direct_lookup_names(general):
                     PyMem_Free(positions)
         return general(self, keys, to=to, threads=threads, nulls=nulls)
 
-    return update_wrapper(lookup_names, general)
+    return lookup_names
 
 
-def direct_group_keys(general):
-    """Give `Located.group_keys` its direct path."""
-
+def _group_keys(DirectPath path, general):
     def group_keys(self, keys, *, rows=False, threads=1, nulls="refuse"):
         cdef Call call
         cdef uint64_t *room
@@ -115,7 +145,7 @@ def direct_group_keys(general):
             table = self.table
             # The list may change while its batches are made.
             held = tuple(<list>keys) if type(keys) is list and rows is False else keys
-            column = _open(&call, table, held, threads, nulls)
+            column = path._open(&call, table, held, threads, nulls)
             if column is not None:
                 count = call.keys.count
                 room = <uint64_t *>_allocate(2 * count * sizeof(uint64_t))
@@ -129,26 +159,7 @@ def direct_group_keys(general):
                     PyMem_Free(room)
         return general(self, keys, rows=rows, threads=threads, nulls=nulls)
 
-    return update_wrapper(group_keys, general)
-
-
-cdef object _open(Call *call, table, keys, threads, nulls):
-    """Return the `Column` of the keys and fill `call`, or return None if the path is not direct."""
-    if Py_TYPE(table) == rings.type:
-        call.table = rings
-    elif Py_TYPE(table) == placers.type:
-        call.table = placers
-    else:
-        return None
-    if not (type(threads) is int and threads == 1 and type(nulls) is str and nulls == "refuse"):
-        return None
-    if not (type(keys) is list or type(keys) is tuple or rl_is_array(keys)):
-        return None
-    try:
-        column = columns.open(keys, &call.keys)
-    except (KeyTypeError, ColumnError):  # an empty array may have any type
-        return None
-    return column if call.keys.count <= UINT32_MAX else None
+    return group_keys
 
 
 cdef bint _fits(const Call *call, column, out) except -1:
@@ -157,7 +168,9 @@ cdef bint _fits(const Call *call, column, out) except -1:
     return (
         count <= RL_BLOCK_KEYS
         and rl_takes_positions(out, count)
-        and not columns.overlaps(column, <uintptr_t>rl_array_data(out), count * sizeof(uint32_t))
+        and not call.columns.overlaps(
+            column, <uintptr_t>rl_array_data(out), count * sizeof(uint32_t)
+        )
     )
 
 
@@ -174,7 +187,7 @@ cdef int _find(const Call *call, locator, table, column, uint32_t *out) except -
     cdef rl_scratch scratch = rl_scratch(NULL, 0, 0, 0)
     cdef bint done
     int_keys = getattr(locator, "_int_key", None)
-    if int_keys is not None and columns.has_ints(column):
+    if int_keys is not None and call.columns.has_ints(column):
         return _find_with(int_keys.around(table.lookup), table, column, count, out)
     while True:
         hi = min(count, lo + run_keys)
@@ -228,25 +241,25 @@ cdef const uint64_t *_sorted(const uint32_t *positions, size_t count, uint64_t *
     cdef uint64_t pair, used_bits = 0
     cdef uint32_t starts[256]
     cdef uint32_t total
-    cdef size_t at, to, digit
+    cdef size_t at, other, rank, digit, digits
     cdef int shift = 32
     for at in range(count):
         pairs[at] = <uint64_t>positions[at] << 32 | at
         used_bits |= pairs[at]
-    if count <= INSERTION_SORT_KEYS_MAX:
-        for at in range(1, count):
-            pair, to = pairs[at], at
-            while to > 0 and pairs[to - 1] > pair:
-                pairs[to] = pairs[to - 1]
-                to -= 1
-            pairs[to] = pair
-        return pairs
+    if count <= RANK_SORT_KEYS_MAX:  # no branch depends on the keys, so none is mispredicted
+        for at in range(count):
+            pair, rank = pairs[at], 0
+            for other in range(count):
+                rank += pairs[other] < pair
+            spare[rank] = pair
+        return spare
     while shift < 64 and used_bits >> shift:  # a radix sort, which keeps the rows in order
-        memset(starts, 0, sizeof(starts))
+        digits = (used_bits >> shift & 255) + 1
+        memset(starts, 0, digits * sizeof(uint32_t))
         for at in range(count):
             starts[pairs[at] >> shift & 255] += 1
         total = 0
-        for digit in range(256):
+        for digit in range(digits):
             starts[digit], total = total, total + starts[digit]
         for at in range(count):
             digit = pairs[at] >> shift & 255

@@ -63,7 +63,7 @@ def columns() -> list[Any]:
     texts = [f"user:{number}" for number in range(40)]
     numbers = np.arange(-20, 20)
     return [
-        *(texts[:count] for count in (0, 1, 10, 32, 33)),
+        *(texts[:count] for count in (0, 1, 10, 16, 17, 40)),
         list(range(limits.BLOCK_KEYS + 1)),
         ("é", b"b", bytearray(b"c"), 2**64 - 1, -1, np.int8(3), "é"),
         *(numbers, numbers[::-3], numbers.astype(">i2"), np.broadcast_to(7, 5), numbers[:0]),

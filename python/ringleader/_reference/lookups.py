@@ -6,13 +6,20 @@ The reference of a direct path is the method that it decorates, which answers ev
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from types import ModuleType
+from typing import Any, TypeVar, final
 
 Method = TypeVar("Method", bound=Callable[..., Any])
 
 
-def direct_lookup(general: Method) -> Method:
-    return general
+@final
+class DirectPath:
+    """The three decorators. Here they need nothing from the other kernels."""
 
+    def __init__(self, keys: ModuleType, ring: ModuleType, placer: ModuleType) -> None:
+        pass
 
-direct_lookup_names = direct_group_keys = direct_lookup
+    def lookup(self, general: Method) -> Method:
+        return general
+
+    lookup_names = group_keys = lookup

@@ -34,6 +34,9 @@ if TYPE_CHECKING:
 
 Self = TypeVar("Self", bound="Located")
 
+#: Answers for exact lists, tuples and arrays in compiled code. The decorated method does the rest.
+_DIRECT = kernels.lookups.DirectPath(kernels.keys, kernels.ring, kernels.placer)
+
 
 class Table(Protocol):
     """The state of a locator. It is immutable; a change of the locator publishes a new table."""
@@ -196,7 +199,7 @@ class Located(TableLocator):
         ints = getattr(self, "_int_key", None)  # a subclass may have only `table`
         return kernel if ints is None else ints.around(kernel)
 
-    @kernels.lookups.direct_lookup
+    @_DIRECT.lookup
     def lookup(
         self,
         keys: KeyColumn,
@@ -243,7 +246,7 @@ class Located(TableLocator):
         table.check_wanted(1)
         return compute(keys, self._keyed(table.lookup), np.uint32, None, None, threads)
 
-    @kernels.lookups.direct_lookup_names
+    @_DIRECT.lookup_names
     def lookup_names(
         self,
         keys: KeyColumn,
@@ -273,7 +276,7 @@ class Located(TableLocator):
         table = self.table
         return named(partial(self._lookup_in, table, threads), table.names, keys, to, nulls)
 
-    @kernels.lookups.direct_group_keys
+    @_DIRECT.group_keys
     def group_keys(
         self, keys: KeyColumn, *, rows: bool = False, threads: int = 1, nulls: Nulls = "refuse"
     ) -> dict[str, Any]:
