@@ -31,6 +31,7 @@ from Cython.Build import cythonize
 from Cython.Compiler.Options import get_directive_defaults
 from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
+from setuptools.command.build_py import build_py
 
 BUILD = os.environ.get("RINGLEADER_BUILD", "release")
 VARIANTS = ("release", "unoptimized", "debug", "trace", "sanitize")
@@ -48,12 +49,17 @@ C_HEADERS = sorted(path.as_posix() for at in HEADER_FOLDERS for path in Path(at)
 HELPERS = "ringleader._native._cyutility"
 
 
-def compiled_modules() -> list[str]:
-    """The Python modules that are compiled as they stand: `COMPILED` in kernels.py."""
-    for node in ast.parse(Path("python/ringleader/kernels.py").read_text("utf-8")).body:
-        if isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == "COMPILED":
+def listed(module: str, name: str) -> list[str]:
+    """A constant of a module of the package, which cannot be imported before it is built."""
+    for node in ast.parse(Path(f"python/ringleader/{module}").read_text("utf-8")).body:
+        if isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == name:
             return list(ast.literal_eval(node.value))
-    sys.exit("setup.py: kernels.py does not say what is COMPILED")
+    sys.exit(f"setup.py: {module} does not define {name}")
+
+
+def compiled_modules() -> list[str]:
+    """The Python modules that are compiled as they stand."""
+    return listed("kernels.py", "COMPILED")
 
 
 # --- flags ---------------------------------------------------------------------------------------
@@ -136,11 +142,15 @@ if sys.platform == "linux" and not is_checked:
 # --- compiling what changed ----------------------------------------------------------------------
 
 
+def included_by(path: str) -> list[str]:
+    """The names of our headers that a C file includes."""
+    return re.findall(r'^\s*#\s*include "([\w/]+\.h)"', Path(path).read_text("utf-8"), re.MULTILINE)
+
+
 @cache
 def changed_at(path: str) -> float:
     """When a C file, or a header of ours that it includes, was last changed."""
-    own = re.findall(r'^\s*#\s*include "([\w/]+\.h)"', Path(path).read_text("utf-8"), re.MULTILINE)
-    found = [f"{at}/{name}" for name in own for at in HEADER_FOLDERS]
+    found = [f"{at}/{name}" for name in included_by(path) for at in HEADER_FOLDERS]
     headers = [changed_at(header) for header in found if header in C_HEADERS]
     return max([os.path.getmtime(path), *headers])
 
@@ -202,6 +212,21 @@ class BuildExt(build_ext):
         super().build_extension(ext)
 
 
+class BuildPy(build_py):
+    """Also installs the C files of `ringleader.get_c_sources()`, with their headers."""
+
+    def run(self) -> None:
+        super().run()
+        if self.editable_mode:
+            return
+        folder = Path(self.build_lib, "ringleader", "csrc")
+        folder.mkdir(parents=True, exist_ok=True)
+        names = listed("capi.py", "C_SOURCES")
+        for name in names:  # the list grows meanwhile
+            shutil.copyfile(f"csrc/{name}", folder / name)
+            names += sorted(set(included_by(f"csrc/{name}")) - set(names))
+
+
 def extension(name: str, source: str, depends: list[str]) -> Extension:
     return Extension(
         name,
@@ -247,7 +272,7 @@ def extensions() -> list[Extension]:
 
 
 setup(
-    cmdclass={"build_ext": BuildExt},
+    cmdclass={"build_ext": BuildExt, "build_py": BuildPy},
     ext_modules=[] if os.environ.get("RINGLEADER_PURE") == "1" else extensions(),
     options={"build": {"build_base": build_base}, "build_ext": {"parallel": JOBS}},
 )

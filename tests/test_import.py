@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
 import ringleader
 from ringleader import kernels
 
+MAPPED = Path(__file__).parent / "vectors" / "mapped-1.bin"
 #: Code that must run without loading NumPy.
 WITHOUT_NUMPY = [
     "import ringleader.placement, ringleader.errors, ringleader.limits",
@@ -26,6 +28,7 @@ if spec := importlib.util.find_spec("ringleader.compat"):
 #: Code that runs without NumPy only on the compiled kernels.
 WITHOUT_NUMPY_IF_COMPILED = [
     "from ringleader import kernels; kernels.simd()",
+    f"from ringleader import open_mapped; open_mapped({str(MAPPED)!r}).get_nodes('key', 2)",
     "from ringleader.compat.pymemcache import Hasher; Hasher(['a']).get_node('k')",
     "from ringleader.compat.kafka import partitioner; partitioner(b'k', [0], [0])",
 ]

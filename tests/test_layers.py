@@ -60,7 +60,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "containers": {"kernels"},
     "keys": {"kernels", "containers"},
     "hashing": {"kernels", "keys"},
-    "placement": {"_lazy", "_text", "forks", "kernels", "containers", "keys", "hashing"},
+    "placement": {"_atomic", "_lazy", "_text", "forks", "kernels", "containers", "keys", "hashing"},
     "consensus": {"_lazy", "kernels"},
     "storage": {"kernels", "hashing", "consensus"},
     "locks": {"_threads"},

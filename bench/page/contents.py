@@ -56,6 +56,7 @@ SECTIONS = (
         (
             "change/build",
             "change/change_one_node",
+            "mapped/open",
             "movement/diff",
             "balance/build[160]",
             "balance/change_one_node[add]",

@@ -18,6 +18,7 @@ TITLES = {
     "requests": "The few keys of one request",
     "replicas": "Replicas",
     "change": "Building and changing a ring",
+    "mapped": "Mapped ring files",
     "policy": "Replicas across datacenters",
     "movement": "What moves between two rings",
     "balance": "Balanced rings",

@@ -22,19 +22,35 @@ from ringleader._lazy import lazy_exports
 
 TYPE_CHECKING = False  # importing `typing` would take longer than all the rest
 if TYPE_CHECKING:
-    from ringleader.capi import get_include
+    from ringleader.capi import get_c_sources, get_include
     from ringleader.placement import HashRing, Node, Replicas, Snapshot
+    from ringleader.placement.mapped import MappedRing, open_mapped, save_mapped
 
 #: Names that are imported on first use, and their modules.
 _HOMES = {
     "HashRing": "placement.ring",
+    "MappedRing": "placement.mapped",
     "Node": "placement.node",
     "Replicas": "placement.topology",
     "Snapshot": "placement.snapshot",
+    "get_c_sources": "capi",
     "get_include": "capi",
+    "open_mapped": "placement.mapped",
+    "save_mapped": "placement.mapped",
 }
 
-__all__ = ["HashRing", "Node", "Replicas", "Snapshot", "__version__", "get_include"]
+__all__ = [
+    "HashRing",
+    "MappedRing",
+    "Node",
+    "Replicas",
+    "Snapshot",
+    "__version__",
+    "get_c_sources",
+    "get_include",
+    "open_mapped",
+    "save_mapped",
+]
 
 __version__ = "0.2.0"
 

@@ -21,14 +21,19 @@ if sys.platform != "win32":
 
 
 @contextmanager
-def replacing(path: str, *, mode: int = 0o666) -> Iterator[BinaryIO]:
+def replacing(path: str, *, mode: int = 0o666, is_secret: bool = False) -> Iterator[BinaryIO]:
     """Yield a temporary file that atomically replaces `path` if the `with` block succeeds.
 
     If the block fails, the temporary file is deleted.
 
     The new file gets the mode of the old one, and its owner as far as this user may set it. If
     there is no old file, it gets `mode`. Its `name` is where it can be read meanwhile.
+
+    If `is_secret`, only the owner has rights to the new file, unless the old one was already closed
+    to all but its owner and its group.
     """
+    if is_secret:
+        mode &= 0o700
     target = Path(os.path.realpath(path))  # a link stays a link
     stem = os.fsdecode(os.fsencode(target.name)[:200].decode(errors="ignore").encode())
     partial = target.with_name(f".{stem}.{secrets.token_hex(4)}.partial")
@@ -43,7 +48,7 @@ def replacing(path: str, *, mode: int = 0o666) -> Iterator[BinaryIO]:
             with open(partial, "wb", opener=lambda *_: descriptor) as file:
                 yield file
                 file.flush()
-                _inherit(descriptor, target)
+                _inherit(descriptor, target, is_secret)
                 os.fsync(descriptor)  # make the content durable before the rename
             os.replace(partial, target)
         except BaseException as error:
@@ -83,11 +88,13 @@ def _clear_leftovers(folder: Path, stem: str) -> None:
                 (folder / name).unlink()
 
 
-def _inherit(descriptor: int, target: Path) -> None:
+def _inherit(descriptor: int, target: Path, is_secret: bool) -> None:
     """Give the open file the owner, group and mode of `target`, as far as this user may."""
     if sys.platform != "win32" and target.exists():
         old = target.stat()
         mode = stat.S_IMODE(old.st_mode)
+        if is_secret and mode & 0o007:
+            mode &= 0o700
         for owner in ((-1, old.st_gid), (old.st_uid, -1)):  # only root may do the second
             with suppress(OSError):
                 os.fchown(descriptor, *owner)

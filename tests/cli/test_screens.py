@@ -41,7 +41,8 @@ CLI = Path(cli.__file__).parent
 COLOUR = re.compile(r"\x1b\[(?:\d+;)*(?:[349]\d|10\d)[;m]")
 
 WITHOUT_TABLE = {
-    "cell rm", "cell set", "completion", "join", "lock", "plot", "ring plot", "serve",
+    "cell rm", "cell set", "completion", "join", "lock", "plot", "ring check-mapped",
+    "ring plot", "ring save-mapped", "serve",
 }  # fmt: skip
 #: `serve` logs its steps instead, and the others wait for nothing.
 WITHOUT_BAR = {"completion", "readdress", "secret", "serve", "token"}

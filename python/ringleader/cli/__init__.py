@@ -2,6 +2,7 @@
 
     ringleader assign KEYS --nodes a,b,c -o OUT     the node(s) of every key in a file
     ringleader ring show|plot RING                  each node's share of a ring
+    ringleader ring save-mapped|check-mapped FILE   a ring as a file that processes map
     ringleader balance RING                         how evenly a ring loads its nodes
     ringleader plan OLD NEW                         the data movement from one ring to another
     ringleader plot RING [NEW] -o OUT               a ring, or the movement to another, as a picture

@@ -95,6 +95,41 @@ static inline int import_ringleader(void) {
 
 #endif /* Py_PYTHON_H */
 
+/* --- Without Python: compile the files of `ringleader.get_c_sources()` with your program. ---- */
+
+/* Map a file that `ringleader.save_mapped` wrote, check all of it, and return a snapshot with one
+ * reference. It needs POSIX. Nobody may overwrite the file in place while it is mapped.
+ *
+ * On failure it returns NULL and sets errno, which is EINVAL if the file is damaged or of another
+ * kind or version. Unless `error` is NULL, it gets a message of at most `error_size` bytes. */
+rl_snapshot *rl_open_mapped(const char *path, char *error, size_t error_size);
+
+/* Whether `path` no longer leads to the file of this snapshot. It costs one stat(). */
+int rl_is_replaced(const rl_snapshot *snapshot, const char *path);
+
+/* The name of a node in UTF-8, which ends with a zero byte and lives as long as the snapshot.
+ * Unless `size` is NULL, it gets the length in bytes. Returns NULL if there is no such position. */
+const char *rl_node_name(const rl_snapshot *snapshot, uint32_t position, size_t *size);
+
+/* These do the same as the members of rl_api above. The last release unmaps the file. */
+void rl_retain(rl_snapshot *snapshot);
+void rl_release(rl_snapshot *snapshot);
+uint32_t rl_node_count(const rl_snapshot *snapshot);
+
+uint32_t rl_owner_u64(const rl_snapshot *snapshot, uint64_t key);
+uint32_t rl_owner_i64(const rl_snapshot *snapshot, int64_t key);
+uint32_t rl_owner_bytes(const rl_snapshot *snapshot, const void *key, size_t size);
+
+void rl_owners_u64(const rl_snapshot *snapshot, const uint64_t *keys, size_t count, uint32_t *out);
+void rl_owners_i64(const rl_snapshot *snapshot, const int64_t *keys, size_t count, uint32_t *out);
+void rl_owners_bytes(const rl_snapshot *snapshot, const char *const *keys, const size_t *sizes,
+                     size_t count, uint32_t *out);
+
+size_t rl_replicas_u64(const rl_snapshot *snapshot, uint64_t key, size_t wanted, uint32_t *out);
+size_t rl_replicas_i64(const rl_snapshot *snapshot, int64_t key, size_t wanted, uint32_t *out);
+size_t rl_replicas_bytes(const rl_snapshot *snapshot, const void *key, size_t size, size_t wanted,
+                         uint32_t *out);
+
 #ifdef __cplusplus
 }
 #endif

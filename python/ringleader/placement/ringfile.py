@@ -34,6 +34,7 @@ from typing import Any
 from ringleader._text import decoded
 from ringleader.errors import FormatError, RingleaderError, VersionError, nearest
 from ringleader.placement.locator import Locator
+from ringleader.placement.mapped import MAGIC as MAPPED_MAGIC
 from ringleader.placement.node import Node
 from ringleader.placement.ring import HashRing
 from ringleader.placement.saved import KINDS, MAGIC, kind_of
@@ -88,6 +89,11 @@ def load_locator(path: str | PathLike[str]) -> Locator:
     try:
         if data.startswith(MAGIC):
             return locator_from_bytes(data)
+        if data.startswith(MAPPED_MAGIC):
+            raise FormatError(
+                "this is a mapped ring file, which open_mapped() opens for lookups only; use the "
+                "TOML file or the saved bytes of the ring"
+            )
         return _from_toml(tomllib.loads(decoded(data)))
     except (UnicodeDecodeError, tomllib.TOMLDecodeError, RecursionError) as error:
         raise FormatError(f"{path}: not a ring file: {error}") from error

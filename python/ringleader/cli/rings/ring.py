@@ -1,8 +1,9 @@
-"""`ringleader ring`: shows each node's share of a ring, as a table, JSON or a picture."""
+"""`ringleader ring`: shows each node's share of a ring, and writes and checks mapped ring files."""
 
 from __future__ import annotations
 
 import math
+import os
 from typing import Any
 
 import click
@@ -10,12 +11,13 @@ import click
 from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.progress import working
 from ringleader.cli.words import PATH
-from ringleader.placement import HashRing, load_ring
+from ringleader.errors import OutputExists
+from ringleader.placement import HashRing, load_locator, load_ring, mapped
 
 
 @click.group()
 def ring() -> None:
-    """Show or draw a ring."""
+    """Show or draw a ring, or save it for processes to map."""
 
 
 def describe(ring: HashRing) -> dict[str, Any]:
@@ -110,3 +112,34 @@ def plot(file: str, output: str, force: bool) -> None:
 
     save_ring(load_ring(file), output, force=force)
     click.echo(output)
+
+
+@ring.command("save-mapped")
+@click.argument("file", type=PATH)
+@click.option("-o", "--output", required=True, metavar="OUT", help="The mapped ring file to write.")
+@click.option("--force", is_flag=True, help="Replace OUT even if it is not a mapped ring file.")
+def save_mapped(file: str, output: str, force: bool) -> None:
+    """Save the ring in FILE as a file that processes and C programs map for lookups.
+
+    An earlier mapped ring file is replaced atomically, so processes may have it open.
+    """
+    if os.path.isfile(output) and not force:
+        with open(output, "rb") as old:
+            if old.read(len(mapped.MAGIC)) != mapped.MAGIC:
+                raise OutputExists(f"{output} is not a mapped ring file; use --force to replace it")
+    with working("building the ring"):
+        mapped.save_mapped(load_locator(file), output)
+    click.echo(output)
+
+
+@ring.command("check-mapped")
+@click.argument("file", type=PATH)
+@click.argument("keys", nargs=-1, metavar="[KEY]...")
+def check_mapped(file: str, keys: tuple[str, ...]) -> None:
+    """Check all of the mapped ring file FILE, and show the node that owns each KEY."""
+    shared = mapped.open_mapped(file)
+    owners = [shared[key] for key in keys]
+    nodes = "1 node" if len(shared) == 1 else f"{len(shared):,} nodes"
+    click.echo(f"{file} is a valid mapped ring file with {nodes}.")
+    for key, owner in zip(keys, owners, strict=True):
+        click.echo(f"{key} belongs to {owner}.")
