@@ -2,11 +2,15 @@
 
 #include <assert.h>
 
+#include "halves.h"
 #include "simd.h"
 
 #if RL_X86_64
 #include <immintrin.h>
 #endif
+
+/* A bucket has 2**STEP_BITS steps. */
+enum { STEP_BITS = 11, STEPS_MAX = 0xFFFF };
 
 uint32_t rl_multiprobe_bits(size_t count) {
     /* Sixteen buckets of 12 bytes a point while they fit a second-level cache, then four. */
@@ -64,6 +68,76 @@ static void owners_scalar(const rl_multiprobe *multi, const uint64_t *hashes, si
 }
 
 #if RL_X86_64
+/* The high halves of rl_placer_rehash(z, 0) for eight numbers, right in all but their last bit. */
+RL_TARGET_AVX2 RL_INLINE __m256i rehash_avx2(__m256i first, __m256i last) {
+    rl_halves z = rl_halves_product(_mm256_xor_si256(first, _mm256_srli_epi64(first, 30)),
+                                    _mm256_xor_si256(last, _mm256_srli_epi64(last, 30)),
+                                    0xBF58476D1CE4E5B9u);
+    z.low = _mm256_xor_si256(
+        z.low, _mm256_or_si256(_mm256_srli_epi32(z.low, 27), _mm256_slli_epi32(z.high, 5)));
+    z.high = _mm256_xor_si256(z.high, _mm256_srli_epi32(z.high, 27));
+    return rl_halves_high_product(z, 0x94D049BB133111EBu);
+}
+
+/* The owners of eight keys. A distance of d steps means more than d - 1 and less than d + 1. The
+ * distance is 0 if the point after the probe is not known: the probe shares its step with a point,
+ * or lies behind both points of its bucket. */
+RL_TARGET_AVX2 RL_INLINE void filter_avx2(const rl_multiprobe *multi, const uint64_t *hashes,
+                                          uint32_t *out) {
+    enum { TURNS = 32 }; /* computed before any is looked up, so that the loads overlap */
+    const rl_ring *ring = &multi->ring;
+    const __m128i to_step = _mm_cvtsi32_si128((int)(32 - STEP_BITS - ring->start_bits));
+    const __m256i gamma = _mm256_set1_epi64x((long long)0x9E3779B97F4A7C15u);
+    const __m256i in_bucket = _mm256_set1_epi32((1 << STEP_BITS) - 1);
+    const __m256i steps_max = _mm256_set1_epi32(STEPS_MAX), zero = _mm256_setzero_si256();
+    __m256i first = _mm256_loadu_si256((const __m256i *)hashes);
+    __m256i last = _mm256_loadu_si256((const __m256i *)(hashes + 4));
+    __m256i least = _mm256_set1_epi32(INT32_MAX), second = least, winner = zero;
+    for (uint32_t done = 0; done < multi->probes; done += TURNS) {
+        const uint32_t turns = multi->probes - done < TURNS ? multi->probes - done : TURNS;
+        __m256i probes[TURNS]; /* in steps from the start of the circle */
+        for (uint32_t turn = 0; turn < turns; turn++) {
+            probes[turn] = _mm256_srl_epi32(rehash_avx2(first, last), to_step);
+            first = _mm256_add_epi64(first, gamma);
+            last = _mm256_add_epi64(last, gamma);
+        }
+        for (uint32_t turn = 0; turn < turns; turn++) {
+            const __m256i probe = probes[turn], own = _mm256_and_si256(probe, in_bucket);
+            const __m256i both = _mm256_i32gather_epi32((const int *)multi->steps,
+                                                        _mm256_srli_epi32(probe, STEP_BITS), 4);
+            __m256i distance =
+                _mm256_min_epu32(_mm256_sub_epi32(_mm256_and_si256(both, steps_max), own),
+                                 _mm256_sub_epi32(_mm256_srli_epi32(both, 16), own));
+            distance = _mm256_max_epi32(distance, zero);
+            winner = _mm256_blendv_epi8(winner, probe, _mm256_cmpgt_epi32(least, distance));
+            second = _mm256_min_epi32(second, _mm256_max_epi32(least, distance));
+            least = _mm256_min_epi32(least, distance);
+        }
+    }
+    const __m256i known =
+        _mm256_and_si256(_mm256_cmpgt_epi32(least, zero),
+                         _mm256_cmpgt_epi32(_mm256_sub_epi32(steps_max, in_bucket), least));
+    const __m256i apart = _mm256_cmpgt_epi32(_mm256_sub_epi32(second, least), _mm256_set1_epi32(1));
+    uint32_t winners[8];
+    _mm256_storeu_si256((__m256i *)winners, rl_halves_in_order(winner));
+    for (size_t i = 0; i < 8; i++) {
+        const uint64_t probe = (uint64_t)winners[i] << (64 - STEP_BITS - ring->start_bits);
+        out[i] = ring->owners[rl_ring_find(ring, probe)];
+    }
+    uint32_t open = rl_halves_false(_mm256_and_si256(known, apart));
+    for (; open != 0; open &= open - 1) {
+        const uint32_t i = _tzcnt_u32(open);
+        owners_scalar(multi, hashes + i, 1, out + i);
+    }
+}
+
+RL_TARGET_AVX2 static size_t owners_avx2(const rl_multiprobe *multi, const uint64_t *hashes,
+                                         size_t count, uint32_t *out) {
+    size_t i = 0;
+    for (; i + 8 <= count; i += 8) filter_avx2(multi, hashes + i, out + i);
+    return i;
+}
+
 RL_TARGET_AVX512 RL_INLINE __m512i rehash_avx512(__m512i z) {
     const __m512i first = _mm512_set1_epi64((long long)0xBF58476D1CE4E5B9u);
     const __m512i second = _mm512_set1_epi64((long long)0x94D049BB133111EBu);
@@ -143,7 +217,11 @@ static void owners(const rl_placer *placer, const uint64_t *hashes, size_t count
     const rl_multiprobe *multi = (const rl_multiprobe *)placer;
     size_t done = 0;
 #if RL_X86_64
-    if (rl_simd() >= RL_SIMD_AVX512) done = owners_avx512(multi, hashes, count, out);
+    if (rl_simd() >= RL_SIMD_AVX512) {
+        done = owners_avx512(multi, hashes, count, out);
+    } else if (rl_simd() >= RL_SIMD_AVX2 && multi->steps != NULL) {
+        done = owners_avx2(multi, hashes, count, out);
+    }
 #endif
     owners_scalar(multi, hashes + done, count - done, out + done);
 }
@@ -222,13 +300,33 @@ static void replicas(const rl_placer *placer, const uint64_t *hashes, size_t cou
         replicas_of(multi, hashes[i], wanted, out, seen);
 }
 
+int rl_multiprobe_filters(size_t count, uint32_t probes) {
+    /* rehash_avx2() gives 31 bits for the bucket and the step. With d points a bucket, about
+     * d**2 / 6 of all probes lie behind two points of their bucket. With one probe, the filter
+     * has nothing to choose. */
+    const uint32_t bits = rl_multiprobe_bits(count);
+    const double density = (double)count / (double)((size_t)1 << bits);
+    return rl_simd_supported() >= RL_SIMD_AVX2 && bits + STEP_BITS <= 31 && probes > 1 &&
+           probes * density * density / 6 < 0.25;
+}
+
+static uint32_t steps_to(const rl_ring *ring, size_t bucket, uint64_t token) {
+    const uint32_t shift = 64 - ring->start_bits;
+    const uint64_t steps = (token - ((uint64_t)bucket << shift)) >> (shift - STEP_BITS);
+    return steps < STEPS_MAX ? (uint32_t)steps : STEPS_MAX;
+}
+
 void rl_multiprobe_init(rl_multiprobe *multi, uint32_t probes) {
     const rl_ring *ring = &multi->ring;
     assert(probes >= 1 && probes <= RL_PROBES_MAX && ring->count >= 1);
     multi->probes = probes;
     for (size_t bucket = 0; bucket < (size_t)1 << ring->start_bits; bucket++) {
-        size_t point = ring->starts[bucket];
-        multi->firsts[bucket] = ring->tokens[point == ring->count ? 0 : point];
+        const size_t point = ring->starts[bucket] == ring->count ? 0 : ring->starts[bucket];
+        multi->firsts[bucket] = ring->tokens[point];
+        if (multi->steps == NULL) continue;
+        const uint64_t next = ring->tokens[point + 1 == ring->count ? 0 : point + 1];
+        multi->steps[bucket] =
+            steps_to(ring, bucket, ring->tokens[point]) | steps_to(ring, bucket, next) << 16;
     }
     multi->placer.owners = owners;
     multi->placer.replicas = replicas;

@@ -11,6 +11,10 @@
  * one probe in 30 falls after the first point of its bucket. Those probes are set aside for the
  * ring's exact search.
  *
+ * AVX2 filters with a second, smaller table. It holds how far the first two points are from the
+ * start of each bucket, in *steps* of 1/2048 of a bucket. If these rough distances leave any doubt
+ * about a key's closest point, the key takes the exact path: one or two in 100 with 21 probes.
+ *
  * The caller owns every buffer and keeps all of it unchanged while anyone reads it. */
 #ifndef RL_MULTIPROBE_H
 #define RL_MULTIPROBE_H
@@ -25,12 +29,18 @@ typedef struct rl_multiprobe {
     rl_ring ring;      /* its ids are positions; no slices */
     uint32_t probes;   /* Invariant: 1 <= probes <= RL_PROBES_MAX */
     uint64_t *firsts;  /* [2**ring.start_bits] the first token at or after each bucket, cyclically */
+    uint32_t *steps;   /* [2**ring.start_bits] steps to that token in the low 16 bits, and to the
+                          next in the high 16 bits; 65535 stands for that many or more.
+                          Invariant: NULL unless rl_multiprobe_filters() */
 } rl_multiprobe;
 
 /* The start_bits that suit a ring of `count` points. */
 uint32_t rl_multiprobe_bits(size_t count);
 
-/* Sets up functions and `firsts` over a ring that is built, and the fields set. */
+/* Whether such a ring is to have `steps`: the CPU has AVX2, and the filter decides most keys. */
+int rl_multiprobe_filters(size_t count, uint32_t probes);
+
+/* Sets up functions, `firsts` and `steps` over a ring that is built, and the fields set. */
 void rl_multiprobe_init(rl_multiprobe *multi, uint32_t probes);
 
 #endif

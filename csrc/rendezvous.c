@@ -1,5 +1,6 @@
 #include "rendezvous.h"
 
+#include "halves.h"
 #include "mix.h"
 #include "murmur3.h"
 #include "simd.h"
@@ -42,6 +43,21 @@ double rl_rendezvous_bound(double weight) {
     /* Where a division could round badly, nothing is known. */
     if (!(weight > 1e-200 && weight < 1e200)) return 0;
     return (1 - 1.0 / 1048576) / weight * TO_FRACTION;
+}
+
+void rl_rendezvous_set_ratios(rl_rendezvous *state, float *ratios) {
+    const uint32_t entries = state->starts[1];
+    const double ratio_max = 1e18; /* times 2**31, it is still a float */
+    double largest = 0;
+    for (uint32_t j = 0; j < entries; j++)
+        if (state->weights[j] > largest) largest = state->weights[j];
+    /* Beyond the range of the bounds, times overflow or vanish, and so tie where ratios do not. */
+    if (rl_rendezvous_bound(largest) == 0) return;
+    for (uint32_t j = 0; j < entries; j++) {
+        const double weight = state->weights[j];
+        ratios[j] = (float)(weight > largest / ratio_max ? largest / weight : ratio_max);
+    }
+    state->ratios = ratios;
 }
 
 typedef struct contest {
@@ -222,37 +238,105 @@ RL_TARGET_AVX512 static size_t even_avx512(const rl_rendezvous *state, const uin
     return i;
 }
 
+/* AVX2 filters: it computes only the high half of each draw, and from it a *mark* of 24 bits that
+ * bounds the entry's time from below. With equal weights the mark is the top of the draw. Otherwise
+ * it is the top of the float (draw >> 33) * ratio, as -ln(1 - x) >= x; such floats are ordered like
+ * their bits. The last 8 bits of a lane hold the entry's place in its run of RUN entries.
+ *
+ * The entry of the least mark wins if its time is certainly before the second least mark. Any other
+ * hash takes the exact path: about one in `entries` with weights, and hardly any without. */
+enum { RUN = 256, VECTORS_MAX = 2 };
+
+/* The lanes in which the entry `at`, whose mark is `least`, certainly wins. */
+RL_TARGET_AVX2 RL_INLINE __m256i certain_avx2(const rl_rendezvous *state, __m256i at,
+                                              __m256i least, __m256i second, const int even) {
+    if (even) return _mm256_cmpgt_epi32(_mm256_srli_epi32(second, 8), _mm256_srli_epi32(least, 8));
+    const __m256i places = _mm256_set1_epi32(RUN - 1);
+    const __m256 ratio = _mm256_i32gather_ps(state->ratios, at, 4), half = _mm256_set1_ps(0.5f);
+    /* What the mark would be at most, had neither it nor the draw been cut off. An entry whose
+     * ratio was limited fails here, because `most` is then above every mark of the heaviest. */
+    const __m256 most = _mm256_add_ps(_mm256_castsi256_ps(_mm256_or_si256(least, places)), ratio);
+    const __m256 x = _mm256_mul_ps(_mm256_div_ps(most, ratio), _mm256_set1_ps(1.0f / (1u << 31)));
+    /* -ln(1 - x) <= x (1 + x/2 + x**2) for x <= 1/2. The margin covers 64 roundings of a float. */
+    const __m256 factor = _mm256_add_ps(_mm256_set1_ps(1 + 1.0f / (1 << 18)),
+                                        _mm256_mul_ps(x, _mm256_add_ps(half, x)));
+    const __m256 next = _mm256_castsi256_ps(_mm256_andnot_si256(places, second));
+    return _mm256_castps_si256(
+        _mm256_and_ps(_mm256_cmp_ps(x, half, _CMP_LT_OQ),
+                      _mm256_cmp_ps(_mm256_mul_ps(most, factor), next, _CMP_LT_OQ)));
+}
+
+/* The owners of 8 * `vectors` hashes. `even` and `vectors` are constants wherever it is used. */
+RL_TARGET_AVX2 RL_INLINE void filter_avx2(const rl_rendezvous *state, const uint64_t *hashes,
+                                          uint32_t *out, const int even, const int vectors) {
+    const uint32_t entries = state->starts[1];
+    const __m256i places = _mm256_set1_epi32(RUN - 1);
+    __m256i least[VECTORS_MAX], second[VECTORS_MAX], run[VECTORS_MAX], before[VECTORS_MAX];
+    for (int v = 0; v < vectors; v++) {
+        least[v] = second[v] = _mm256_set1_epi32(-1);
+        run[v] = _mm256_setzero_si256();
+    }
+    for (uint32_t first = 0, end; first < entries; first = end) {
+        end = entries - first > RUN ? first + RUN : entries;
+        __m256i place = _mm256_setzero_si256();
+        for (int v = 0; v < vectors; v++) before[v] = least[v];
+        for (uint32_t j = first; j < end; j++) {
+            const __m256i salt = _mm256_set1_epi64x((long long)state->salts[j]);
+            rl_halves x[VECTORS_MAX];
+            for (int v = 0; v < vectors; v++) { /* rl_mix */
+                const __m256i *hash = (const __m256i *)(hashes + 8 * v);
+                x[v] = rl_halves_product(_mm256_xor_si256(_mm256_loadu_si256(hash), salt),
+                                         _mm256_xor_si256(_mm256_loadu_si256(hash + 1), salt),
+                                         RL_MIX_1);
+                x[v].low = _mm256_xor_si256(x[v].low, x[v].high);
+            }
+            for (int v = 0; v < vectors; v++) {
+                __m256i mark = rl_halves_high_product(x[v], RL_MIX_2);
+                if (!even)
+                    mark = _mm256_castps_si256(
+                        _mm256_mul_ps(_mm256_cvtepi32_ps(_mm256_srli_epi32(mark, 1)),
+                                      _mm256_set1_ps(state->ratios[j])));
+                mark = _mm256_or_si256(_mm256_andnot_si256(places, mark), place);
+                second[v] = _mm256_min_epu32(second[v], _mm256_max_epu32(least[v], mark));
+                least[v] = _mm256_min_epu32(least[v], mark);
+            }
+            place = _mm256_add_epi32(place, _mm256_set1_epi32(1));
+        }
+        for (int v = 0; v < vectors; v++)
+            run[v] = _mm256_blendv_epi8(_mm256_set1_epi32((int)first), run[v],
+                                        _mm256_cmpeq_epi32(least[v], before[v]));
+    }
+    uint32_t open = 0;
+    for (int v = 0; v < vectors; v++) {
+        const __m256i at = _mm256_or_si256(run[v], _mm256_and_si256(least[v], places));
+        const __m256i target = _mm256_i32gather_epi32((const int *)state->targets, at, 4);
+        _mm256_storeu_si256((__m256i *)(out + 8 * v), rl_halves_in_order(target));
+        open |= rl_halves_false(certain_avx2(state, at, least[v], second[v], even)) << 8 * v;
+    }
+    for (; open != 0; open &= open - 1) {
+        const uint32_t i = _tzcnt_u32(open);
+        out[i] = state->targets[even ? pick_even(state->salts, 0, entries, hashes[i])
+                                     : pick_weighted(state, 0, entries, hashes[i])];
+    }
+}
+
+RL_TARGET_AVX2 RL_INLINE size_t owners_avx2(const rl_rendezvous *state, const uint64_t *hashes,
+                                            size_t count, uint32_t *out, const int even) {
+    size_t i = 0;
+    for (; i + 8 * VECTORS_MAX <= count; i += 8 * VECTORS_MAX)
+        filter_avx2(state, hashes + i, out + i, even, VECTORS_MAX);
+    for (; i + 8 <= count; i += 8) filter_avx2(state, hashes + i, out + i, even, 1);
+    return i;
+}
+
 RL_TARGET_AVX2 static size_t even_avx2(const rl_rendezvous *state, const uint64_t *hashes,
                                        size_t count, uint32_t *out) {
-    const uint32_t entries = state->starts[1];
-    const uint64_t *salts = state->salts;
-    const __m256i sign = _mm256_set1_epi64x(INT64_MIN); /* AVX2 compares signed numbers only */
-    size_t i = 0;
-    for (; i + 8 <= count; i += 8) {
-        __m256i hash[2], best[2], at[2];
-        for (int v = 0; v < 2; v++) {
-            hash[v] = _mm256_loadu_si256((const void *)(hashes + i + 4 * v));
-            best[v] = _mm256_set1_epi64x(INT64_MAX);
-            at[v] = _mm256_setzero_si256();
-        }
-        for (uint32_t j = 0; j < entries; j++) {
-            __m256i salt = _mm256_set1_epi64x((long long)salts[j]);
-            __m256i entry = _mm256_set1_epi64x(j);
-            for (int v = 0; v < 2; v++) {
-                __m256i draw = _mm256_xor_si256(rl_mix_avx2(hash[v], salt), sign);
-                __m256i worse = _mm256_cmpgt_epi64(draw, best[v]);
-                best[v] = _mm256_blendv_epi8(draw, best[v], worse);
-                at[v] = _mm256_blendv_epi8(entry, at[v], worse);
-            }
-        }
-        for (int v = 0; v < 2; v++) {
-            uint64_t entry[4];
-            _mm256_storeu_si256((void *)entry, at[v]);
-            for (int lane = 0; lane < 4; lane++)
-                out[i + 4 * v + lane] = state->targets[entry[lane]];
-        }
-    }
-    return i;
+    return owners_avx2(state, hashes, count, out, 1);
+}
+
+RL_TARGET_AVX2 static size_t weighted_avx2(const rl_rendezvous *state, const uint64_t *hashes,
+                                           size_t count, uint32_t *out) {
+    return owners_avx2(state, hashes, count, out, 0);
 }
 
 /* The exponential of draws below 2**63. */
@@ -330,6 +414,8 @@ static void owners(const rl_placer *placer, const uint64_t *hashes, size_t count
                                : weighted_avx512(state, hashes, count, out);
         } else if (rl_simd() >= RL_SIMD_AVX2 && state->even[0]) {
             i = even_avx2(state, hashes, count, out);
+        } else if (rl_simd() >= RL_SIMD_AVX2 && state->ratios != NULL) {
+            i = weighted_avx2(state, hashes, count, out);
         }
     }
 #endif

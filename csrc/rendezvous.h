@@ -22,6 +22,7 @@ typedef struct rl_rendezvous {
     const uint64_t *salts;   /* [entries] */
     const double *weights;   /* [entries]; Invariant: positive and finite */
     const double *bounds;    /* [entries]: rl_rendezvous_bound(weight) */
+    const float *ratios;     /* [starts[1]]: the largest weight over this one, at most 1e18; or NULL */
     const uint32_t *targets; /* [entries]: a group after this one; in a leaf, a node's position */
     const uint32_t *starts;  /* [groups + 1]: group g has entries starts[g] .. starts[g + 1] - 1;
                                 Invariant: at least one */
@@ -33,6 +34,10 @@ typedef struct rl_rendezvous {
  * Returns 0, or -1 for an unknown kind of hash. */
 int rl_rendezvous_init(rl_rendezvous *state, uint32_t kind, uint64_t seed, uint64_t seed_hi,
                        int is_flat);
+
+/* Fills ratios[0 .. starts[1]) for the entries of group 0, and makes them the state's, unless the
+ * largest weight is too extreme. The weights and starts are set before. */
+void rl_rendezvous_set_ratios(rl_rendezvous *state, float *ratios);
 
 /* -ln(1 - draw / 2**64), to 11 digits (docs/formats/placement.md). */
 double rl_rendezvous_exponential(uint64_t draw);

@@ -5,7 +5,9 @@ from cpython.pycapsule cimport PyCapsule_New
 from libc.stdint cimport uint32_t, uint64_t
 
 from csrc.hash cimport rl_hash_bytes, rl_hasher_init
-from csrc.multiprobe cimport RL_PROBES_MAX, rl_multiprobe, rl_multiprobe_bits, rl_multiprobe_init
+from csrc.multiprobe cimport (
+    RL_PROBES_MAX, rl_multiprobe, rl_multiprobe_bits, rl_multiprobe_filters, rl_multiprobe_init,
+)
 from csrc.placer cimport RL_PLACER_CAPSULE
 from csrc.ring cimport RL_OWNERS_PAD, RL_TOKENS_PAD, rl_ring_build, rl_ring_node_tokens
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
@@ -84,10 +86,14 @@ cdef class State:
         self._multi.ring.owners = &owners_view[0]
         self._multi.ring.starts = &starts_view[0]
         self._multi.firsts = &firsts_view[0]
+        cdef bint filters = rl_multiprobe_filters(count, probes)
+        steps = np.empty(len(firsts) if filters else 0, dtype=np.uint32)
+        cdef uint32_t[::1] steps_view = steps
+        self._multi.steps = &steps_view[0] if filters else NULL
         with nogil:
             rl_ring_build(&self._multi.ring, &given_view[0], &counts[0])
             rl_multiprobe_init(&self._multi, probes)
-        self._arrays = (tokens, owners, starts, firsts, live)
+        self._arrays = (tokens, owners, starts, firsts, steps, live)
         self._multi.placer.node_count = <size_t>node_count
         self._multi.placer.live_count = <size_t>len(live)
         if len(live) < node_count:
@@ -96,7 +102,7 @@ cdef class State:
 
     @property
     def nbytes(self):
-        """Bytes of the ring and of its table of first points."""
+        """Bytes of the ring and of its tables of first points."""
         return 0 if self._arrays is None else sum([array.nbytes for array in self._arrays])
 
     def tokens(self):

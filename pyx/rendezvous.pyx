@@ -9,7 +9,7 @@ from csrc.hash cimport rl_hash_bytes, rl_hasher, rl_hasher_init
 from csrc.placer cimport RL_PLACER_CAPSULE
 from csrc.rendezvous cimport (
     rl_pymemcache, rl_pymemcache_init, rl_pymemcache_node, rl_pymemcache_prepare, rl_rendezvous,
-    rl_rendezvous_bound, rl_rendezvous_exponential, rl_rendezvous_init,
+    rl_rendezvous_bound, rl_rendezvous_exponential, rl_rendezvous_init, rl_rendezvous_set_ratios,
 )
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
 
@@ -66,6 +66,7 @@ cdef class State:
     cdef const uint64_t[::1] _salts
     cdef const double[::1] _weights
     cdef double[::1] _bounds
+    cdef float[::1] _ratios
     cdef const uint32_t[::1] _targets
     cdef const uint32_t[::1] _starts
     cdef const uint8_t[::1] _even
@@ -97,6 +98,8 @@ cdef class State:
         self._rendezvous.starts = &self._starts[0]
         self._rendezvous.even = &self._even[0]
         self._rendezvous.leaf_start = leaf_start
+        self._ratios = np.empty(starts[1], dtype=np.float32)
+        rl_rendezvous_set_ratios(&self._rendezvous, &self._ratios[0])
         self._rendezvous.placer.live_count = <size_t>self._live.shape[0]
         self._rendezvous.placer.live = &self._live[0]
         self._rendezvous.placer.node_count = <size_t>np.asarray(self._live).max() + 1
@@ -107,7 +110,7 @@ cdef class State:
         """Bytes of the state's tables."""
         return (
             self._salts.nbytes + self._weights.nbytes + self._bounds.nbytes + self._targets.nbytes
-            + self._starts.nbytes + self._even.nbytes + self._live.nbytes
+            + self._starts.nbytes + self._even.nbytes + self._live.nbytes + self._ratios.nbytes
         )
 
 

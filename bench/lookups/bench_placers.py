@@ -1,6 +1,7 @@
 """Rendezvous, AnchorHash and MementoHash: columns of 64-bit integers, and one key at a time.
 
-No package known to us answers columns by these algorithms, so the columns have only a baseline.
+No package known to us answers columns by these algorithms. The peer of flat rendezvous hashing is a
+loop in numba, and the other columns have only a baseline.
 Single keys are compared with pymemcache's rendezvous hashing.
 """
 
@@ -14,6 +15,7 @@ import numpy as np
 import pytest
 
 from bench.lookups import loops
+from bench.lookups.splitmix import MULTIPLIER_1, MULTIPLIER_2, splitmix_column
 from bench.support import peers, yardstick
 from bench.support.cases import LEVELS, at_level, names, sample, scaled, user_keys, words
 from bench.support.harness import Absent, AtMost, Case, Compare, Contestant, Faster, Goal
@@ -24,6 +26,8 @@ KEYS = scaled(1_000_000, 2_000)
 CALLS = scaled(20_000, 100)
 #: With its own hash, pymemcache takes half a millisecond a call.
 SLOW_CALLS = scaled(300, 50)
+PLAIN = "ringleader, without SIMD"
+NUMBA = "numba"
 
 
 def removed_third(on: Any) -> Any:
@@ -40,8 +44,16 @@ def weighted(count: int) -> dict[str, float]:
 #: The title of each case, how its nodes are placed, and the goals on the widest instructions.
 COLUMNS: dict[str, tuple[str, Callable[[], Any], list[Goal]]] = {
     "rendezvous-10": ("10 nodes", lambda: Rendezvous(names(10)), []),
-    "rendezvous-100": ("100 nodes", lambda: Rendezvous(names(100)), [AtMost(25)]),
-    "rendezvous-weighted": ("100 weighted nodes", lambda: Rendezvous(weighted(100)), []),
+    "rendezvous-100": (
+        "100 nodes",
+        lambda: Rendezvous(names(100)),
+        [AtMost(25), Faster(1.4, NUMBA)],
+    ),
+    "rendezvous-weighted": (
+        "100 weighted nodes",
+        lambda: Rendezvous(weighted(100)),
+        [Faster(5, PLAIN)],
+    ),
     "rendezvous-1000": ("1,000 nodes", lambda: Rendezvous(names(1_000)), []),
     "rendezvous-skeleton": (
         "1,000 nodes in a tree",
@@ -89,10 +101,36 @@ def ours(name: str, on: Any, keys: np.ndarray, level: str) -> Contestant | Absen
     return Contestant(name, lambda: on.lookup(keys, out), len(keys), "ours", turn=turn)
 
 
+def in_numba(on: Rendezvous, keys: np.ndarray) -> Contestant | Absent:
+    """It has another hash and other salts, so its answers are checked by the definition."""
+    if reason := peers.missing("numba"):
+        return Absent(NUMBA, reason)
+    from bench.lookups import jitted
+
+    weights = np.array([node.weight for node in on.nodes])
+    salts = splitmix_column(np.arange(len(weights), dtype=np.uint64))
+    out = np.empty(len(keys), np.uint32)
+    is_even = (weights == weights[0]).all()
+
+    def run() -> np.ndarray:
+        if is_even:
+            jitted.rendezvous(keys, salts, out)
+        else:
+            jitted.weighted_rendezvous(keys, salts, weights, out)
+        return out
+
+    mixed = (splitmix_column(keys[:200])[:, np.newaxis] ^ salts) * MULTIPLIER_1
+    draws = (mixed ^ mixed >> 32) * MULTIPLIER_2
+    assert np.array_equal(run()[:200], (-np.log1p(draws / -(2.0**64)) / weights).argmin(axis=1))
+    return Contestant(NUMBA, run, len(keys))
+
+
 @pytest.mark.parametrize("which", COLUMNS)
 def test_column(compare: Compare, which: str) -> None:
     nodes, make, goals = COLUMNS[which]
     on, keys = make(), words(KEYS)
+    is_flat = which.startswith("rendezvous") and which != "rendezvous-skeleton"
+    fewer = keys[: KEYS // 8] if is_flat else keys  # for those that take long for a key
     compare(
         Case(
             f"`{type(on).__name__}`: look up an array of {KEYS:,} integers, {nodes}",
@@ -100,7 +138,8 @@ def test_column(compare: Compare, which: str) -> None:
             [
                 ours("ringleader", on, keys, LEVELS[-1]),
                 ours("ringleader, with AVX2", on, keys, "avx2"),
-                ours("ringleader, without SIMD", on, keys, "scalar"),
+                ours(PLAIN, on, fewer, "scalar"),
+                *([in_numba(on, fewer)] if is_flat else []),
                 *yardstick.floors(keys),
             ],
             goals,

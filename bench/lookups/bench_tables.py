@@ -14,7 +14,7 @@ import pytest
 from numpy.typing import NDArray
 
 from bench.lookups.loops import FOR_EACH_KEY, subscript_loop
-from bench.lookups.splitmix import splitmix_column
+from bench.lookups.splitmix import GAMMA, splitmix_column
 from bench.support import peers, yardstick
 from bench.support.cases import LEVELS, at_level, names, sample, scaled, user_keys, words
 from bench.support.harness import Absent, AtMost, Case, Compare, Contestant, Faster, Goal
@@ -187,6 +187,29 @@ def test_jump_text(compare: Compare) -> None:
     )
 
 
+def multiprobe_in_numba(multi: MultiProbe, keys: NDArray[np.uint64]) -> Contestant | Absent:
+    """It has our points, but another hash, so its answers are checked by the definition."""
+    if reason := peers.missing("numba"):
+        return Absent("numba", reason)
+    from bench.lookups.jitted import multiprobe
+
+    state: Any = multi.table.state
+    tokens, positions = state.tokens(), state.owners()
+    starts = np.searchsorted(tokens, np.arange(2**16, dtype=np.uint64) << 48).astype(np.uint32)
+    closed = [np.append(part, part[:1]) for part in (tokens, positions)]
+    out = np.empty(len(keys), np.uint32)
+
+    def run() -> NDArray[np.uint32]:
+        multiprobe(keys, multi.probes, *closed, starts, out)
+        return out
+
+    turns = np.arange(multi.probes, dtype=np.uint64) * GAMMA
+    for hashed, owner in zip(splitmix_column(keys[:50]), run()[:50], strict=True):
+        distances = tokens - splitmix_column(hashed + turns)[:, np.newaxis]
+        assert owner == positions[distances.min(axis=0).argmin()]
+    return Contestant("numba", run, len(keys))
+
+
 def test_multiprobe(compare: Compare) -> None:
     keys = words(KEYS // 4)
     multi = MultiProbe(names(NODES))
@@ -219,8 +242,12 @@ def test_multiprobe(compare: Compare) -> None:
         Case(
             f"`MultiProbe`: look up an array of {len(keys):,} integers, {NODES:,} nodes",
             "key",
-            [*ours(multi, keys, owners), *yardstick.floors(keys)],
-            [AtMost(60)],
+            [
+                *ours(multi, keys, owners),
+                *yardstick.floors(keys),
+                multiprobe_in_numba(multi, keys[: len(keys) // 4]),
+            ],
+            [AtMost(60), Faster(2, FORCED["scalar"])],
         )
     )
 

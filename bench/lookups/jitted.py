@@ -85,3 +85,61 @@ def first_with_room(points: Any, owners: Any, room: Any) -> None:
             point = point + 1 if point + 1 < len(owners) else 0
         room[owners[point]] -= 1
         points[at] = owners[point]
+
+
+@jit
+def rendezvous(keys: Any, salts: Any, out: Any) -> None:
+    """Hash the keys, and find the salt of the least draw. The loop over keys is vectorised."""
+    hashes, least = np.empty(PIECE, np.uint64), np.empty(PIECE, np.uint64)
+    for base in range(0, len(keys), PIECE):
+        owners = out[base : base + PIECE]
+        for at in range(len(owners)):
+            hashes[at] = splitmix(keys[base + at])
+        least[:] = ~np.uint64(0)
+        for node in range(len(salts)):
+            salt = salts[node]
+            for at in range(len(owners)):
+                drawn = draw(hashes[at], salt)
+                owners[at] = np.uint32(node) if drawn <= least[at] else owners[at]
+                least[at] = min(drawn, least[at])
+
+
+@jit
+def draw(hashed: Any, salt: Any) -> Any:
+    mixed = (hashed ^ salt) * MULTIPLIER_1
+    return (mixed ^ (mixed >> np.uint64(32))) * MULTIPLIER_2
+
+
+@jit
+def weighted_rendezvous(keys: Any, salts: Any, weights: Any, out: Any) -> None:
+    """The same with weights. As -ln(1 - x) >= x, most nodes lose without a logarithm."""
+    for at in range(len(keys)):
+        hashed, earliest = splitmix(keys[at]), np.inf
+        for node in range(len(salts)):
+            fraction = np.int64(draw(hashed, salts[node]) >> np.uint64(11)) * 2.0**-53
+            if fraction < earliest * weights[node]:
+                time = -np.log(1 - fraction) / weights[node]
+                if time < earliest:
+                    earliest, out[at] = time, node
+
+
+@jit
+def multiprobe(keys: Any, probes: int, tokens: Any, owners: Any, starts: Any, out: Any) -> None:
+    """Hash the keys, and find the point that is closest to any of their probes.
+
+    `starts` has the first point of each of 2**16 buckets. `tokens` and `owners` end with their
+    first items once more.
+    """
+    last = np.uint32(len(tokens) - 1)
+    for at in range(len(keys)):
+        state, least, closest = splitmix(keys[at]), ~np.uint64(0), last
+        for _ in range(probes):
+            probe = splitmix(state)
+            state += GAMMA
+            point = starts[probe >> np.uint64(48)]
+            while tokens[point] < probe and point < last:
+                point = np.uint32(point + 1)
+            distance = tokens[point] - probe
+            closest = point if distance < least else closest
+            least = min(distance, least)
+        out[at] = owners[closest]

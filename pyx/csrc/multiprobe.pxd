@@ -8,5 +8,7 @@ cdef extern from "multiprobe.h" nogil:
         rl_placer placer
         rl_ring ring
         uint64_t *firsts
+        uint32_t *steps
     uint32_t rl_multiprobe_bits(size_t count) noexcept
+    bint rl_multiprobe_filters(size_t count, uint32_t probes) noexcept
     void rl_multiprobe_init(rl_multiprobe *multi, uint32_t probes) noexcept

@@ -14,6 +14,7 @@ cdef extern from "rendezvous.h" nogil:
     int rl_rendezvous_init(
         rl_rendezvous *state, uint32_t kind, uint64_t seed, uint64_t seed_hi, int is_flat
     ) noexcept
+    void rl_rendezvous_set_ratios(rl_rendezvous *state, float *ratios) noexcept
     double rl_rendezvous_exponential(uint64_t draw) noexcept
     double rl_rendezvous_bound(double weight) noexcept
     ctypedef struct rl_pymemcache_node:

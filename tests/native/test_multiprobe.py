@@ -8,11 +8,12 @@ import numpy as np
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from support.inverse import COLLIDING
+from support.inverse import COLLIDING, around, undo
 from support.placers import KEYS, MURMUR3, SIPHASH13, XXH3, XXH64, owners, placer, replicas, words
 
 from ringleader._native import multiprobe as native
 from ringleader._reference import multiprobe as reference
+from ringleader._reference.placer import rehash
 
 
 def both(
@@ -59,6 +60,51 @@ def test_probes_that_are_set_aside(simd: str) -> None:
     one, two, names = both([1500] * 50, probes=300)
     first, second = placer("_native", one, names), placer("_reference", two, names)
     keys = words(48)
+    assert owners("_native", first, keys) == owners("_reference", second, keys)
+
+
+def keys_probing(probes: Any) -> Any:
+    """The int keys whose first probes these are: `rehash` and the hash, undone."""
+    mixed = probes ^ probes >> 31 ^ probes >> 62
+    mixed *= np.uint64(pow(0x94D049BB133111EB, -1, 2**64))
+    mixed = mixed ^ mixed >> 27 ^ mixed >> 54
+    mixed *= np.uint64(pow(0xBF58476D1CE4E5B9, -1, 2**64))
+    hashes = mixed ^ mixed >> 30 ^ mixed >> 60
+    assert rehash(int(hashes[0]), 0) == probes[0]
+    return undo(hashes)
+
+
+@pytest.mark.parametrize("count", [1, 2, 64, 16_000, 300_000])
+@pytest.mark.parametrize("probes", [1, 2, 21])
+def test_arrays_have_the_owners_of_single_keys(simd: str, count: int, probes: int) -> None:
+    """Single keys never pass a filter. Some probes hit a point, or miss it by any power of two."""
+    names = tuple(f"node-{number}" for number in range(min(count, 100)))
+    counts = np.full(len(names), count // len(names), np.uint32)
+    state = native.State(XXH3, 0, 0, probes, names, counts)
+    tokens = state.tokens()
+    chosen = around(np.concatenate([tokens[:6], tokens[-6:]]))
+    powers = np.uint64(1) << np.arange(24, 64, dtype=np.uint64)[:, np.newaxis]
+    near = np.concatenate([chosen, (chosen - powers).ravel(), (chosen + powers).ravel()])
+    keys = np.concatenate([keys_probing(near), words(3000)])
+    on = placer("_native", state, names)
+    assert owners("_native", on, keys) == [on.owner(key) for key in keys.tolist()]
+
+
+def test_probes_that_are_almost_equally_close(simd: str) -> None:
+    """Of many keys, those whose two probes differ least in their distances to two points."""
+    one, two, names = both([1] * 50, probes=2)
+    tokens, hashes = one.tokens(), words(300_000)
+    distances = []
+    for turn in range(2):
+        probes = hashes + np.uint64(turn * 0x9E3779B97F4A7C15)
+        probes = (probes ^ probes >> 30) * np.uint64(0xBF58476D1CE4E5B9)
+        probes = (probes ^ probes >> 27) * np.uint64(0x94D049BB133111EB)
+        probes ^= probes >> 31
+        distances.append(tokens[np.searchsorted(tokens, probes) % len(tokens)] - probes)
+    gaps = np.maximum(*distances) - np.minimum(*distances)
+    assert (gaps < 2**43).sum() > 2  # less than a step of the filter
+    keys = undo(hashes[np.argpartition(gaps, 96)[:96]])
+    first, second = placer("_native", one, names), placer("_reference", two, names)
     assert owners("_native", first, keys) == owners("_reference", second, keys)
 
 

@@ -10,6 +10,7 @@ import numpy as np
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.inverse import undo
 from support.placers import Named
 
 from ringleader._native import keys as native_keys
@@ -71,6 +72,8 @@ WEIGHTS = {
     "absurd": [1e-300, 1e300, 1.0, 5e-324, 1.7e308, 1e-310, 1e250, 1e-250],
     "all tiny": [5e-324] * 3 + [1e-323],
     "all huge": [1.7e308, 1.6e308, 1.5e308],
+    "beyond a float's range": [1.0, 2.0, 1e-17, 1e-19, 1e-40, 1e-300] * 3,
+    "barely ordinary": [1.1e-200, 3e-200, 1e-205, 1e-230, 5e-324] * 3,
     "absurd and equal": [5e-324] * 12,
 }
 
@@ -121,6 +124,49 @@ def test_ties_go_to_the_last(simd: str) -> None:
         assert owners(ours) == owners(plain)
         assert set(owners(ours)) <= {1, 0}  # targets run backwards
         assert replicas(ours, KEYS[:9], 20) == replicas(plain, KEYS[:9], 20)
+
+
+def salt_for(value: int, draw: int) -> int:
+    """The salt that gives the hash `value` this draw: csrc/mix.h, undone."""
+    mixed = draw * pow(0x94D049BB133111EB, -1, 2**64) % 2**64
+    return (mixed ^ mixed >> 32) * pow(0xBF58476D1CE4E5B9, -1, 2**64) % 2**64 ^ value
+
+
+@pytest.mark.parametrize(
+    ("ratio", "scale"),
+    [(1, 1), (1 + 2**-30, 1e190), (3, 1e-190), (1e9, 1), (1e19, 1), (3, 1e-310), (3, 1e307)],
+)
+def test_constructed_ties(simd: str, ratio: float, scale: float) -> None:
+    """Two nodes whose times are equal, or differ by less than the vector kernels can see."""
+    value = int(KEYS[0])
+    keys = undo(np.full(32, value, np.uint64))
+    weights = [scale, max(scale / ratio, 5e-324)]
+    winners = set()
+    for draw in (0, 2**33 - 1, 2**40, 3**30, 3**38, 2**63 - 1, 3**40):
+        tying = int(-math.expm1(-native.exponential(draw) / ratio) * 2**64)
+        for off in (0, 1, tying >> 24, tying >> 16, tying >> 12, 2**33):
+            for other in {max(0, tying - off), tying + off}:
+                salts = [salt_for(value, draw), salt_for(value, other)]
+                for step in (1, -1):
+                    ours, plain = (
+                        flat(module, weights[::step], salts[::step])
+                        for module in (native, reference)
+                    )
+                    wanted = owners(plain, keys[:1])
+                    assert owners(ours, keys) == wanted * len(keys), (draw, other, step)
+                    winners.add((step, *wanted))
+    assert len(winners) == 4
+
+
+@pytest.mark.parametrize("count", [3, 100, 256, 257, 700])
+@pytest.mark.parametrize("digits", [0, 1, 30])
+def test_arrays_have_the_owners_of_single_keys(simd: str, count: int, digits: int) -> None:
+    """Single keys never pass a filter. With repeated salts, nodes far apart have equal draws."""
+    weights = 10.0 ** np.random.default_rng(count).uniform(0, digits, count)
+    keys = np.arange(1500, dtype=np.uint64)
+    for salts in (SALTS[:count], np.resize(SALTS[: min(256, count // 2 + 1)], count)):
+        on = flat(native, weights, salts)
+        assert owners(on, keys) == [on.owner(key) for key in range(len(keys))]
 
 
 def test_blocks_of_any_size(simd: str) -> None:

@@ -93,7 +93,8 @@ class State:
     @property
     def nbytes(self) -> int:
         entries = sum(len(group) for group in self._groups)
-        return 28 * entries + 5 * len(self._groups) + 4 + 4 * len(self.live)
+        ratios = 4 * len(self._groups[0])
+        return 28 * entries + ratios + 5 * len(self._groups) + 4 + 4 * len(self.live)
 
     def _ranked(self, group: int, value: int) -> list[int]:
         """The targets of a group's entries, best first."""
