@@ -19,7 +19,7 @@ ITERATOR_CHUNK_KEYS: Final = 65_536
 #: Keys per kernel call. Python handles Ctrl-C between two calls.
 KERNEL_RUN_KEYS: Final = 2**20
 #: Keys per thread. With fewer, starting the thread costs more than it saves.
-THREAD_KEYS_MIN: Final = 65_536
+THREAD_KEYS_MIN: Final = 131_072
 THREADS_MAX: Final = 1024
 #: With more nodes, a column of their names lists only those that occur in it.
 CATEGORIES_MAX: Final = 2**20

@@ -36,6 +36,7 @@ from ringleader.errors import (
     SettingError,
     SettingTypeError,
 )
+from ringleader.limits import THREAD_KEYS_MIN
 
 VECTORS = json.loads((Path(__file__).parents[1] / "vectors" / "hashing.json").read_text("ascii"))
 STREAM = hashlib.shake_128(b"ringleader").digest(8192)
@@ -536,7 +537,7 @@ def test_public_columns_are_the_single_forms(keys: Any) -> None:
 def test_public_columns_shape_out_and_threads(
     function: Callable[..., Any], arguments: tuple[Any, ...], dtype: Any, width: int | None
 ) -> None:
-    for count in (0, 1, 140_000):
+    for count in (0, 1, 2 * THREAD_KEYS_MIN):
         keys = np.arange(count, dtype=np.int64)
         shape = (count,) if width is None else (count, width)
         want = function(keys, *arguments)

@@ -391,7 +391,7 @@ def test_readers_see_one_state_or_the_other(make: Callable[..., Rendezvous]) -> 
 
 def test_threads_and_out(make: Callable[..., Rendezvous]) -> None:
     on = make(NAMES)
-    keys = np.arange(1_000 if kernels.PURE else 150_000, dtype=np.uint64)[
+    keys = np.arange(1_000 if kernels.PURE else 270_000, dtype=np.uint64)[
         :: 7 if on.flavor == "pymemcache" else 1
     ]
     out = np.empty(len(keys), np.uint32)
