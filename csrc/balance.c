@@ -33,7 +33,7 @@ typedef struct use {
 
 typedef struct donor {
     uint64_t level;
-    uint32_t owner;
+    uint32_t owner, position;
     uint32_t first, count; /* of its uses */
     uint64_t room, give;
 } donor;
@@ -119,6 +119,28 @@ static int reserve_points(rl_balance *balance, uint64_t room) {
     return 0;
 }
 
+/* Record that a point has been added (sign 1), or is about to be removed (-1). */
+static void note(rl_balance *balance, uint32_t at, int32_t sign) {
+    if (balance->edit_count == balance->edit_room) {
+        const size_t room = 2 * balance->edit_room + 64;
+        if (grow_room((void **)&balance->edits, sizeof *balance->edits, room) != 0) {
+            balance->edits_lost = 1;
+            return;
+        }
+        balance->edit_room = room;
+    }
+    const point *here = balance->points + at;
+    balance->edits[balance->edit_count++] =
+        (rl_balance_edit){here->token << SHIFT, here->owner, sign};
+}
+
+static void move(rl_balance *balance, uint32_t at, uint64_t token) {
+    if (balance->points[at].token == (token & MASK)) return;
+    note(balance, at, -1);
+    balance->points[at].token = token & MASK;
+    note(balance, at, 1);
+}
+
 /* A point behind `after`, or the first of all; NONE without memory. */
 static uint32_t insert(rl_balance *balance, uint32_t after, uint64_t token, uint32_t owner) {
     node *own = balance->nodes + owner;
@@ -151,12 +173,14 @@ static uint32_t insert(rl_balance *balance, uint32_t after, uint64_t token, uint
     new->slot = own->have;
     own->points[own->have++] = at;
     balance->point_count++;
+    note(balance, at, 1);
     return at;
 }
 
 static void drop(rl_balance *balance, uint32_t at) {
     point *points = balance->points, *old = points + at;
     node *own = balance->nodes + old->owner;
+    note(balance, at, -1);
     uint32_t last = own->points[--own->have];
     own->points[old->slot] = last;
     points[last].slot = old->slot;
@@ -176,6 +200,7 @@ int rl_balance_init(rl_balance *balance, size_t node_count, uint64_t points_max)
     balance->nodes = (node *)calloc(node_count ? node_count : 1, sizeof *balance->nodes);
     if (balance->nodes == NULL) return -1;
     balance->node_count = node_count;
+    for (size_t i = 0; i < node_count; i++) balance->nodes[i].position = (uint32_t)i;
     return 0;
 }
 
@@ -184,6 +209,7 @@ void rl_balance_free(rl_balance *balance) {
     free(balance->nodes);
     free(balance->points);
     free(balance->ranges);
+    free(balance->edits);
     memset(balance, 0, sizeof *balance);
     balance->spare = NONE;
 }
@@ -208,6 +234,41 @@ int rl_balance_load(rl_balance *balance, const uint64_t *tokens, const uint32_t 
     return 0;
 }
 
+int rl_balance_insert(rl_balance *balance, uint32_t position) {
+    size_t id = 0;
+    while (id < balance->node_count && balance->nodes[id].position != NONE) id++;
+    if (id == balance->node_count) {
+        if (grow_room((void **)&balance->nodes, sizeof(node), id + 1) != 0) return -1;
+        memset(balance->nodes + id, 0, sizeof(node));
+        balance->node_count++;
+    }
+    for (size_t i = 0; i < balance->node_count; i++) {
+        node *own = balance->nodes + i;
+        own->position += own->position != NONE && own->position >= position;
+    }
+    balance->nodes[id].position = position;
+    return 0;
+}
+
+void rl_balance_delete(rl_balance *balance, uint32_t at) {
+    node *gone = balance->nodes + at;
+    const uint32_t position = gone->position;
+    assert(gone->weight == 0 && gone->have == 0);
+    free(gone->points);
+    memset(gone, 0, sizeof *gone);
+    gone->position = NONE;
+    for (size_t i = 0; i < balance->node_count; i++) {
+        node *own = balance->nodes + i;
+        own->position -= own->position != NONE && own->position > position;
+    }
+}
+
+uint32_t rl_balance_id(const rl_balance *balance, uint32_t position) {
+    uint32_t id = 0;
+    while (balance->nodes[id].position != position) id++;
+    return id;
+}
+
 void rl_balance_ask(rl_balance *balance, uint32_t at, uint64_t weight, uint32_t count) {
     assert((weight == 0) == (count == 0));
     balance->weight += weight - balance->nodes[at].weight;
@@ -216,20 +277,23 @@ void rl_balance_ask(rl_balance *balance, uint32_t at, uint64_t weight, uint32_t 
     balance->nodes[at].count = count;
 }
 
-void rl_balance_store(const rl_balance *balance, uint64_t *tokens, uint32_t *haves) {
+void rl_balance_store(const rl_balance *balance, uint64_t *tokens, uint32_t *haves,
+                      size_t position_count) {
     const point *points = balance->points;
-    uint32_t at = NONE;
-    size_t end = 0;
+    const node *nodes = balance->nodes;
+    uint32_t at = NONE, end = 0;
     for (size_t i = 0; i < balance->node_count; i++) {
-        const node *own = balance->nodes + i;
-        if (own->have > 0 && own->points[0] < at) at = own->points[0];
-        haves[i] = (uint32_t)end; /* for now, where its next token goes */
-        end += own->have;
+        if (nodes[i].have > 0 && nodes[i].points[0] < at) at = nodes[i].points[0];
+        if (nodes[i].position != NONE) haves[nodes[i].position] = nodes[i].have;
+    }
+    for (size_t i = 0; i < position_count; i++) { /* for now, where its next token goes */
+        end += haves[i];
+        haves[i] = end - haves[i];
     }
     while (at != NONE && points[points[at].prev].token < points[at].token) at = points[at].prev;
     for (uint32_t i = 0; i < balance->point_count; i++, at = points[at].next)
-        tokens[haves[points[at].owner]++] = points[at].token << SHIFT;
-    for (size_t i = 0; i < balance->node_count; i++) haves[i] = balance->nodes[i].have;
+        tokens[haves[nodes[points[at].owner].position]++] = points[at].token << SHIFT;
+    for (size_t i = position_count; i-- > 1;) haves[i] -= haves[i - 1];
 }
 
 /* --- more: which sites ---------------------------------------------------------------------- */
@@ -305,7 +369,8 @@ static void fill_window(rl_balance *balance, node *own, range **free_ranges) {
 static uint32_t fuller(const rl_balance *balance, uint32_t a, uint32_t b) {
     if (a == NONE || b == NONE) return a == NONE ? b : a;
     uint64_t x = balance->nodes[a].level, y = balance->nodes[b].level;
-    return x != y ? (x > y ? a : b) : (a < b ? a : b);
+    if (x != y) return x > y ? a : b;
+    return balance->nodes[a].position < balance->nodes[b].position ? a : b;
 }
 
 static void replay(const rl_balance *balance, uint32_t *tree, size_t leaves, uint32_t at) {
@@ -463,7 +528,7 @@ static int by_use(const void *a, const void *b) {
 static int by_level(const void *a, const void *b) {
     const donor *x = (const donor *)a, *y = (const donor *)b;
     if (x->level != y->level) return x->level > y->level ? -1 : 1;
-    return x->owner < y->owner ? -1 : x->owner > y->owner;
+    return x->position < y->position ? -1 : x->position > y->position;
 }
 
 /* Bring the fullest donors to one level by taking `amount`; returns what could not be taken. */
@@ -522,8 +587,9 @@ static int cut(rl_balance *balance, uint32_t changed, uint64_t amount, site *sit
         }
     qsort(uses, use_count, sizeof *uses, by_use);
     for (size_t i = 0; i < use_count; i++) {
-        if (i == 0 || uses[i].owner != uses[i - 1].owner)
-            donors[donor_count++] = (donor){0, uses[i].owner, (uint32_t)i, 0, 0, 0};
+        const uint32_t owner = uses[i].owner, position = balance->nodes[owner].position;
+        if (i == 0 || owner != uses[i - 1].owner)
+            donors[donor_count++] = (donor){0, owner, position, (uint32_t)i, 0, 0, 0};
         donors[donor_count - 1].count++;
         donors[donor_count - 1].room += uses[i].most;
     }
@@ -551,11 +617,10 @@ static int cut(rl_balance *balance, uint32_t changed, uint64_t amount, site *sit
             uint64_t token = balance->points[sites[i].before].token + y;
             if (insert(balance, sites[i].before, token, changed) == NONE) goto done;
         } else {
-            point *last = balance->points + sites[i].last;
-            last->token = (last->token + y) & MASK;
+            move(balance, sites[i].last, balance->points[sites[i].last].token + y);
         }
-        point *first = balance->points + sites[i].before;
-        first->token = (first->token - x) & MASK;
+        const point *first = balance->points + sites[i].before;
+        move(balance, sites[i].before, first->token - x);
         measure(balance, sites[i].before);
         measure(balance, first->next);
         measure(balance, balance->points[sites[i].after].prev);
@@ -770,11 +835,11 @@ static int apply(rl_balance *balance, uint32_t changed, run *here, const middle 
     if (here->goes) {
         drop(balance, at);
     } else {
-        balance->points[at].token = (balance->points[at].token - here->y) & MASK;
+        move(balance, at, balance->points[at].token - here->y);
     }
     balance->nodes[changed].load -= here->freed;
     if (here->x > 0) {
-        balance->points[here->before].token = (here->begin + here->x) & MASK;
+        move(balance, here->before, here->begin + here->x);
         measure(balance, here->before);
     } else if (here->goes && p == q && here->middles == NONE &&
                balance->nodes[p].have > balance->nodes[p].count) {
@@ -843,7 +908,7 @@ static int lay_out(rl_balance *balance, uint32_t changed, uint64_t offset) {
     return 0;
 }
 
-int rl_balance_change(rl_balance *balance, uint32_t changed, uint64_t offset) {
+static int change(rl_balance *balance, uint32_t changed, uint64_t offset) {
     node *nodes = balance->nodes, *own = nodes + changed;
     balance->round++;
     uint64_t weight = 0, due = 0; /* most nodes weigh what the one before does: divide once */
@@ -863,4 +928,28 @@ int rl_balance_change(rl_balance *balance, uint32_t changed, uint64_t offset) {
     if (own->due > own->load) return grow(balance, changed);
     if (own->due < own->load) return shrink(balance, changed);
     return 0;
+}
+
+int rl_balance_change(rl_balance *balance, uint32_t changed, uint64_t offset) {
+    balance->edit_count = 0;
+    return change(balance, changed, offset) != 0 || balance->edits_lost ? -1 : 0;
+}
+
+static int by_edit(const void *a, const void *b) {
+    const rl_balance_edit *x = (const rl_balance_edit *)a, *y = (const rl_balance_edit *)b;
+    if (x->token != y->token) return x->token < y->token ? -1 : 1;
+    return x->owner < y->owner ? -1 : x->owner > y->owner;
+}
+
+void rl_balance_net_edits(rl_balance *balance) {
+    rl_balance_edit *edits = balance->edits;
+    size_t count = 0;
+    if (balance->edit_count == 0) return;
+    qsort(edits, balance->edit_count, sizeof *edits, by_edit);
+    for (size_t i = 0; i < balance->edit_count;) {
+        rl_balance_edit sum = edits[i++];
+        while (i < balance->edit_count && by_edit(&sum, edits + i) == 0) sum.sign += edits[i++].sign;
+        if (sum.sign != 0) edits[count++] = sum;
+    }
+    balance->edit_count = count;
 }

@@ -16,7 +16,12 @@
  *
  * The circle has size 2**62 here, so that its length fits in a word. Levels are in units of
  * 2**-32. All arithmetic is on integers and every order is total: the same history gives the same
- * points on every machine. */
+ * points on every machine.
+ *
+ * A node has an *id*, its place in nodes[], which points store and which never changes. It also has
+ * a *position* in the order of names. Ties between nodes go by position, and nothing depends on ids
+ * or on where points lie in memory. So a circle that is kept between changes gives the same points
+ * as one that is loaded for each. */
 #ifndef RL_BALANCE_H
 #define RL_BALANCE_H
 
@@ -51,6 +56,7 @@ typedef struct rl_balance_node {
     uint64_t guess, level;
     uint32_t count; /* points that its weight asks for; 0 if weight is */
     uint32_t have, room;
+    uint32_t position; /* NONE for an id that is free */
     uint32_t *points; /* [have], in no order */
     /* For choosing sites: a heap of its ranges, largest first, behind it those less than half as
      * large as the largest was, in no order yet, and the largest unused of all. */
@@ -60,6 +66,13 @@ typedef struct rl_balance_node {
     uint32_t chosen; /* the round in which the two above were made */
     uint32_t window[RL_BALANCE_WINDOW];
 } rl_balance_node;
+
+/* A point that a change has added or removed. Moving a point removes one and adds another. */
+typedef struct rl_balance_edit {
+    uint64_t token; /* with 64 bits */
+    uint32_t owner;
+    int32_t sign; /* 1: added; -1: removed */
+} rl_balance_edit;
 
 /* Everything in it is its own: rl_balance_free gives it back. */
 typedef struct rl_balance {
@@ -76,15 +89,27 @@ typedef struct rl_balance {
     uint64_t points_max;
     struct rl_balance_range *ranges; /* [range_room], from which the heaps are taken */
     size_t range_room;
+    rl_balance_edit *edits; /* [edit_count], of the last change */
+    size_t edit_count, edit_room;
+    int edits_lost; /* there was no memory for one of them */
 } rl_balance;
 
-/* A circle of no points, and nodes that ask for none.  0, or -1 without memory (then free it all
- * the same). */
+/* A circle of no points, and nodes that ask for none, whose ids are their positions.  0, or -1
+ * without memory (then free it all the same). */
 int rl_balance_init(rl_balance *balance, size_t node_count, uint64_t points_max);
 
 /* Fill an empty circle.  The tokens have 64 bits, and their upper 62 bits ascend strictly. */
 int rl_balance_load(rl_balance *balance, const uint64_t *tokens, const uint32_t *owners,
                     size_t count);
+
+/* Add a node that asks for nothing at `position`; later nodes move up.  0, or -1 without memory. */
+int rl_balance_insert(rl_balance *balance, uint32_t position);
+
+/* Remove a node that asks for nothing and has no points; later nodes move down. */
+void rl_balance_delete(rl_balance *balance, uint32_t node);
+
+/* The id of the node at `position`, which exists.  O(nodes). */
+uint32_t rl_balance_id(const rl_balance *balance, uint32_t position);
 
 /* Set what a node asks for: both 0 or neither; the sum of all weights is below 2**63. */
 void rl_balance_ask(rl_balance *balance, uint32_t node, uint64_t weight, uint32_t count);
@@ -93,8 +118,13 @@ void rl_balance_ask(rl_balance *balance, uint32_t node, uint64_t weight, uint32_
  * of the circle).  0, or -1 without memory: the circle is then of no more use. */
 int rl_balance_change(rl_balance *balance, uint32_t node, uint64_t offset);
 
-/* The tokens, with 64 bits: those of node 0 first, each node's ascending; haves[i] of node i. */
-void rl_balance_store(const rl_balance *balance, uint64_t *tokens, uint32_t *haves);
+/* Sort the edits of the last change by token, and drop those that undo each other. */
+void rl_balance_net_edits(rl_balance *balance);
+
+/* The tokens, with 64 bits, by the position of their node, and each node's ascending.  haves[i] is
+ * the number of those at position i, for all `position_count` nodes. */
+void rl_balance_store(const rl_balance *balance, uint64_t *tokens, uint32_t *haves,
+                      size_t position_count);
 
 void rl_balance_free(rl_balance *balance);
 

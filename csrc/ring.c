@@ -215,6 +215,38 @@ int rl_ring_remove(rl_ring *ring, const rl_ring *old, const uint64_t *changes,
     return 0;
 }
 
+int rl_ring_replace(rl_ring *ring, const rl_ring *old, const uint64_t *gone, size_t gone_count,
+                    const uint64_t *tokens, const uint32_t *ids, size_t added_count) {
+    size_t from = 0, to = 0, bucket = 0, removed = 0, added = 0;
+    for (;;) {
+        const int ends = removed == gone_count && added == added_count;
+        const int removes =
+            removed < gone_count && (added == added_count || gone[removed] <= tokens[added]);
+        const uint64_t token = ends ? UINT64_MAX : removes ? gone[removed] : tokens[added];
+        size_t place = ends ? old->count : find(old, token);
+        if (place < from) place = from; /* the point of this token was just removed */
+        copy_points(ring, to, old, from, place - from);
+        to += place - from;
+        from = place;
+        const size_t end = (size_t)(token >> (64 - ring->start_bits)) + 1;
+        const uint32_t moved = (uint32_t)(added - removed);
+        for (; bucket < end; bucket++) ring->starts[bucket] = old->starts[bucket] + moved;
+        if (ends) break;
+        if (removes) {
+            from++;
+            removed++;
+        } else {
+            if (place < old->count && old->tokens[place] == token) return -1;
+            ring->tokens[to] = token;
+            ring->owners[to++] = ids[added++];
+        }
+    }
+    ring->count = to;
+    ring->starts[bucket] = (uint32_t)to;
+    pad_points(ring);
+    return 0;
+}
+
 /* The first slice that may name the owner of `point` as a follower. */
 static size_t first_to_name(const rl_ring *ring, size_t point) {
     if (point < FOLLOWERS) return 0;

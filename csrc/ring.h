@@ -78,6 +78,12 @@ void rl_ring_insert(rl_ring *ring, const rl_ring *old, const uint64_t *changes,
 int rl_ring_remove(rl_ring *ring, const rl_ring *old, const uint64_t *changes,
                    size_t change_count, uint32_t id);
 
+/* The same for points of any nodes: those at gone[] are removed, and points at tokens[] with the
+ * owners ids[] are added. Both ascend strictly, and `old` has a point at each of gone[].
+ * Returns -1, with ring undefined, if an added point has the token of one that stays. */
+int rl_ring_replace(rl_ring *ring, const rl_ring *old, const uint64_t *gone, size_t gone_count,
+                    const uint64_t *tokens, const uint32_t *ids, size_t added_count);
+
 /* Make slices right again where they were right but for points at changes[] (in any order). */
 void rl_ring_patch_slices(rl_ring *ring, const uint64_t *changes, size_t change_count);
 

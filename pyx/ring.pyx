@@ -18,7 +18,7 @@ from csrc.ring cimport (
     RL_OWNERS_PAD, RL_RING_CAPSULE, RL_WALK_LINEAR, rl_map_u32, rl_ring, rl_ring_arcs,
     rl_ring_build, rl_ring_insert, rl_ring_node_tokens, rl_ring_owner, rl_ring_owners,
     rl_ring_patch_slices, rl_ring_remove, rl_ring_slice_bits, rl_ring_start_bits, rl_ring_view,
-    rl_ring_walk, rl_ring_walks, rl_ring_word_owners, rl_slice,
+    rl_ring_find, rl_ring_replace, rl_ring_walk, rl_ring_walks, rl_ring_word_owners, rl_slice,
 )
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
 from csrc.tablecell cimport rl_cell_take, rl_names_at, rl_sole_owner
@@ -212,29 +212,40 @@ cdef class Table:
             at = <uintptr_t>&self._slices[0] + sizeof(rl_slice) - 1
             self._ring.slices = <rl_slice *>(at - at % sizeof(rl_slice))
 
-    cdef Table _changed(
-        self, Table spare, tuple nodes, object names_by_id, uint32_t[::1] ids,
-        uint32_t[::1] ranks, uint32_t[::1] counts, uint32_t changed_id, str name,
-        uint32_t first, uint32_t change_count, bint insert,
-    ):
-        """A table with one node's virtual nodes [first, first + change_count) added or removed.
+    cdef Table _successor(self, tuple nodes, Py_ssize_t position, uint32_t[::1] counts):
+        """A table without points yet, in which the node at `position` is added, removed or new.
 
-        Cost: O(points) of plain copying and O(change_count) of work; a rebuild when the number
-        of points has outgrown the index tables.
+        `counts` are by the positions of this table. An added node gets the count 0.
         """
         cdef Table table = Table.__new__(Table)
-        cdef size_t count
-        cdef uint64_t name_hash
-        cdef uint64_t[::1] changes
-        cdef bint reuse
+        cdef Py_ssize_t id_bound = self._ranks.shape[0], new_id = 0
+        cdef list names = list(self._names_by_id)
+        table._serial = next(_serials)
         table._hasher = self._hasher
         table.nodes = nodes
-        table._counts = counts
-        count = self._ring.count + change_count if insert else self._ring.count - change_count
+        table.has_given_tokens = self.has_given_tokens
+        if len(nodes) > len(self.nodes):
+            while new_id < id_bound and self._ranks[new_id] != UINT32_MAX:
+                new_id += 1
+            names[new_id : new_id + 1] = [nodes[position].name]
+            table._ids = _inserted(self._ids, position, <uint32_t>new_id)
+            table._counts = _inserted(counts, position, 0)
+        elif len(nodes) < len(self.nodes):
+            names[self._ids[position]] = None
+            table._ids = _deleted(self._ids, position)
+            table._counts = _deleted(counts, position)
+        else:
+            table._ids = self._ids
+            table._counts = np.array(counts)
+        table._names_by_id = tuple(names)
+        table._ranks = _ranks_of(table._ids, len(names))
+        return table
+
+    cdef bint _can_patch(self, Table table, size_t count, size_t change_count) noexcept:
+        """Whether the index tables suit the successor `table`, which has `count` points."""
         cdef size_t fewer = count - count // 8, more = count + count // 8
-        cdef size_t id_bound = <size_t>ranks.shape[0]
-        cdef Py_ssize_t position
-        if (
+        cdef size_t id_bound = <size_t>table._ranks.shape[0]
+        return not (
             self._ring.count == 0
             or count == 0
             or not _bits_suit(
@@ -249,51 +260,84 @@ cdef class Table:
             # Old ids stay large. With fewer nodes, new ids fit into slices again.
             or (
                 self._ring.slice_bits == 0
-                and rl_ring_slice_bits(count, <size_t>ids.shape[0]) != 0
+                and rl_ring_slice_bits(count, <size_t>table._ids.shape[0]) != 0
             )
+        )
+
+    cdef bint _follow(self, Table old, Table spare, size_t count, uint64_t[::1] changes) except -1:
+        """Prepare this successor of `old` for `count` points, which differ at the tokens `changes`.
+
+        Returns whether it has taken over the buffers of `spare`.
+        """
+        cdef Py_ssize_t position
+        self._ids_are_positions = self._ids.shape[0] == self._ranks.shape[0]
+        for position in range(self._ids.shape[0]):
+            self._ids_are_positions &= self._ids[position] == <uint32_t>position
+            self.live_count += self._counts[position] != 0
+        self._parent_serial = old._serial
+        self._changes = changes
+        if not (
+            spare is not None
+            and spare._ring.count != 0
+            and spare._serial == old._parent_serial
+            and spare._ring.start_bits == old._ring.start_bits
+            and spare._ring.slice_bits == old._ring.slice_bits
+            and <size_t>spare._tokens.shape[0] >= count + RL_OWNERS_PAD
         ):
+            self._take_room(count, old._ring.start_bits, old._ring.slice_bits)
+            return False
+        self._tokens = spare._tokens
+        self._owners = spare._owners
+        self._starts = spare._starts
+        if old._ring.slice_bits:
+            self._slices = spare._slices
+        self._point_ring(old._ring.start_bits, old._ring.slice_bits)
+        return True
+
+    cdef int _patch_slices(self, Table old, bint reuses) except -1:
+        """Make the slices right, once the points are. `reuses` is the result of `_follow`."""
+        if self._ring.slice_bits == 0:
+            return 0
+        with nogil:
+            if not reuses:
+                memcpy(
+                    self._ring.slices, old._ring.slices, sizeof(rl_slice) << old._ring.slice_bits
+                )
+            elif old._changes.shape[0]:
+                rl_ring_patch_slices(&self._ring, &old._changes[0], <size_t>old._changes.shape[0])
+            if self._changes.shape[0]:
+                rl_ring_patch_slices(&self._ring, &self._changes[0], <size_t>self._changes.shape[0])
+        return 0
+
+    cdef Table with_count(self, Table spare, tuple nodes, Py_ssize_t position, uint32_t count):
+        """The successor in which the node at `position` has `count` hashed points.
+
+        Cost: O(points) of plain copying and O(changed points) of work; a rebuild when the number
+        of points has outgrown the index tables.
+        """
+        cdef Table table = self._successor(nodes, position, self._counts)
+        cdef Table holder = self if len(nodes) < len(self.nodes) else table
+        cdef uint32_t changed_id = holder._ids[position], old = holder._counts[position]
+        cdef uint32_t first = min(old, count), change_count = max(old, count) - first
+        cdef size_t total = self._ring.count + count - old
+        cdef uint64_t name_hash
+        cdef bint found = True
+        if holder is table:
+            table._counts[position] = count
+        if not self._can_patch(table, total, change_count):
             table._build()
             return table
-
-        table._serial = next(_serials)
-        table._ids = ids
-        table._ranks = ranks
-        table._names_by_id = tuple(names_by_id)
-        table._ids_are_positions = ids.shape[0] == ranks.shape[0]
-        table.live_count = 0
-        for position in range(ids.shape[0]):
-            table._ids_are_positions &= ids[position] == <uint32_t>position
-            table.live_count += counts[position] != 0
-        changes = np.empty(change_count, dtype=np.uint64)
+        name = holder.nodes[position].name
+        cdef uint64_t[::1] changes = np.empty(change_count, dtype=np.uint64)
+        cdef uint64_t *points = &changes[0] if change_count else NULL
         if change_count:
             name_hash = _hash(&self._hasher, name)
             with nogil:
-                rl_ring_node_tokens(&self._hasher, name_hash, first, change_count, &changes[0])
+                rl_ring_node_tokens(&self._hasher, name_hash, first, change_count, points)
             np.asarray(changes).sort()
-        table._parent_serial = self._serial
-        table._changes = changes
-
-        reuse = (
-            spare is not None
-            and spare._ring.count != 0
-            and spare._serial == self._parent_serial
-            and spare._ring.start_bits == self._ring.start_bits
-            and spare._ring.slice_bits == self._ring.slice_bits
-            and <size_t>spare._tokens.shape[0] >= count + RL_OWNERS_PAD
-        )
-        if reuse:
-            table._tokens = spare._tokens
-            table._owners = spare._owners
-            table._starts = spare._starts
-            if self._ring.slice_bits:
-                table._slices = spare._slices
-            table._point_ring(self._ring.start_bits, self._ring.slice_bits)
-        else:
-            table._take_room(count, self._ring.start_bits, self._ring.slice_bits)
-        cdef const uint64_t *points = &changes[0] if change_count else NULL
-        cdef bint found = True
+        cdef bint reuses = table._follow(self, spare, total, changes)
         with nogil:  # nobody else sees the new table yet, and the spare has no reader
-            if insert:
+            if count > old:
                 rl_ring_insert(
                     &table._ring, &self._ring, points, change_count, changed_id, &table._ranks[0]
                 )
@@ -301,60 +345,51 @@ cdef class Table:
                 found = rl_ring_remove(
                     &table._ring, &self._ring, points, change_count, changed_id
                 ) == 0
-            if found and table._ring.slice_bits:
-                if not reuse:
-                    memcpy(
-                        table._ring.slices, self._ring.slices,
-                        sizeof(rl_slice) << table._ring.slice_bits,
-                    )
-                elif self._changes.shape[0]:
-                    rl_ring_patch_slices(
-                        &table._ring, &self._changes[0], <size_t>self._changes.shape[0]
-                    )
-                rl_ring_patch_slices(&table._ring, points, change_count)
         if not found:
             raise AssertionError(f"the points of node {name!r} do not match its name")
+        table._patch_slices(self, reuses)
         return table
 
-    cdef Table with_node(self, Table spare, Py_ssize_t position, object node, uint32_t count):
-        """Insert `node` at `position` with `count` points."""
-        cdef Py_ssize_t id_bound = self._ranks.shape[0], new_id = 0
-        cdef list names = list(self._names_by_id)
-        while new_id < id_bound and self._ranks[new_id] != UINT32_MAX:
-            new_id += 1
-        if new_id < id_bound:
-            names[new_id] = node.name
-        else:
-            names.append(node.name)
-        cdef uint32_t[::1] ids = _inserted(self._ids, position, <uint32_t>new_id)
-        return self._changed(
-            spare, self.nodes[:position] + (node,) + self.nodes[position:],
-            names, ids, _ranks_of(ids, len(names)), _inserted(self._counts, position, count),
-            <uint32_t>new_id, node.name, 0, count, True,
+    cdef Table with_edits(
+        self, Table spare, tuple nodes, Py_ssize_t position, const uint64_t[::1] gone,
+        const uint64_t[::1] tokens, const uint32_t[::1] owners,
+    ):
+        """The successor that `RingBase._patch` describes, or None if it has to be built."""
+        cdef size_t gone_count = <size_t>gone.shape[0], added_count = <size_t>tokens.shape[0], i, at
+        cdef uint32_t[::1] counts = np.array(self._counts), ids = np.array(owners)
+        cdef Py_ssize_t most = max(len(nodes), len(self.nodes))
+        cdef bint fits = (
+            owners.shape[0] == tokens.shape[0]
+            and gone_count <= self._ring.count
+            and most - min(len(nodes), len(self.nodes)) <= 1
+            and 0 <= position < most
         )
-
-    cdef Table without_node(self, Table spare, Py_ssize_t position):
-        """Remove the node at `position`."""
-        cdef uint32_t old_id = self._ids[position]
-        cdef list names = list(self._names_by_id)
-        names[old_id] = None
-        cdef uint32_t[::1] ids = _deleted(self._ids, position)
-        return self._changed(
-            spare, self.nodes[:position] + self.nodes[position + 1 :],
-            names, ids, _ranks_of(ids, len(names)), _deleted(self._counts, position),
-            old_id, self.nodes[position].name, 0, self._counts[position], False,
-        )
-
-    cdef Table with_count(self, Table spare, Py_ssize_t position, object node, uint32_t count):
-        """Replace the node at `position` by `node`, of the same name, with `count` points."""
-        cdef uint32_t old = self._counts[position]
-        cdef uint32_t[::1] counts = _inserted(_deleted(self._counts, position), position, count)
-        return self._changed(
-            spare, self.nodes[:position] + (node,) + self.nodes[position + 1 :],
-            self._names_by_id, self._ids, self._ranks, counts,
-            self._ids[position], node.name, min(old, count), max(old, count) - min(old, count),
-            count > old,
-        )
+        for i in range(gone_count if fits else 0):
+            at = rl_ring_find(&self._ring, gone[i])
+            fits &= at < self._ring.count and self._tokens[at] == gone[i]
+            fits &= i == 0 or gone[i - 1] < gone[i]
+            counts[self._ranks[self._owners[at]]] -= 1
+        for i in range(added_count if fits else 0):
+            fits &= owners[i] < <size_t>len(nodes) and (i == 0 or tokens[i - 1] < tokens[i])
+        if not fits or (len(nodes) < len(self.nodes) and counts[position] != 0):
+            raise ValueError("the edits do not fit the table")
+        cdef Table table = self._successor(nodes, position, counts)
+        cdef size_t total = self._ring.count + added_count - gone_count
+        if not self._can_patch(table, total, gone_count + added_count):
+            return None
+        for i in range(added_count):
+            table._counts[owners[i]] += 1
+            ids[i] = table._ids[owners[i]]
+        cdef bint reuses = table._follow(self, spare, total, np.concatenate([gone, tokens]))
+        with nogil:
+            fits = rl_ring_replace(
+                &table._ring, &self._ring, &gone[0] if gone_count else NULL, gone_count,
+                &tokens[0] if added_count else NULL, &ids[0] if added_count else NULL, added_count,
+            ) == 0
+        if not fits:
+            raise ValueError("the edits do not fit the table")
+        table._patch_slices(self, reuses)
+        return table
 
     @property
     def names(self):
@@ -614,7 +649,7 @@ cdef Table _NO_NODES = Table(0, 0, 0, (), [])
 
 
 cdef class RingBase:
-    """The base class of `HashRing`: the table's cell, scalar lookups, and the three changes.
+    """The base class of `HashRing`: the table's cell, scalar lookups, and the changes.
 
     Readers take the table once and use nothing else. The caller serialises writers. A writer puts
     a new table into the cell and keeps the old one as a spare. The next table reuses the spare's
@@ -644,16 +679,35 @@ cdef class RingBase:
         self._spare = None
 
     def _add(self, Py_ssize_t position, node, uint32_t count):
-        cdef Table table = self._table()
-        self._publish(table, table.with_node(self._take_spare(), position, node, count))
+        self._replace(position, position, (node,), count)
 
     def _drop(self, Py_ssize_t position):
-        cdef Table table = self._table()
-        self._publish(table, table.without_node(self._take_spare(), position))
+        self._replace(position, position + 1, (), 0)
 
     def _set(self, Py_ssize_t position, node, uint32_t count):
+        self._replace(position, position + 1, (node,), count)
+
+    cdef int _replace(self, Py_ssize_t lo, Py_ssize_t hi, tuple new, uint32_t count) except -1:
         cdef Table table = self._table()
-        self._publish(table, table.with_count(self._take_spare(), position, node, count))
+        nodes = table.nodes[:lo] + new + table.nodes[hi:]
+        return self._publish(table, table.with_count(self._take_spare(), nodes, lo, count))
+
+    def _patch(
+        self, tuple nodes not None, Py_ssize_t position, const uint64_t[::1] gone not None,
+        const uint64_t[::1] tokens not None, const uint32_t[::1] owners not None,
+    ):
+        """Change a table of given tokens. Returns False if the caller has to build it instead.
+
+        Args:
+            nodes: the nodes after the change. The one at `position` is added, removed or replaced.
+            gone: the tokens of the points to remove, ascending.
+            tokens, owners: the points to add, ascending. Owners are positions in `nodes`.
+        """
+        cdef Table old = self._table()
+        cdef Table new = old.with_edits(self._take_spare(), nodes, position, gone, tokens, owners)
+        if new is not None:
+            self._publish(old, new)
+        return new is not None
 
     cdef Table _take_spare(self):
         cdef Table spare = self._spare

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from typing import Any
 
 import pytest
@@ -11,7 +12,7 @@ from bench.support.harness import AtMost, Case, Compare, Contestant
 from ringleader import HashRing
 
 NODES = scaled(1_000, 20)
-JOINS = "node-that-joins"
+FIRST = "ringleader, first change after loading"
 HASHED = "our ring with hashed points"
 
 
@@ -50,24 +51,30 @@ def test_build(compare: Compare, vnodes: int) -> None:
 
 @pytest.mark.parametrize("adds", [True, False], ids=["add", "remove"])
 def test_change_one_node(compare: Compare, adds: bool) -> None:
-    own, floor = balanced(), ring(NODES).copy()
+    data, floor = balanced().to_bytes(), ring(NODES).copy()
 
-    def contestant(name: str, on: HashRing, kind: Any) -> Contestant:
-        fresh = on.copy()
-        if not adds:
-            fresh.add_node(JOINS)
-        state = [fresh.copy()]
+    def contestant(name: str, on: HashRing, kind: Any, *, reloads: bool = False) -> Contestant:
+        """Each lap changes another node. The opposite change, outside the time, keeps the size."""
+        rng = random.Random(1)
+        chosen = ""
 
-        def prepare() -> None:  # a balanced ring does not come back to where it was
-            state[0] = fresh.copy()
+        def choose(joins: bool) -> str:
+            neighbour = rng.choice(on.names)
+            return f"{neighbour[:12]}-{rng.getrandbits(48):x}" if joins else neighbour
+
+        def prepare() -> None:
+            nonlocal on, chosen
+            if reloads:
+                on = HashRing.from_bytes(data)
+            else:
+                (on.remove_node if adds else on.add_node)(choose(not adds))
+            chosen = choose(adds)
 
         def run() -> None:
-            if adds:
-                state[0].add_node(JOINS)
-            else:
-                state[0].remove_node(JOINS)
+            (on.add_node if adds else on.remove_node)(chosen)
 
-        return Contestant(name, run, 1, kind, prepare=prepare, answers=lambda: list(fresh.names))
+        start = list(on.names)
+        return Contestant(name, run, 1, kind, prepare=prepare, answers=lambda: start)
 
     change = "Add a node to" if adds else "Remove a node from"
     compare(
@@ -75,9 +82,10 @@ def test_change_one_node(compare: Compare, adds: bool) -> None:
             f"{change} a balanced ring of {NODES:,} nodes",
             "change",
             [
-                contestant("ringleader", own, "ours"),
+                contestant("ringleader", HashRing.from_bytes(data), "ours"),
+                contestant(FIRST, HashRing.from_bytes(data), "ours", reloads=True),
                 contestant(HASHED, floor, "floor"),
             ],
-            [AtMost(5e6)],
+            [AtMost(2e6)],
         )
     )

@@ -59,7 +59,7 @@ SECTIONS = (
             "mapped/open",
             "movement/diff",
             "balance/build[160]",
-            "balance/change_one_node[add]",
+            "balance/change_one_node",
             "growth/plan",
             "growth/diff",
             "growth/memory_of_diff",
@@ -123,6 +123,9 @@ SECTIONS = (
 #: Other forms of ours that get a row of their own, by the case.
 VARIANTS = {
     "compiled/second_thread": ("ringleader, with `ring[key]` instead of a snapshot",),
+    "balance/change_one_node[add]": ("ringleader, first change after loading",),
+    "placers/column[rendezvous-weighted]": ("ringleader, without SIMD",),
+    "tables/multiprobe": ("ringleader, without SIMD",),
     "bulk_u64/bulk_u64[medium]": ("ringleader, without SIMD",),
     "engines/duckdb": ("ringleader, as a SQL function",),
     "imports/adapter": ("ringleader, its own `HashRing`, with NumPy",),

@@ -35,6 +35,10 @@ cdef extern from "ring.h" nogil:
     int rl_ring_remove(
         rl_ring *ring, const rl_ring *old, const uint64_t *changes, size_t change_count, uint32_t id
     ) noexcept
+    int rl_ring_replace(
+        rl_ring *ring, const rl_ring *old, const uint64_t *gone, size_t gone_count,
+        const uint64_t *tokens, const uint32_t *ids, size_t added_count
+    ) noexcept
     void rl_ring_patch_slices(
         rl_ring *ring, const uint64_t *changes, size_t change_count
     ) noexcept

@@ -165,6 +165,57 @@ def test_building_is_adding_one_after_the_other(vnodes: int) -> None:
         assert np.array_equal(built[1], ring.points[1])
 
 
+@pytest.mark.parametrize("implementation", IMPLEMENTATIONS)
+@pytest.mark.parametrize("vnodes", [1, 4, 16])
+def test_a_kept_circle_changes_like_a_loaded_one(implementation: ModuleType, vnodes: int) -> None:
+    """Most weights are equal, so that levels tie. Nodes come and go at any position."""
+    rng = random.Random(vnodes)
+    weights: list[int] = []
+    counts: list[int] = []
+    tokens, owners = np.empty(0, np.uint64), np.empty(0, np.uint32)
+    kept = implementation.Balancer(tokens, owners, weights, counts)
+    for _ in range(60 if implementation is reference else 500):
+        weight = rng.choice([0, 0, 1, 1, 1, 1, 2])
+        if len(weights) < rng.randrange(1, 24):
+            at = rng.randrange(len(weights) + 1)
+            kept.insert(at)
+            weights.insert(at, 0)
+            counts.insert(at, 0)
+            owners += owners >= at
+        else:
+            at = rng.randrange(len(weights))
+        weights[at], counts[at] = weight * UNIT, weight * vnodes
+        before = set(zip(tokens.tolist(), owners.tolist(), strict=True))
+        kept.change(at, weights[at], counts[at], 1 << 40, POINTS_MAX)
+        loaded = native.change(tokens, owners, weights, counts, at, 1 << 40, POINTS_MAX)
+        assert [part.tolist() for part in kept.points()] == [part.tolist() for part in loaded]
+        tokens, owners = in_order(loaded)
+        after = set(zip(tokens.tolist(), owners.tolist(), strict=True))
+        gone, added, their_owners = (part.tolist() for part in kept.edits())
+        assert gone == sorted(token for token, _ in before - after)
+        assert list(zip(added, their_owners, strict=True)) == sorted(after - before)
+        if weight == 0 and rng.random() < 0.8:
+            kept.delete(at)
+            del weights[at], counts[at]
+            owners -= owners > at
+
+
+@pytest.mark.parametrize("implementation", IMPLEMENTATIONS)
+def test_a_balancer_refuses_nodes_that_it_does_not_have(implementation: ModuleType) -> None:
+    kept = implementation.Balancer([8], [0], [UNIT], [1])
+    for position in (-1, 2):
+        for method in (kept.insert, kept.delete):
+            with pytest.raises(ValueError, match="no node"):
+                method(position)
+        with pytest.raises(ValueError, match="no node"):
+            kept.change(position, UNIT, 1, 0, POINTS_MAX)
+    with pytest.raises(ValueError, match="still has weight"):
+        kept.delete(0)
+    with pytest.raises(ValueError, match="if it has weight"):
+        kept.change(0, UNIT, 0, 0, POINTS_MAX)
+    assert [part.tolist() for part in kept.points()] == [[8], [1]]
+
+
 def test_points_do_not_change_from_release_to_release() -> None:
     """A ring built again from the same history is the same ring."""
     ring = Ring(40, 16)

@@ -414,3 +414,56 @@ def test_slices_return_when_ids_fit_again() -> None:
     words = np.arange(5000, dtype=np.uint64)
     fresh = native.Table(XXH3, 0, 0, nodes[5:], [1] * (len(nodes) - 5))
     assert owners(native, base.table, words) == owners(native, fresh, words)
+
+
+# --- edits of given tokens ------------------------------------------------------------------------
+
+GIVEN = [number << 58 for number in range(40)]
+
+
+def patched(module: ModuleType, names: str, position: int, *edits: list[int]) -> Any:
+    """A ring in which "a" has the first 39 tokens and "b" the last, after these edits."""
+    ring = module.RingBase()
+    ring._build(0, 0, 0, (Named("a"), Named("b")), [39, 1], GIVEN)
+    gone, tokens = (np.array(part, np.uint64) for part in edits[:2])
+    nodes = tuple(map(Named, names))
+    assert ring._patch(nodes, position, gone, tokens, np.array(edits[2], np.uint32))
+    return ring
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        ("ab", 0, [], [], []),
+        ("ab", 1, [0, GIVEN[5]], [0, 1, 2**64 - 1], [1, 0, 1]),
+        ("Aab", 0, [GIVEN[39]], [GIVEN[3] + 1, GIVEN[39]], [2, 0]),
+        ("a", 1, [GIVEN[39]], [2**64 - 4], [0]),
+    ],
+)
+def test_edits_give_the_table_that_the_reference_builds(change: Any) -> None:
+    ours, plain = (patched(module, *change) for module in (native, reference))
+    for part in ("tokens", "owners", "counts"):
+        assert getattr(ours.table, part)().tolist() == getattr(plain.table, part)().tolist()
+    for key in undo(around(plain.table.tokens())).tolist():
+        assert ours[key] == plain[key]
+
+
+@pytest.mark.parametrize("module", [native, reference])
+@pytest.mark.parametrize(
+    "change",
+    [
+        ("ab", 2, [], [], []),
+        ("abcd", 2, [], [], []),
+        ("ab", 0, [1], [], []),
+        ("ab", 0, [2**64 - 1], [], []),
+        ("ab", 0, [0, 0], [], []),
+        ("ab", 0, [], [2, 1], [0, 0]),
+        ("ab", 0, [], [0], [1]),
+        ("ab", 0, [], [1], [2]),
+        ("ab", 0, [], [1], []),
+        ("a", 1, [], [], []),
+    ],
+)
+def test_edits_that_do_not_fit_are_refused(module: ModuleType, change: Any) -> None:
+    with pytest.raises(ValueError, match="do not fit"):
+        patched(module, *change)

@@ -7,8 +7,9 @@ and must produce the same points, bit for bit.
 from __future__ import annotations
 
 import heapq
+from collections.abc import Sequence
 from itertools import pairwise
-from typing import Any
+from typing import Any, final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -23,6 +24,79 @@ SWEPT = CIRCLE >> 40
 ROOM = 4
 
 
+@final
+class Balancer:
+    """A circle of points that can be changed again and again."""
+
+    def __init__(
+        self,
+        tokens: NDArray[np.uint64],
+        owners: NDArray[np.uint32],
+        weights: NDArray[np.uint64] | Sequence[int],
+        counts: NDArray[np.uint32] | Sequence[int],
+    ) -> None:
+        if len(tokens) != len(owners) or len(weights) != len(counts):
+            raise ValueError(
+                "tokens and owners must have the same lengths, as must weights and counts"
+            )
+        for weight, count in zip(weights, counts, strict=True):
+            check_asked(int(weight), int(count))
+        points = [(int(t) >> SHIFT, int(o)) for t, o in zip(tokens, owners, strict=True)]
+        if any(o >= len(weights) or not weights[o] for _, o in points):
+            raise ValueError("a point belongs to a node without weight")
+        if any(a >= b for (a, _), (b, _) in pairwise(points)):
+            raise ValueError("tokens must ascend, and differ in their upper 62 bits")
+        self._circle = Circle(points, list(map(int, weights)), list(map(int, counts)), 0)
+        self._gone: list[int] = []
+        self._added: set[int] = set()
+
+    def _check(self, position: int, end: int) -> None:
+        if not 0 <= position < end:
+            raise ValueError(f"there is no node {position}")
+
+    def insert(self, position: int) -> None:
+        circle = self._circle
+        self._check(position, len(circle.weights) + 1)
+        circle.weights.insert(position, 0)
+        circle.counts.insert(position, 0)
+        circle.points = [(token, o + (o >= position)) for token, o in circle.points]
+
+    def delete(self, position: int) -> None:
+        circle = self._circle
+        self._check(position, len(circle.weights))
+        if circle.weights[position]:
+            raise ValueError(f"node {position} still has weight")
+        del circle.weights[position], circle.counts[position]
+        circle.points = [(token, o - (o > position)) for token, o in circle.points]
+
+    def change(self, position: int, weight: int, count: int, offset: int, points_max: int) -> None:
+        circle = self._circle
+        self._check(position, len(circle.weights))
+        check_asked(weight, count)
+        circle.weights[position], circle.counts[position] = weight, count
+        circle.points_max = points_max
+        before = set(circle.points)
+        circle.change(position, offset >> SHIFT)
+        self._gone = sorted(token for token, _ in before.difference(circle.points))
+        self._added = {token for token, _ in set(circle.points) - before}
+
+    def edits(self) -> tuple[NDArray[np.uint64], NDArray[np.uint64], NDArray[np.uint32]]:
+        added = [point for point in self._circle.points if point[0] in self._added]
+        return (
+            np.array([token << SHIFT for token in self._gone], np.uint64),
+            np.array([token << SHIFT for token, _ in added], np.uint64),
+            np.array([owner for _, owner in added], np.uint32),
+        )
+
+    def points(self) -> tuple[NDArray[np.uint64], NDArray[np.uint32]]:
+        return self._circle.grouped()
+
+
+def check_asked(weight: int, count: int) -> None:
+    if bool(weight) != bool(count):
+        raise ValueError("a node must have points if it has weight, and only then")
+
+
 def change(
     tokens: NDArray[np.uint64],
     owners: NDArray[np.uint32],
@@ -33,20 +107,13 @@ def change(
     points_max: int,
 ) -> tuple[NDArray[np.uint64], NDArray[np.uint32]]:
     """Grow or shrink `node` until its share matches its weight."""
-    if len(tokens) != len(owners) or len(weights) != len(counts):
-        raise ValueError("tokens and owners must have the same lengths, as must weights and counts")
-    if not 0 <= node < len(weights):
+    if not 0 <= node < min(len(weights), len(counts)):
         raise ValueError(f"there is no node {node}")
-    points = [(int(t) >> SHIFT, int(o)) for t, o in zip(tokens, owners, strict=True)]
-    if any(o >= len(weights) or not (weights[o] or o == node) for _, o in points):
-        raise ValueError("a point belongs to a node without weight")
-    if any(bool(w) != bool(c) for w, c in zip(weights, counts, strict=True)):
-        raise ValueError("a node must have points if it has weight, and only then")
-    if any(a >= b for (a, _), (b, _) in pairwise(points)):
-        raise ValueError("tokens must ascend, and differ in their upper 62 bits")
-    circle = Circle(points, list(map(int, weights)), list(map(int, counts)), points_max)
-    circle.change(node, offset >> SHIFT)
-    return circle.grouped()
+    former_weights, former_counts = list(map(int, weights)), list(map(int, counts))
+    former_weights[node] = former_counts[node] = 1  # it may have points
+    balancer = Balancer(tokens, owners, former_weights, former_counts)
+    balancer.change(node, int(weights[node]), int(counts[node]), offset, points_max)
+    return balancer.points()
 
 
 def build(

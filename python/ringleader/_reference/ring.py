@@ -228,6 +228,38 @@ class RingBase:
     def _set(self, position: int, node: Any, count: int) -> None:
         self._replace(position, 1, [node], [count])
 
+    def _patch(
+        self,
+        nodes: tuple[Any, ...],
+        position: int,
+        gone: NDArray[np.uint64],
+        tokens: NDArray[np.uint64],
+        owners: NDArray[np.uint32],
+    ) -> bool:
+        table = self._table
+        step = len(nodes) - len(table.nodes)
+        going = set(gone.tolist())
+        points = zip(table._tokens, table._owners, strict=True)
+        kept = [(owner, token) for token, owner in points if token not in going]
+        if (
+            len(tokens) != len(owners)
+            or abs(step) > 1
+            or not 0 <= position < max(len(nodes), len(table.nodes))
+            or any((some[1:] <= some[:-1]).any() for some in (gone, tokens))
+            or (owners >= len(nodes)).any()
+            or not going <= set(table._tokens)
+            or not {token for _, token in kept}.isdisjoint(tokens.tolist())
+            or (step < 0 and any(owner == position for owner, _ in kept))
+        ):
+            raise ValueError("the edits do not fit the table")
+        after = [(owner + step * (owner >= position), token) for owner, token in kept]
+        after = sorted([*after, *zip(owners.tolist(), tokens.tolist(), strict=True)])
+        counts = [0] * len(nodes)
+        for owner, _ in after:
+            counts[owner] += 1
+        self._table = Table(*table.settings, nodes, counts, [token for _, token in after])
+        return True
+
     @property
     def table(self) -> Table:
         return self._table

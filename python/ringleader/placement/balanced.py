@@ -39,10 +39,8 @@ def units_of(node: Node) -> int:
     return max(1, int(node.weight * WEIGHT_UNIT + 0.5)) if node.weight > 0 else 0
 
 
-def circles(nodes: Sequence[Node], policy: Replicas | None) -> list[tuple[str, ...]]:
+def circles(nodes: Sequence[Node], policy: Replicas) -> list[tuple[str, ...]]:
     """A key for each node. Nodes with equal keys share a circle."""
-    if policy is None:
-        return [()] * len(nodes)
     spread_zones = policy.across == "zone"
     live: dict[str, set[tuple[str, str]]] = {}
     for node in nodes:
@@ -131,25 +129,34 @@ def in_order(points: Points) -> tuple[NDArray[np.uint64], NDArray[np.uint32]]:
     return points.tokens[order], owners[order]
 
 
+def balancer_of(
+    table: kernels.ring.Table, nodes: Sequence[Node], asked: Sequence[int]
+) -> kernels.balance.Balancer:
+    """Load the one circle of a ring without a policy. `nodes` are those of the table."""
+    units = [units_of(node) for node in nodes]
+    return kernels.balance.Balancer(table.tokens(), table.owners(), units, asked)
+
+
+def reweigh(balancer: kernels.balance.Balancer, position: int, node: Node, asked: int) -> None:
+    """Give the node at `position` the weight of `node`, which asks for so many points."""
+    balancer.change(position, units_of(node), asked, _offset(node), limits.POINTS_MAX)
+
+
 def changed(
     tokens: NDArray[np.uint64],
     owners: NDArray[np.uint32],
     nodes: Sequence[Node],
     asked: Sequence[int],
-    policy: Replicas | None,
+    policy: Replicas,
     position: int,
 ) -> Points:
-    """The points after one node changes. It gains or loses ranges to match its weight.
+    """The points after one node changes under a policy. It gains or loses ranges for its weight.
 
     Args:
         tokens, owners: the points before, ascending; owners are positions in `nodes`.
         nodes, asked: after the change. A removed node is still listed, with weight 0.
         position: of the node that changes.
     """
-    if policy is None and (tokens[1:] != tokens[:-1]).all():  # one circle: nothing to select
-        units, offset = [units_of(node) for node in nodes], _offset(nodes[position])
-        change = kernels.balance.change
-        return Points(*change(tokens, owners, units, asked, position, offset, limits.POINTS_MAX))
     keys = circles(nodes, policy)
     mine = np.array([key == keys[position] for key in keys], dtype=bool)
     units = [units_of(node) if own else 0 for node, own in zip(nodes, mine.tolist(), strict=True)]
@@ -166,7 +173,7 @@ def changed(
     if twice.any():
         others[np.flatnonzero(ours)[twice]] = True
         ours = ~others
-    within = None if policy is None else several(nodes, keys, policy, position)
+    within = several(nodes, keys, policy, position)
 
     def plain() -> Points:
         return Points(
@@ -184,7 +191,7 @@ def changed(
         )  # fmt: skip
     if spread is not None:
         found = by_node(*spread, len(nodes))
-    elif policy is not None and units[position] and not ours.any():
+    elif units[position] and not ours.any():
         count = min(counts[position], limits.POINTS_MAX - int(others.sum()))
         first = scattered(nodes[position], count)
         found = by_node(first, np.full(count, position, dtype=np.uint32), len(nodes))

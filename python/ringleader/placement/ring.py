@@ -23,9 +23,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, ClassVar, TypeVar
 
 import numpy as np
-from numpy.typing import NDArray
 
-from ringleader import forks, limits
+from ringleader import forks, kernels, limits
 from ringleader.errors import (
     LimitError,
     PolicyTypeError,
@@ -70,6 +69,10 @@ def points_of(node: Node, vnodes: int) -> int:
 def _counts_of(nodes: Sequence[Node], vnodes: int) -> list[int]:
     """Number of points of each node."""
     return [vnodes if node.weight == 1.0 else points_of(node, vnodes) for node in nodes]
+
+
+def _without(nodes: tuple[Node, ...], position: int) -> tuple[Node, ...]:
+    return nodes[:position] + nodes[position + 1 :]
 
 
 def _checked_points(total: int) -> None:
@@ -137,12 +140,13 @@ class HashRing(PointRing):
     `copy()`, which takes O(1).
 
     **Time**: a lookup takes O(1) on average; building the ring, or adding or removing a node,
-    O(points). In a balanced ring a change takes twice as long, and building takes O(nodes**2):
-    about 1 s for 1000 nodes of 160 points, and several times that with a policy whose replicas
-    share a circle.
+    O(points). A balanced ring takes a few times as long for a change, and longer for its first
+    change or with a policy. Building it takes O(nodes**2): about 1 s for 1000 nodes of 160 points,
+    and several times that with a policy whose replicas share a circle.
 
     **Memory**: 29 to 38 bytes per point (5 MB for 160,000 points). After the first change it is
-    twice that, because the ring keeps a buffer for the next change.
+    twice that, because the ring keeps a buffer for the next change. A balanced ring without a
+    policy then also keeps its circle, which takes about 50 bytes per point.
 
     Raises:
         DuplicateNode, NodeError, NodeTypeError, WeightError: as `Node` and `add_node`.
@@ -171,6 +175,9 @@ class HashRing(PointRing):
         self._settings = (vnodes, hash, operator.index(seed))
         self._placement, self._policy = placement, replicas
         self._changing = forks.Lock()
+        # At most one balancer, with the table whose points it has. Copies share the list. A change
+        # pops the balancer first, so only one ring gets it, and a change that fails discards it.
+        self._kept: list[tuple[kernels.ring.Table, kernels.balance.Balancer]] = []
         members = sorted_nodes(nodes)
         counts = _counts_of(members, vnodes)
         _checked_points(sum(counts))
@@ -262,9 +269,7 @@ class HashRing(PointRing):
             if self._placement == "hashed":
                 self._add(position, added, count)
             else:
-                owners = table.owners()
-                owners += owners >= position
-                self._put(nodes, self._balanced(table.tokens(), owners, nodes, position))
+                self._balance(nodes, position)
 
     def add_nodes(self, nodes: Iterable[str | Node] | Mapping[str, float]) -> None:
         """Add several nodes in one step. If an error is raised, none is added.
@@ -287,15 +292,11 @@ class HashRing(PointRing):
             if self._placement == "hashed":
                 self._build(*resolve_hash(self.hash, self.seed), together, counts)
                 return
-            members: tuple[Any, ...] = table.nodes
-            tokens, owners = table.tokens(), table.owners()
+            draft = HashRing.copy(self)
             for node in added:
-                position = position_of(members, node.name)[0]
-                members = (*members[:position], node, *members[position:])
-                owners += owners >= position
-                points = self._balanced(tokens, owners, members, position)
-                tokens, owners = balanced.in_order(points)
-            self._put(members, points)
+                members = joined(draft.nodes, [node])
+                draft._balance(members, position_of(members, node.name)[0])
+            self._adopt(draft)
 
     def remove_node(self, name: str) -> None:
         """Remove a node. Only its keys move. O(points).
@@ -308,12 +309,8 @@ class HashRing(PointRing):
             position = found_position(table.nodes, name)
             if self._placement == "hashed":
                 self._drop(position)
-                return
-            nodes = list(table.nodes)
-            nodes[position] = nodes[position].with_weight(0)  # type: ignore[attr-defined]
-            points = self._balanced(table.tokens(), table.owners(), tuple(nodes), position)
-            del nodes[position]
-            self._put(tuple(nodes), points._replace(counts=np.delete(points.counts, position)))
+            else:
+                self._balance(_without(self.nodes, position), position)
 
     def remove_nodes(self, names: Iterable[str]) -> None:
         """Remove several nodes in one step. If an error is raised, none is removed.
@@ -337,16 +334,11 @@ class HashRing(PointRing):
                 counts = _counts_of(staying, self.vnodes)
                 self._build(*resolve_hash(self.hash, self.seed), staying, counts)
                 return
-            tokens, owners = table.tokens(), table.owners()
+            draft = HashRing.copy(self)
             for name in going:
-                position = found_position(nodes, name)
-                drained = nodes[position].with_weight(0)
-                members = (*nodes[:position], drained, *nodes[position + 1 :])
-                points = self._balanced(tokens, owners, members, position)
-                points = points._replace(counts=np.delete(points.counts, position))
-                tokens, owners = balanced.in_order(points)
-                nodes = (*nodes[:position], *nodes[position + 1 :])
-            self._put(nodes, points)
+                position = found_position(draft.nodes, name)
+                draft._balance(_without(draft.nodes, position), position)
+            self._adopt(draft)
 
     def set_weight(self, name: str, weight: float) -> None:
         """Change a node's weight. 0 drains the node. Keys move only to or from it. O(points).
@@ -365,26 +357,61 @@ class HashRing(PointRing):
         _checked_points(table.point_count - int(table.counts()[position]) + count)
         if self._placement == "hashed":
             self._set(position, node, count)
-            return
-        nodes = swapped(self.nodes, node)
-        self._put(nodes, self._balanced(table.tokens(), table.owners(), nodes, position))
+        else:
+            self._balance(swapped(self.nodes, node), position)
 
     def _relabel(self, node: Node) -> None:
         if self._placement == "hashed":
             self._swap(node)
             return
-        points = balanced.by_node(self.tokens, self.token_owners, len(self))
-        self._put(swapped(self.nodes, node), points)
+        nodes, balancer = swapped(self.nodes, node), self._take_balancer()
+        none = np.empty(0, np.uint64)
+        position = found_position(nodes, node.name)
+        if not self._patch(nodes, position, none, none, np.empty(0, np.uint32)):
+            self._put(nodes, balanced.by_node(self.tokens, self.token_owners, len(nodes)))
+        elif balancer is not None:
+            self._kept = [(self.table, balancer)]
 
-    def _balanced(
-        self,
-        tokens: NDArray[np.uint64],
-        owners: NDArray[np.uint32],
-        nodes: tuple[Any, ...],
-        position: int,
-    ) -> balanced.Points:
-        asked = _counts_of(nodes, self.vnodes)
-        return balanced.changed(tokens, owners, nodes, asked, self._policy, position)
+    def _balance(self, nodes: tuple[Node, ...], position: int) -> None:
+        """Change a balanced ring to `nodes`: the one at `position` is added, removed or new."""
+        table, before = self.table, self.nodes
+        adds, removes = len(nodes) > len(before), len(nodes) < len(before)
+        node = before[position].with_weight(0) if removes else nodes[position]
+        if self._policy is not None:
+            listed, owners = swapped(before, node) if removes else nodes, table.owners()
+            if adds:
+                owners += owners >= position
+            asked = _counts_of(listed, self.vnodes)
+            points = balanced.changed(table.tokens(), owners, listed, asked, self._policy, position)
+            if removes:
+                points = points._replace(counts=np.delete(points.counts, position))
+            self._put(nodes, points)
+            return
+        balancer = self._take_balancer()
+        if balancer is None:
+            balancer = balanced.balancer_of(table, before, _counts_of(before, self.vnodes))
+        if adds:
+            balancer.insert(position)
+        balanced.reweigh(balancer, position, node, points_of(node, self.vnodes))
+        if removes:
+            balancer.delete(position)
+        if self._patch(nodes, position, *balancer.edits()):
+            self._kept = [(self.table, balancer)]
+        else:  # The ring's size has changed much. The balancer goes too, as it never shrinks.
+            self._put(nodes, balanced.Points(*balancer.points()))
+
+    def _take_balancer(self) -> kernels.balance.Balancer | None:
+        """The balancer of the current table, if one was kept and no copy has taken it."""
+        try:
+            table, balancer = self._kept.pop()
+        except IndexError:
+            return None
+        return balancer if table is self.table else None
+
+    def _adopt(self, draft: HashRing) -> None:
+        """Publish all changes that were made to a copy, in one step."""
+        self._share(draft)
+        self._kept = draft._kept
 
     def _put(self, nodes: tuple[Any, ...], points: balanced.Points) -> None:
         """Publish a table with these points."""
@@ -399,6 +426,7 @@ class HashRing(PointRing):
         clone._settings = self._settings
         clone._placement, clone._policy = self._placement, self._policy
         clone._changing = forks.Lock()
+        clone._kept = self._kept
         clone._share(self)
         return clone
 
