@@ -7,7 +7,6 @@ docs/formats/placement.md defines the placement.
 
 from __future__ import annotations
 
-import hashlib
 import math
 from bisect import bisect_right
 
@@ -101,5 +100,7 @@ class HashRing(DropIn):
 
     def gen_key(self, key: str) -> int:
         """Return the hash of the key, a number of 32 bits."""
+        import hashlib  # It is slow to import, and the compiled lookups do not need it.
+
         digest = hashlib.md5(key.encode("utf-8"), usedforsecurity=False).digest()
         return int.from_bytes(digest[:4], "little")

@@ -105,7 +105,7 @@ class HashRing(DropIn):
         """Return the number of points."""
         return len(self._state.points)
 
-    def _hash(self, data: bytes) -> hashlib._Hash:
+    def _hash(self, data: bytes) -> Any:
         return hashlib.new(self._hash_function, data, usedforsecurity=not self._is_md5)
 
     def _points(self, node: Any, weight: int) -> bytes:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import struct
 from collections import Counter
 
@@ -29,6 +28,8 @@ _WEIGHT_ONE: Settings = {"weight": 1}
 
 
 def _digest(key: object) -> bytes:
+    import hashlib  # It is slow to import, and the compiled lookups do not need it.
+
     return hashlib.md5(str(key).encode("utf-8"), usedforsecurity=False).digest()
 
 
