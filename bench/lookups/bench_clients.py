@@ -63,7 +63,11 @@ def test_get_many(compare: Compare, count: int, goal: int) -> None:
 
             return Contestant(name, run, 1, kind)
 
-        assert client(hasher=Hasher).set_many(data, noreply=False) == []
+        writer = client(hasher=Hasher)
+        assert writer.set_many(data, noreply=False) == []
+        # No hasher can take less time than one that knows all answers.
+        answers = {key: writer.hasher.get_node(key) for key in keys}
+        knowing = partial(SimpleNamespace, add_node=lambda node: None, get_node=answers.get)
         tuned, lacking = "pymemcache with mmh3", peers.missing("mmh3")
         compare(
             Case(
@@ -75,6 +79,7 @@ def test_get_many(compare: Compare, count: int, goal: int) -> None:
                     if lacking
                     else reader(tuned, "peer", hasher=hasher_with_mmh3),
                     reader("pymemcache", "peer"),
+                    reader("a dictionary in place of the hasher", "floor", hasher=knowing),
                 ],
                 [Faster(goal, "pymemcache")],
             )
