@@ -147,7 +147,7 @@ def test_copies_are_plain_and_changes_are_refused(client: Client, ring: live.Liv
     assert ring == ring.snapshot()[0] == plain
     client.have("c")
     until(lambda: ring.version != version)
-    assert ring["key"] == "c"
+    assert ring["key"] == ring.copy().snapshot()["key"] == "c"
     for each in copies:
         assert type(each) is HashRing
         assert each == HashRing(["a", "b"], vnodes=8)

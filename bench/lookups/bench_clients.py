@@ -61,7 +61,8 @@ def test_get_many(compare: Compare, count: int, goal: int) -> None:
                 assert found == KEYS, f"{name} looks for keys on other servers"
                 return found
 
-            return Contestant(name, run, 1, kind)
+            # Each lap checks itself, so the checksum need not cost the slow peer two more laps.
+            return Contestant(name, run, 1, kind, answers=lambda: set(get_many(keys[:20])))
 
         writer = client(hasher=Hasher)
         assert writer.set_many(data, noreply=False) == []

@@ -79,8 +79,11 @@ class LiveRing(HashRing):
         """The znodes or fields that are left out, each with the reason."""
         return dict(self._ignored)
 
-    def snapshot(self) -> tuple[HashRing, str]:
-        """A copy, and the `version` of that copy."""
+    def snapshot(self) -> tuple[HashRing, str]:  # type: ignore[override]
+        """A copy, and the `version` of that copy.
+
+        Other locators return a `Snapshot` here. To get one, call `ring.copy().snapshot()`.
+        """
         ring, version = self._state
         return ring.copy(), version
 
