@@ -151,7 +151,12 @@ void rl_jump_buckets(const uint64_t *hashes, size_t count, uint32_t bucket_count
 }
 
 static void owners(const rl_placer *placer, const uint64_t *hashes, size_t count, uint32_t *out) {
-    rl_jump_buckets(hashes, count, ((const rl_jump *)placer)->bucket_count, out);
+    uint32_t bucket_count = ((const rl_jump *)placer)->bucket_count;
+    if (count == 1) {
+        *out = rl_jump_bucket(*hashes, bucket_count);
+    } else {
+        rl_jump_buckets(hashes, count, bucket_count, out);
+    }
 }
 
 int rl_jump_init(rl_jump *jump, uint32_t kind, uint64_t seed, uint64_t seed_hi,

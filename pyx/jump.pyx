@@ -1,7 +1,6 @@
 """Jump consistent hash: the state for a placer's lookups, and the bare function."""
 
 cimport cython
-from cpython.long cimport PyLong_AsUnsignedLongLongMask
 from cpython.pycapsule cimport PyCapsule_New
 from libc.stdint cimport uint32_t, uint64_t
 
@@ -9,13 +8,7 @@ from csrc.jump cimport RL_JUMP_BUCKETS_MAX, rl_jump, rl_jump_bucket, rl_jump_buc
 from csrc.placer cimport RL_PLACER_CAPSULE
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
 
-from functools import update_wrapper
-
-from ringleader.limits import KEY_INT_MAX, KEY_INT_MIN
-
 rl_simd()
-
-cdef object lowest = KEY_INT_MIN, highest = KEY_INT_MAX
 
 
 def simd_supported():
@@ -59,21 +52,6 @@ cdef class State:
 def bucket(uint64_t value, uint32_t bucket_count):
     """The bucket of a 64-bit value; bucket_count is checked by the caller."""
     return rl_jump_bucket(value, bucket_count)
-
-
-def direct_bucket(general):
-    """Give `JumpHash.bucket` a direct path for an int in range. `general` takes all other calls."""
-
-    def bucket(self, value):
-        if type(value) is int and lowest <= value <= highest:
-            state = self.table.state
-            if type(state) is State:
-                return rl_jump_bucket(
-                    PyLong_AsUnsignedLongLongMask(value), (<State>state)._jump.bucket_count
-                )
-        return general(self, value)
-
-    return update_wrapper(bucket, general)
 
 
 def buckets(

@@ -5,6 +5,7 @@ and state, and looks up keys. `PlacerBase` holds the cell that readers take a pl
 """
 
 cimport cython
+from cpython.long cimport PyLong_AsUnsignedLongLongMask
 from cpython.object cimport PyTypeObject
 from cpython.pycapsule cimport PyCapsule_GetPointer, PyCapsule_New
 from cpython.ref cimport PyObject
@@ -20,6 +21,8 @@ from csrc.pykey cimport rl_key_release, rl_key_room, rl_key_span, rl_pykey_init
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
 from csrc.tablecell cimport rl_cell_take
 
+from functools import update_wrapper
+
 from ringleader.errors import (
     EmptyRingError,
     KeyEncodingError,
@@ -29,6 +32,7 @@ from ringleader.errors import (
     TooFewNodes,
     _only_these,
 )
+from ringleader.limits import KEY_INT_MAX, KEY_INT_MIN
 
 cdef extern from "Python.h":
     # Clips to what fits when the error is NULL, which the declaration in cpython.number forbids.
@@ -391,3 +395,25 @@ cdef class PlacerBase:
         if PyIndex_Check(n):
             return placer._walk(key, n, True)
         return self._replicas(placer, n).names(placer, key)
+
+
+cdef object _lowest = KEY_INT_MIN, _highest = KEY_INT_MAX
+
+
+def direct_bucket(general):
+    """Give `JumpHash.bucket` a direct path for an int in range. `general` takes all other calls."""
+
+    def bucket(PlacerBase self not None, value):
+        cdef Placer placer = <Placer>rl_cell_take(self._cell)
+        cdef const rl_placer *state = placer._placer
+        cdef uint64_t word
+        cdef uint32_t position
+        if state == NULL or state.owners == NULL:
+            return general(self, value)
+        if type(value) is not int or not _lowest <= value <= _highest:
+            return general(self, value)
+        word = PyLong_AsUnsignedLongLongMask(value)
+        state.owners(state, &word, 1, &position)
+        return position
+
+    return update_wrapper(bucket, general)

@@ -12,7 +12,7 @@ from ringleader._native import jump as native
 from ringleader._reference import jump as reference
 
 EDGES = [0, 1, 2, 2**31, 2**32 - 1, 2**33, 2**63 - 1, 2**63, 2**64 - 1]
-COUNTS = [1, 2, 3, 7, 10, 100, 1000, 1024, 65_537, 10**6, 2**30, 2**31 - 1]
+COUNTS = [1, 2, 3, 7, 10, 100, 1000, 1024, 65_536, 65_537, 10**6, 2**30, 2**31 - 1]
 MULTIPLIER = 2862933555777941757
 
 
@@ -47,6 +47,22 @@ def test_many_values_in_vectors_and_one_at_a_time(simd: str) -> None:
         alone = [native.bucket(value, count) for value in values[:20_000].tolist()]
         assert out[:20_000].tolist() == alone
         assert out.max() < count
+
+
+def test_jumps_that_end_close_to_an_integer() -> None:
+    """There a product in fixed point could have another integer part than the paper's."""
+    count = 65_536
+    values = words(500_000)
+    states, at = values.copy(), np.zeros(len(values))
+    is_close = np.zeros(len(values), bool)
+    for _ in range(12):
+        states = states * np.uint64(MULTIPLIER) + np.uint64(1)
+        jumps = (at + 1) * (2.0**31 / ((states >> np.uint64(33)) + np.uint64(1)))
+        is_close |= (jumps < count) & (np.abs(jumps - np.rint(jumps)) < 2.0**-14)
+        at = np.floor(np.minimum(jumps, count))
+    assert is_close.sum() > 100
+    for value in values[is_close].tolist():
+        assert native.bucket(value, count) == reference.bucket(value, count)
 
 
 @given(st.integers(0, 2**64 - 1), st.integers(1, 2**31 - 1))

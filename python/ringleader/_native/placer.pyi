@@ -1,5 +1,5 @@
-from collections.abc import Sequence
-from typing import Any, Protocol, final, type_check_only
+from collections.abc import Callable, Sequence
+from typing import Any, Protocol, TypeVar, final, type_check_only
 
 import numpy as np
 from numpy.typing import NDArray
@@ -7,6 +7,8 @@ from typing_extensions import disjoint_base
 
 from ringleader._native.keys import Column
 from ringleader.keys import Key
+
+_Method = TypeVar("_Method", bound=Callable[..., Any])
 
 @type_check_only
 class Named(Protocol):
@@ -21,6 +23,7 @@ class State(Protocol):
     def nbytes(self) -> int: ...
 
 def simd_supported() -> int: ...
+def direct_bucket(general: _Method) -> _Method: ...
 def simd() -> int: ...
 def simd_force(level: int) -> None: ...
 

@@ -8,7 +8,6 @@ from typing import final
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader._reference.lookups import Method
 from ringleader._reference.placer import MASK, rehash_replicas
 from ringleader._reference.ring import hash_function
 
@@ -33,10 +32,6 @@ def bucket(value: int, bucket_count: int) -> int:
         value = (value * 2862933555777941757 + 1) & MASK
         following = int(float(at + 1) * (float(1 << 31) / float((value >> 33) + 1)))
     return at
-
-
-def direct_bucket(general: Method) -> Method:
-    return general
 
 
 def buckets(values: NDArray[np.uint64], out: NDArray[np.uint32], bucket_count: int) -> None:

@@ -14,6 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringleader._reference.keys import Column, key_bytes
+from ringleader._reference.lookups import Method
 from ringleader.errors import EmptyRingError, SettingTypeError, TooFewNodes, _only_these
 
 #: The numbers of csrc/placer.h.
@@ -184,3 +185,8 @@ class PlacerBase:
             names: list[str] = self._replicas(placer, n).names(placer, key)
             return names
         return [placer.nodes[position].name for position in placer.walk(key, n)]
+
+
+def direct_bucket(general: Method) -> Method:
+    """The reference of the direct path of `JumpHash.bucket` is the method itself."""
+    return general

@@ -308,7 +308,7 @@ class JumpHash(CopyMixin, PlacerLocator):
 
     # --- the bare function ----------------------------------------------------------------------
 
-    @kernels.jump.direct_bucket
+    @kernels.placer.direct_bucket
     def bucket(self, value: int) -> int:
         """The bucket of a 64-bit value that is not hashed. This is the paper's function.
 
