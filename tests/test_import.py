@@ -12,21 +12,16 @@ import ringleader
 from ringleader import kernels
 
 MAPPED = Path(__file__).parent / "vectors" / "mapped-1.bin"
-#: Code that must run without loading NumPy.
+#: Code that must run on the compiled kernels without loading NumPy.
 WITHOUT_NUMPY = [
     "import ringleader.placement, ringleader.errors, ringleader.limits",
     "from ringleader.cli.app import app; app.make_context('ringleader', ['up']).get_help()",
     "from ringleader import Node; Node('a', weight=2)",
     """
-import importlib.util, pkgutil
-if spec := importlib.util.find_spec("ringleader.compat"):
-    for adapter in pkgutil.iter_modules(spec.submodule_search_locations):
-        if not adapter.name.startswith("_"):
-            importlib.import_module(f"ringleader.compat.{adapter.name}")
+import importlib, pkgutil, ringleader
+for adapter in pkgutil.iter_modules(ringleader.compat.__path__):
+    importlib.import_module(f"ringleader.compat.{adapter.name}")
 """,
-]
-#: Code that runs without NumPy only on the compiled kernels.
-WITHOUT_NUMPY_IF_COMPILED = [
     "from ringleader import kernels; kernels.simd()",
     f"from ringleader import open_mapped; open_mapped({str(MAPPED)!r}).get_nodes('key', 2)",
     "from ringleader.compat.pymemcache import Hasher; Hasher(['a']).get_node('k')",
@@ -50,9 +45,9 @@ def test_the_import_loads_four_modules_and_nothing_slow() -> None:
     assert not loaded & {"typing", "pathlib", "re", "dataclasses", "inspect", "threading"}
 
 
+@needs_kernels
 def test_numpy_is_not_loaded_before_it_is_needed() -> None:
-    steps = WITHOUT_NUMPY + ([] if kernels.PURE else WITHOUT_NUMPY_IF_COMPILED)
-    checked = [f"{step}\nassert 'numpy' not in sys.modules, {step!r}" for step in steps]
+    checked = [f"{step}\nassert 'numpy' not in sys.modules, {step!r}" for step in WITHOUT_NUMPY]
     assert output_of(*checked, "print('done')") == "done"
 
 

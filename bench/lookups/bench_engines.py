@@ -19,17 +19,19 @@ from bench.support.cases import ring, scaled
 from bench.support.harness import Case, Compare, Contestant, Kind, Within
 
 KEYS = scaled(2_000_000, 2_000)
+#: DuckDB's calls of a SQL function are slow, so it has fewer keys.
+FUNCTION_KEYS = KEYS // 4
 NODES = PARTS = 8
 WORK = f"count {KEYS:,} integer keys by {NODES} owners, in CPU time"
 
 
-def counting(name: str, kind: Kind, count: Callable[[], list[Any]]) -> Contestant:
+def counting(name: str, kind: Kind, count: Callable[[], list[Any]], keys: int = KEYS) -> Contestant:
     """A contestant whose `count` returns each owner with its number of rows."""
     counts = dict(count())
     if kind == "ours":
-        expected = np.bincount(ring(NODES).lookup(np.arange(KEYS))).tolist()
+        expected = np.bincount(ring(NODES).lookup(np.arange(keys))).tolist()
         assert counts == dict(zip(ring(NODES).names, expected, strict=True)), name
-    assert sum(counts.values()) == KEYS, name
+    assert sum(counts.values()) == keys, name
 
     def run() -> float:
         began = process_time()
@@ -39,7 +41,7 @@ def counting(name: str, kind: Kind, count: Callable[[], list[Any]]) -> Contestan
         return seconds
 
     return Contestant(
-        name, run, KEYS, kind, answers=lambda: sorted(counts.values()), own_clock=True
+        name, run, keys, kind, answers=lambda: sorted(counts.values()), own_clock=True
     )
 
 
@@ -79,10 +81,10 @@ def test_duckdb(compare: Compare) -> None:
         db.execute(f"CREATE TABLE keys AS SELECT range AS id FROM range({KEYS})")
         register(db, "node_of", ring(NODES))
         keys, peer = db.table("keys"), "DuckDB, its own hash"
-        function = keys.select("node_of(id) AS owner")
+        function = keys.filter(f"id < {FUNCTION_KEYS}").select("node_of(id) AS owner")
         contestants = [
             counting("ringleader", "ours", count(with_owner(db, "keys", "id", ring(NODES)))),
-            counting("ringleader, as a SQL function", "ours", count(function)),
+            counting("ringleader, as a SQL function", "ours", count(function), FUNCTION_KEYS),
             counting(peer, "peer", count(keys.select(f"hash(id) % {NODES} AS owner"))),
         ]
         compare(Case(f"In DuckDB: {WORK}", "key", contestants, [Within(2.5, peer)]))

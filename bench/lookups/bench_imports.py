@@ -1,7 +1,7 @@
 """The time of an import in a new interpreter, without the time that the interpreter takes to start.
 
-In a checkout, `import ringleader` also checks whether a source is newer than the build. An
-installed package does not, so it imports a little faster.
+The package is imported through a link outside the checkout, as if it were installed. In a
+checkout, `import ringleader` also looks for sources that are newer than the build.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ print(time.perf_counter() - began, HashRing.__module__)
 """
 
 
-def importing(title: str, kind: Kind, module: str) -> Contestant:
-    path = os.pathsep.join([str(Path(ringleader.__file__).parents[1]), *sys.path])
+def importing(title: str, kind: Kind, module: str, folder: Path) -> Contestant:
+    path = os.pathsep.join([str(folder), *sys.path])
     environment = {**os.environ, "PYTHONPATH": path}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)  # an installed package has its bytecode
     command = [sys.executable, "-S", "-c", PROGRAM.format(module=module)]
@@ -38,12 +38,13 @@ def importing(title: str, kind: Kind, module: str) -> Contestant:
     )
 
 
-def test_adapter(compare: Compare) -> None:
-    reason = peers.missing("uhashring")
+def test_adapter(compare: Compare, tmp_path: Path) -> None:
+    (tmp_path / "ringleader").symlink_to(Path(ringleader.__file__).parent)
+    reason, peer = peers.missing("uhashring"), "uhashring"
     contestants = [
-        importing("ringleader", "ours", "ringleader.compat.uhashring"),
-        importing("ringleader, its own `HashRing`, with NumPy", "ours", "ringleader"),
-        Absent("uhashring", reason) if reason else importing("uhashring", "peer", "uhashring"),
+        importing("ringleader", "ours", "ringleader.compat.uhashring", tmp_path),
+        importing("ringleader, its own `HashRing`, with NumPy", "ours", "ringleader", tmp_path),
+        Absent(peer, reason) if reason else importing(peer, "peer", peer, tmp_path),
     ]
     title = "Import the replacement for uhashring's `HashRing`"
-    compare(Case(title, "import", contestants, [Within(2, "uhashring")]))
+    compare(Case(title, "import", contestants, [Within(2, peer)]))
