@@ -102,12 +102,20 @@ static uint64_t size_of(const rl_balance *balance, uint32_t at) {
 static void measure(rl_balance *balance, uint32_t at) {
     point *points = balance->points;
     points[at].size = distance(points[points[at].prev].token, points[at].token);
+    balance->nodes[points[at].owner].sizes[points[at].slot] = points[at].size;
 }
 
 static int grow_room(void **data, size_t cell, size_t room) {
     void *moved = realloc(*data, cell * (room ? room : 1));
     if (moved == NULL) return -1;
     *data = moved;
+    return 0;
+}
+
+static int reserve_slots(node *own, size_t room) {
+    if (grow_room((void **)&own->points, sizeof *own->points, room) != 0) return -1;
+    if (grow_room((void **)&own->sizes, sizeof *own->sizes, room) != 0) return -1;
+    own->room = (uint32_t)room;
     return 0;
 }
 
@@ -147,8 +155,7 @@ static uint32_t insert(rl_balance *balance, uint32_t after, uint64_t token, uint
     uint32_t at = balance->spare;
     if (own->have == own->room) {
         size_t room = own->room + own->room / 2 + (own->count ? own->count : 8);
-        if (grow_room((void **)&own->points, sizeof *own->points, room) != 0) return NONE;
-        own->room = (uint32_t)room;
+        if (reserve_slots(own, room) != 0) return NONE;
     }
     if (at != NONE) {
         balance->spare = balance->points[at].next;
@@ -183,6 +190,7 @@ static void drop(rl_balance *balance, uint32_t at) {
     note(balance, at, -1);
     uint32_t last = own->points[--own->have];
     own->points[old->slot] = last;
+    own->sizes[old->slot] = own->sizes[own->have];
     points[last].slot = old->slot;
     balance->point_count--;
     points[old->prev].next = old->next;
@@ -205,7 +213,10 @@ int rl_balance_init(rl_balance *balance, size_t node_count, uint64_t points_max)
 }
 
 void rl_balance_free(rl_balance *balance) {
-    for (size_t i = 0; i < balance->node_count; i++) free(balance->nodes[i].points);
+    for (size_t i = 0; i < balance->node_count; i++) {
+        free(balance->nodes[i].points);
+        free(balance->nodes[i].sizes);
+    }
     free(balance->nodes);
     free(balance->points);
     free(balance->ranges);
@@ -218,15 +229,14 @@ int rl_balance_load(rl_balance *balance, const uint64_t *tokens, const uint32_t 
                     size_t count) {
     if (reserve_points(balance, (uint64_t)count + count / 64 + 64) != 0) return -1;
     for (size_t i = 0; i < count; i++) balance->nodes[owners[i]].room++;
-    for (size_t i = 0; i < balance->node_count; i++) {
-        node *own = balance->nodes + i;
-        if (grow_room((void **)&own->points, sizeof *own->points, own->room) != 0) return -1;
-    }
+    for (size_t i = 0; i < balance->node_count; i++)
+        if (reserve_slots(balance->nodes + i, balance->nodes[i].room) != 0) return -1;
     for (uint32_t i = 0, prev = (uint32_t)count - 1; i < count; prev = i++) {
         node *own = balance->nodes + owners[i];
         const uint64_t token = tokens[i] >> SHIFT, size = distance(tokens[prev] >> SHIFT, token);
         const uint32_t next = i + 1 < count ? i + 1 : 0;
         balance->points[i] = (point){token, size, owners[i], prev, next, own->have, 0, 0};
+        own->sizes[own->have] = size;
         own->points[own->have++] = i;
         own->load += size;
     }
@@ -255,6 +265,7 @@ void rl_balance_delete(rl_balance *balance, uint32_t at) {
     const uint32_t position = gone->position;
     assert(gone->weight == 0 && gone->have == 0);
     free(gone->points);
+    free(gone->sizes);
     memset(gone, 0, sizeof *gone);
     gone->position = NONE;
     for (size_t i = 0; i < balance->node_count; i++) {
@@ -316,6 +327,26 @@ static void sift(range *heap, uint32_t count, uint32_t at) {
     heap[at] = moved;
 }
 
+/* Make the node's heap of its ranges that are at least half as large as its largest, or of the
+ * others. Only the points of these ranges are read. */
+static void fill_heap(const point *points, node *own, int large) {
+    const uint64_t *sizes = own->sizes, largest = own->largest;
+    const uint32_t *own_points = own->points, have = own->have;
+    range *heap = own->heap;
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < have; i++) {
+        heap[count].point = own_points[i];
+        count += (2 * sizes[i] >= largest) == large;
+    }
+    for (uint32_t i = 0; i < count; i++) rl_prefetch(points + heap[i].point);
+    for (uint32_t i = 0; i < count; i++) {
+        heap[i].size = points[heap[i].point].size;
+        heap[i].token = points[heap[i].point].token;
+    }
+    for (uint32_t i = count / 2; i-- > 0;) sift(heap, count, i);
+    own->heap_count = count;
+}
+
 /* The largest unused ranges, at least half as large as the largest, in own->window. */
 static void fill_window(rl_balance *balance, node *own, range **free_ranges) {
     const point *points = balance->points;
@@ -323,23 +354,12 @@ static void fill_window(rl_balance *balance, node *own, range **free_ranges) {
         own->chosen = balance->round;
         own->window_count = 0;
         own->heap = *free_ranges;
-        own->heap_count = own->have;
         *free_ranges += own->have;
         own->largest = 0;
-        for (uint32_t i = 0; i < own->have; i++) rl_prefetch(points + own->points[i]);
         for (uint32_t i = 0; i < own->have; i++)
-            own->largest += less(points[own->points[i]].size, own->largest);
-        uint32_t large = 0;
-        for (uint32_t i = 0; i < own->have; i++) { /* large ones from the front, others from behind */
-            const point *at = points + own->points[i];
-            const range here = {at->size, at->token, own->points[i]};
-            own->heap[large] = own->heap[own->have - 1 - (i - large)] = here;
-            large += 2 * here.size >= own->largest;
-        }
-        own->rest_count = own->have - large;
-        own->rest = own->heap + large;
-        own->heap_count = large;
-        for (uint32_t i = large / 2; i-- > 0;) sift(own->heap, large, i);
+            own->largest = own->sizes[i] > own->largest ? own->sizes[i] : own->largest;
+        fill_heap(points, own, 1);
+        own->rest_count = own->have - own->heap_count;
     }
     uint32_t count = 0;
     for (uint32_t i = 0; i < own->window_count; i++)
@@ -349,10 +369,8 @@ static void fill_window(rl_balance *balance, node *own, range **free_ranges) {
         if (own->heap_count == 0) {
             if (own->rest_count == 0) break;
             if (count > 0 && size_of(balance, own->window[0]) == own->largest) break;
-            own->heap = own->rest;
-            own->heap_count = own->rest_count;
+            fill_heap(points, own, 0);
             own->rest_count = 0;
-            for (uint32_t i = own->heap_count / 2; i-- > 0;) sift(own->heap, own->heap_count, i);
         }
         range largest = own->heap[0];
         if (points[largest.point].used != balance->round) {

@@ -58,9 +58,10 @@ typedef struct rl_balance_node {
     uint32_t have, room;
     uint32_t position; /* NONE for an id that is free */
     uint32_t *points; /* [have], in no order */
-    /* For choosing sites: a heap of its ranges, largest first, behind it those less than half as
-     * large as the largest was, in no order yet, and the largest unused of all. */
-    struct rl_balance_range *heap, *rest;
+    uint64_t *sizes;  /* [have] of those points once more, to be read without a cache miss each */
+    /* For choosing sites: a heap of its ranges, largest first, and the largest unused of all. The
+     * rest, those less than half as large as the largest was, enter the heap when it is empty. */
+    struct rl_balance_range *heap;
     uint32_t heap_count, rest_count, window_count;
     uint64_t largest;
     uint32_t chosen; /* the round in which the two above were made */

@@ -139,3 +139,16 @@ def test_readers_see_whole_states_while_the_ring_changes() -> None:
     writer.join()
     assert seen <= states
     assert_same(ring, reloaded(model))
+
+
+def test_snapshots_keep_their_points_while_buffers_are_reused() -> None:
+    ring, keys = fleet(), np.arange(50 if kernels.PURE else 3000)
+    held = []
+    for turn in range(8):
+        ring.add_node(f"0{turn}x")
+        ring.remove_node(ring.names[-1])
+        if turn % 3 == 0:
+            held.append((ring.snapshot(), reloaded(ring)))
+    for snapshot, built in held:
+        assert tuple(snapshot.names) == built.names
+        assert np.array_equal(snapshot.lookup(keys), built.lookup(keys))

@@ -146,7 +146,7 @@ class HashRing(PointRing):
 
     **Memory**: 29 to 38 bytes per point (5 MB for 160,000 points). After the first change it is
     twice that, because the ring keeps a buffer for the next change. A balanced ring without a
-    policy then also keeps its circle, which takes about 50 bytes per point.
+    policy then also keeps its circle, which takes about 60 bytes per point.
 
     Raises:
         DuplicateNode, NodeError, NodeTypeError, WeightError: as `Node` and `add_node`.
