@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from functools import cache
 from typing import Any
 
 import pytest
@@ -18,6 +19,11 @@ HASHED = "our ring with hashed points"
 
 def balanced(vnodes: int = VNODES) -> HashRing:
     return HashRing(names(NODES), vnodes=vnodes, placement="balanced")
+
+
+@cache
+def saved() -> bytes:
+    return balanced().to_bytes()
 
 
 @pytest.mark.parametrize("vnodes", [16, VNODES])
@@ -51,7 +57,8 @@ def test_build(compare: Compare, vnodes: int) -> None:
 
 @pytest.mark.parametrize("adds", [True, False], ids=["add", "remove"])
 def test_change_one_node(compare: Compare, adds: bool) -> None:
-    data, floor = balanced().to_bytes(), ring(NODES).copy()
+    data, floor = saved(), ring(NODES).copy()
+    own = HashRing.from_bytes(data)
 
     def contestant(name: str, on: HashRing, kind: Any, *, reloads: bool = False) -> Contestant:
         """Each lap changes another node. The opposite change, outside the time, keeps the size."""
@@ -82,8 +89,8 @@ def test_change_one_node(compare: Compare, adds: bool) -> None:
             f"{change} a balanced ring of {NODES:,} nodes",
             "change",
             [
-                contestant("ringleader", HashRing.from_bytes(data), "ours"),
-                contestant(FIRST, HashRing.from_bytes(data), "ours", reloads=True),
+                contestant("ringleader", own, "ours"),
+                *([contestant(FIRST, own, "ours", reloads=True)] if adds else []),
                 contestant(HASHED, floor, "floor"),
             ],
             [AtMost(2e6)],

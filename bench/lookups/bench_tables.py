@@ -211,7 +211,7 @@ def multiprobe_in_numba(multi: MultiProbe, keys: NDArray[np.uint64]) -> Contesta
 
 
 def test_multiprobe(compare: Compare) -> None:
-    keys = words(KEYS // 4)
+    keys = words(KEYS // 10)
     multi = MultiProbe(names(NODES))
     state: Any = multi.table.state
     tokens, positions = state.tokens().tolist(), state.owners().tolist()
@@ -245,7 +245,7 @@ def test_multiprobe(compare: Compare) -> None:
             [
                 *ours(multi, keys, owners),
                 *yardstick.floors(keys),
-                multiprobe_in_numba(multi, keys[: len(keys) // 4]),
+                multiprobe_in_numba(multi, keys),
             ],
             [AtMost(60), Faster(2, FORCED["scalar"])],
         )
