@@ -171,8 +171,10 @@ def _checked_header(data: bytes | mmap) -> Header:
 
 
 def _checked_names(starts: list[int], text: bytes) -> tuple[str, ...]:
+    if starts[0] != 0 or starts[-1] != len(text) or starts != sorted(starts):
+        raise FormatError(BAD_NAMES)
     names = [text[start:end] for start, end in pairwise(starts)]
-    if starts[0] != 0 or starts[-1] != len(text) or not all(name[-1:] == b"\0" for name in names):
+    if not all(name.endswith(b"\0") for name in names):
         raise FormatError(BAD_NAMES)
     try:
         decoded = tuple(name[:-1].decode() for name in names)
