@@ -3,17 +3,13 @@
 #include <assert.h>
 
 #include "simd.h"
+#include "slices.h"
 #include "xxh3.h"
 
 #if RL_X86_64
 #include <immintrin.h>
 #endif
 
-/* The words of slices.  Fractions have their sign bit flipped: vectors compare signed. */
-#define FLIP 0x80000000u
-#define LAST_FRACTION 0x7FFF0000u
-#define OWNER_MASK 0xFFFFu
-#define CROWDED 0x7FFFFFFFu
 /* A slice also names the owners of so many points after its own, if it has room. */
 #define FOLLOWERS 3u
 
@@ -80,11 +76,6 @@ void rl_ring_node_tokens(const rl_hasher *hasher, uint64_t node_hash, uint64_t f
         tokens[i] = hasher->kind == RL_HASH_XXH3 ? rl_xxh3_9to16(cell, sizeof cell, hasher->seed)
                                                  : rl_hash_bytes(hasher, cell, sizeof cell);
     }
-}
-
-/* The 16 bits of a hash after its slice's, above 16 zeros, as slices hold them. */
-RL_INLINE uint32_t fraction_of(uint64_t hash, uint32_t slice_bits) {
-    return (uint32_t)(hash >> (48 - slice_bits)) << 16 ^ FLIP;
 }
 
 /* slices[lo..hi), from points and starts.  Without a branch but for the crowded. */
@@ -266,20 +257,6 @@ void rl_ring_patch_slices(rl_ring *ring, const uint64_t *changes, size_t change_
 
 /* --- owners of many hashes ------------------------------------------------------------------ */
 
-/* The first of a slice's words that is not below `fraction`.  The last one never is: it stands for
- * all that comes after. */
-RL_INLINE const uint32_t *word_at(const rl_slice *slice, uint32_t fraction) {
-    const uint32_t *word = slice->words;
-    word += (size_t)((int32_t)word[3] < (int32_t)fraction) * 4;
-    word += (size_t)((int32_t)word[1] < (int32_t)fraction) * 2;
-    return word + ((int32_t)word[0] < (int32_t)fraction);
-}
-
-/* Whether only the exact arrays know the owner: the fractions are equal, or it is a crowd's end. */
-RL_INLINE int is_open(uint32_t word, uint32_t fraction) {
-    return (word ^ fraction) <= OWNER_MASK || (word & OWNER_MASK) == OWNER_MASK;
-}
-
 uint32_t rl_ring_owner(const rl_ring *ring, uint64_t hash) {
     if (ring->slice_bits != 0) {
         uint32_t fraction = fraction_of(hash, ring->slice_bits);
@@ -373,10 +350,7 @@ RL_TARGET_AVX2 static void block_avx2(const rl_ring *ring, const uint64_t *hashe
                 rl_prefetch(slices + spots[j].offset);
         for (size_t j = i; j < i + STEP; j++) {
             const rl_slice *slice = (const rl_slice *)(slices + spots[j].offset);
-            __m256i below = _mm256_cmpgt_epi32(_mm256_set1_epi32((int)spots[j].fraction),
-                                               _mm256_load_si256((const __m256i *)slice));
-            int mask = _mm256_movemask_ps(_mm256_castsi256_ps(below));
-            out[j] = slice->words[_mm_popcnt_u32((uint32_t)mask)];
+            out[j] = word_at_avx2(slice, spots[j].fraction);
         }
         /* is_open() of eight words. */
         __m256 first = _mm256_loadu_ps((const float *)(spots + i));

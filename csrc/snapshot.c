@@ -2,6 +2,8 @@
 
 #include <stdlib.h>
 
+#include "simd.h"
+#include "slices.h"
 #include "utf8.h"
 #include "xxh3_words.h"
 
@@ -26,7 +28,8 @@ void rl_snapshot_of_ring(rl_snapshot *snapshot, const rl_ring_view *view, uint32
     snapshot->ranks = view->ids_are_positions ? NULL : view->ranks;
     snapshot->id_bound = view->id_bound;
     snapshot->live_count = live_count;
-    snapshot->hashes_words = view->hasher->kind == RL_HASH_XXH3 && !ints_as_text;
+    if (view->hasher->kind == RL_HASH_XXH3 && !ints_as_text && view->ring->slice_bits != 0)
+        snapshot->word_path = rl_simd() >= RL_SIMD_AVX2 ? RL_WORDS_AVX2 : RL_WORDS_SCALAR;
     snapshot->word_flip = rl_xxh3_word_keys_init(view->hasher->seed).flip;
 }
 
@@ -108,9 +111,31 @@ static RL_NOINLINE uint32_t owner_of_int(const rl_snapshot *snapshot, uint64_t w
     return rl_owner_bytes(snapshot, key.data, key.size);
 }
 
+RL_INLINE uint64_t hash_word(const rl_snapshot *snapshot, uint64_t word) {
+    return rl_xxh3_word((rl_xxh3_word_keys){snapshot->word_flip}, word);
+}
+
+static RL_NOINLINE uint32_t owner_of_hash(const rl_snapshot *snapshot, uint64_t hash) {
+    return ring_owner(snapshot, hash);
+}
+
+#if RL_X86_64
+/* The usual case, without a call and without a stack frame. */
+RL_TARGET_AVX2 static uint32_t word_owner_avx2(const rl_snapshot *snapshot, uint64_t word) {
+    const uint64_t hash = hash_word(snapshot, word);
+    const uint32_t bits = snapshot->ring.slice_bits, fraction = fraction_of(hash, bits);
+    const uint32_t found = word_at_avx2(snapshot->ring.slices + (hash >> (64 - bits)), fraction);
+    if (RL_UNLIKELY(is_open(found, fraction))) return owner_of_hash(snapshot, hash);
+    return snapshot->ranks == NULL ? found & OWNER_MASK : snapshot->ranks[found & OWNER_MASK];
+}
+#endif
+
 RL_INLINE uint32_t owner_of_word(const rl_snapshot *snapshot, uint64_t word, int is_signed) {
-    if (RL_UNLIKELY(!snapshot->hashes_words)) return owner_of_int(snapshot, word, is_signed);
-    return ring_owner(snapshot, rl_xxh3_word((rl_xxh3_word_keys){snapshot->word_flip}, word));
+#if RL_X86_64
+    if (RL_LIKELY(snapshot->word_path == RL_WORDS_AVX2)) return word_owner_avx2(snapshot, word);
+#endif
+    if (snapshot->word_path == RL_WORDS_AS_BYTES) return owner_of_int(snapshot, word, is_signed);
+    return owner_of_hash(snapshot, hash_word(snapshot, word));
 }
 
 uint32_t rl_owner_u64(const rl_snapshot *snapshot, uint64_t key) {

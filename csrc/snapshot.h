@@ -12,13 +12,16 @@
 #include "placer.h"
 #include "ring.h"
 
+/* The last two are for rings with slices that hash an integer's 8 bytes with XXH3. */
+enum { RL_WORDS_AS_BYTES = 0, RL_WORDS_SCALAR, RL_WORDS_AVX2 };
+
 typedef struct rl_snapshot rl_snapshot;
 struct rl_snapshot {
     rl_ring ring;            /* unused if there is a placer; the arrays are borrowed */
     const uint32_t *ranks;   /* id -> position, or NULL if ids are positions; borrowed */
     const rl_placer *placer; /* NULL for a ring; borrowed */
     uint64_t word_flip;      /* what the seed contributes to the XXH3 of a word */
-    int hashes_words;        /* whether this is a ring that hashes an integer's 8 bytes with XXH3 */
+    int word_path;           /* how one integer is looked up: one of RL_WORDS_* */
     int ints_as_text;        /* whether an integer key stands for its decimal text */
     uint32_t node_count;     /* every position is below it */
     uint32_t live_count;     /* nodes that own keys; Invariant: 1 <= live_count <= node_count */
