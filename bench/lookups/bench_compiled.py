@@ -31,7 +31,7 @@ IN_ARRAY = "the same key in an array, with `ring.lookup`"
 SEARCH = "a binary search in numba"
 ALONE = "one thread alone"
 #: Names a free-threaded interpreter, for which the kernels of this checkout are built.
-FREE_THREADED = "RINGLEADER_BENCH_FREE_THREADED"
+FREE_THREADED = "RINGLEADER_FREE_THREADED"
 
 
 def extension(source: Path) -> Built:

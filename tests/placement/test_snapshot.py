@@ -40,6 +40,10 @@ def test_it_keeps_the_answers_of_its_locator(kind: str) -> None:
             [of.lookup_replicas(column, n).tolist() for column in columns for n in (1, 3)],
             of.lookup_names([*TEXTS, None], nulls="keep").tolist(),
             of.group_keys(TEXTS),
+            # These take the general path, not the one for lists and arrays.
+            of.lookup(iter(KEYS)).tolist(),
+            of.lookup_replicas([None, *SIGNED], 2, nulls="skip").tolist(),
+            of.group_keys([None, *SIGNED], nulls="keep"),
         ]
 
     before, snapshot = answers(locator), locator.snapshot()
@@ -143,7 +147,9 @@ def test_two_billion_numbered_buckets_take_no_memory() -> None:
     assert snapshot.group_keys(["k"]) == {jump["k"]: ["k"]}
 
 
-@pytest.mark.parametrize("look_up", [lambda of: of[5], lambda of: of.lookup([5])])
+@pytest.mark.parametrize(
+    "look_up", [lambda of: of[5], lambda of: of.lookup([5]), lambda of: of.lookup(iter([5]))]
+)
 def test_an_int_key_warns_as_in_its_locator(look_up: Any) -> None:
     snapshot = placement.KetamaRing(NAMES[:3]).snapshot()
     snapshot["text gives no warning"]
@@ -187,7 +193,7 @@ def test_misuse_is_refused() -> None:
     with pytest.raises(TypeError, match=r"call snapshot\(\) on a locator"):
         Snapshot(ring)
     with pytest.raises(TypeError, match="already initialised"):
-        snapshot.__init__(ring.table, ring.names)
+        Snapshot.__init__(snapshot, ring.table, ring.names)
     with pytest.raises((TypeError, AttributeError)):
         Snapshot.__new__(Snapshot)["k"]
     with pytest.raises(TypeError, match="send the locator"):
@@ -201,5 +207,5 @@ def test_a_copy_is_another_object_with_the_same_answers() -> None:
     for other in (snapshot.copy(), copy.copy(snapshot), copy.deepcopy(snapshot)):
         assert other is not snapshot
         assert [other[key] for key in SIGNED] == [snapshot[key] for key in SIGNED]
-    assert repr(snapshot) == "<Snapshot of 20 nodes>"
+    assert repr(snapshot) == "<LocatorSnapshot of 20 nodes>"
     assert Node(NAMES[0]) in snapshot

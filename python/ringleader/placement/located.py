@@ -24,7 +24,7 @@ from ringleader.keys import Column, Kernel, Key, KeyColumn, compute
 from ringleader.placement.locator import TableLocator
 from ringleader.placement.node import Node
 from ringleader.placement.owners import Library, Nulls, grouped, named, with_nulls
-from ringleader.placement.snapshot import NodeNames, Snapshot
+from ringleader.placement.snapshot import Snapshot
 from ringleader.placement.stats import SampledStats, ideal_shares
 from ringleader.placement.topology import Replicas, closeness
 from ringleader.placement.values import checked_int as checked_int
@@ -67,6 +67,42 @@ class Placing(Protocol):
     def lookup(
         self, table: Any, column: Column, out: NDArray[np.uint32], lo: int, hi: int
     ) -> None: ...
+
+
+class _NodeNames(Sequence[str]):
+    """The names of a tuple of nodes. Unlike a tuple of names, it is made in O(1)."""
+
+    def __init__(self, nodes: tuple[Node, ...]) -> None:
+        self._nodes = nodes
+
+    def __len__(self) -> int:
+        return len(self._nodes)
+
+    def __getitem__(self, at: Any) -> Any:
+        return self._nodes[at].name
+
+    def __iter__(self) -> Iterator[str]:
+        return (node.name for node in self._nodes)
+
+
+class LocatorSnapshot(Snapshot):
+    """The `Snapshot` of a locator. It has the locator's table, and so its path for few keys."""
+
+    __slots__ = ("_int_key",)
+
+    def __init__(self, table: Table, ints: Any) -> None:
+        nodes, choice = table.nodes, None if ints is None else ints.choice
+        names = _NodeNames(nodes) if isinstance(nodes, tuple) else table.names
+        super().__init__(table, names, choice, ints if choice is None else None)
+        self._int_key = ints
+
+    table = Snapshot._table
+    lookup = _DIRECT.lookup(Snapshot.lookup)
+    lookup_names = _DIRECT.lookup_names(Snapshot.lookup_names)
+    group_keys = _DIRECT.group_keys(Snapshot.group_keys)
+
+    def copy(self) -> LocatorSnapshot:
+        return LocatorSnapshot(self._table, self._int_key)
 
 
 class Located(TableLocator):
@@ -189,10 +225,7 @@ class Located(TableLocator):
         """
         table = self.table
         table.check_wanted(1)
-        nodes, ints = table.nodes, getattr(self, "_int_key", None)
-        names = NodeNames(nodes) if isinstance(nodes, tuple) else table.names
-        choice = None if ints is None else ints.choice
-        return Snapshot(table, names, choice, ints if choice is None else None)
+        return LocatorSnapshot(table, getattr(self, "_int_key", None))
 
     def _keyed(self, kernel: Kernel) -> Kernel:
         """`kernel`, with int keys hashed as `int_keys` says."""

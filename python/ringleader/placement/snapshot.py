@@ -19,24 +19,7 @@ if TYPE_CHECKING:
     from numpy.typing import NDArray
 
     from ringleader.keys import Kernel, KeyColumn
-    from ringleader.placement.node import Node
     from ringleader.placement.owners import Library, Nulls
-
-
-class NodeNames(Sequence[str]):
-    """The names of a tuple of nodes. Unlike a tuple of names, it is made in O(1)."""
-
-    def __init__(self, nodes: tuple[Node, ...]) -> None:
-        self._nodes = nodes
-
-    def __len__(self) -> int:
-        return len(self._nodes)
-
-    def __getitem__(self, at: Any) -> Any:
-        return self._nodes[at].name
-
-    def __iter__(self) -> Iterator[str]:
-        return (node.name for node in self._nodes)
 
 
 class Snapshot(kernels.snapshot.SnapshotBase):
