@@ -3,17 +3,18 @@
 `DirectPath` decorates these methods of `Located`. A compiled method answers a call by itself if
 the keys are exactly a list, a tuple or a NumPy array, there is one thread, and nulls are refused.
 It passes any other call on to the method that it decorates, which gives the same results and
-errors. Like that method, it reads `self.table` once, so a subclass may override the property.
+errors. Both take one table from `self.table`, so a subclass may override the property.
 """
 
 cimport cython
 from cpython.exc cimport PyErr_CheckSignals
-from cpython.list cimport PyList_New, PyList_SET_ITEM
+from cpython.list cimport PyList_GetSlice
 from cpython.mem cimport PyMem_Free, PyMem_Malloc
 from cpython.object cimport Py_TYPE
 from cpython.pycapsule cimport PyCapsule_GetPointer
-from cpython.ref cimport Py_INCREF
-from libc.stdint cimport UINT32_MAX, uint32_t, uint64_t, uintptr_t
+from cpython.ref cimport PyObject
+from cpython.sequence cimport PySequence_Fast_ITEMS, PySequence_List
+from libc.stdint cimport UINT32_MAX, UINT64_MAX, uint32_t, uint64_t, uintptr_t
 from libc.string cimport memcpy, memset
 
 from csrc.direct cimport (
@@ -38,8 +39,11 @@ cdef extern from "pyarrays.h":
     object rl_array_take(object array, object rows)
     object rl_array_part(object array, size_t lo, size_t hi)
 
+cdef extern from "Python.h":
+    dict _PyDict_NewPresized(Py_ssize_t count)  # Cython calls it too, for large literals
+
 cdef enum:
-    RANK_SORT_KEYS_MAX = 16
+    RANK_SORT_KEYS_MAX = 16  # a multiple of 4
 
 cdef size_t run_keys = KERNEL_RUN_KEYS
 
@@ -143,8 +147,9 @@ def _group_keys(DirectPath path, general):
         cdef size_t count
         if rows is False or rows is True:
             table = self.table
-            # The list may change while its batches are made.
-            held = tuple(<list>keys) if type(keys) is list and rows is False else keys
+            held = keys
+            if rows is False and (type(keys) is list or type(keys) is tuple):
+                held = PySequence_List(keys)  # to be sorted, and cut into batches
             column = path._open(&call, table, held, threads, nulls)
             if column is not None:
                 count = call.keys.count
@@ -152,8 +157,9 @@ def _group_keys(DirectPath path, general):
                 positions = <uint32_t *>(room + count)
                 try:
                     _find(&call, self, table, column, positions)
+                    _sort(positions, count, room)
                     return _batches(
-                        &call, table, None if rows else held, _sorted(positions, count, room)
+                        &call, table, _ordered(None if rows else held, count, room), room
                     )
                 finally:
                     PyMem_Free(room)
@@ -231,28 +237,33 @@ cdef object _names(const Call *call, table, const uint32_t *positions):
     return names
 
 
-cdef const uint64_t *_sorted(const uint32_t *positions, size_t count, uint64_t *room) noexcept:
-    """The pairs `position << 32 | row`, ascending.
+cdef void _sort(const uint32_t *positions, size_t count, uint64_t *room) noexcept:
+    """room[:count] = the pairs `position << 32 | row`, ascending.
 
     `room` has 2 * count words, and `positions` may lie in its second half.
     """
     cdef uint64_t *pairs = room
     cdef uint64_t *spare = room + count
     cdef uint64_t pair, used_bits = 0
+    cdef uint64_t few[RANK_SORT_KEYS_MAX]
     cdef uint32_t starts[256]
     cdef uint32_t total
     cdef size_t at, other, rank, digit, digits
     cdef int shift = 32
+    if count <= RANK_SORT_KEYS_MAX:  # no branch depends on the keys, so none is mispredicted
+        for at in range(<size_t>RANK_SORT_KEYS_MAX):
+            few[at] = <uint64_t>positions[at] << 32 | at if at < count else UINT64_MAX
+        for at in range(count):
+            pair, rank, other = few[at], 0, 0
+            while other < count:
+                rank += <size_t>(few[other] < pair) + <size_t>(few[other + 1] < pair)
+                rank += <size_t>(few[other + 2] < pair) + <size_t>(few[other + 3] < pair)
+                other += 4
+            room[rank] = pair
+        return
     for at in range(count):
         pairs[at] = <uint64_t>positions[at] << 32 | at
         used_bits |= pairs[at]
-    if count <= RANK_SORT_KEYS_MAX:  # no branch depends on the keys, so none is mispredicted
-        for at in range(count):
-            pair, rank = pairs[at], 0
-            for other in range(count):
-                rank += pairs[other] < pair
-            spare[rank] = pair
-        return spare
     while shift < 64 and used_bits >> shift:  # a radix sort, which keeps the rows in order
         digits = (used_bits >> shift & 255) + 1
         memset(starts, 0, digits * sizeof(uint32_t))
@@ -267,33 +278,48 @@ cdef const uint64_t *_sorted(const uint32_t *positions, size_t count, uint64_t *
             starts[digit] += 1
         pairs, spare = spare, pairs
         shift += 8
-    return pairs
+    if pairs != room:
+        memcpy(room, pairs, count * sizeof(uint64_t))
 
 
-cdef dict _batches(const Call *call, table, keys, const uint64_t *pairs):
-    """The keys of a tuple or an array by the name of their owner; their rows if `keys` is None."""
-    cdef size_t count = call.keys.count, lo = 0, hi, at
-    cdef uint32_t position
+cdef object _ordered(keys, size_t count, uint64_t *room):
+    """The keys in the order that `_sort` left in `room`, or their rows if `keys` is None.
+
+    A list is sorted in place, so it must be a copy that nobody else holds.
+    """
+    cdef PyObject **moved = <PyObject **>(room + count)
+    cdef PyObject **items
     cdef Py_ssize_t *rows
-    cdef dict batches = {}
-    ordered = None
-    if type(keys) is not tuple:
-        ordered = rl_array_new(count, NPY_INTP)
-        rows = <Py_ssize_t *>rl_array_data(ordered)
+    cdef size_t at
+    if type(keys) is list:
+        items = PySequence_Fast_ITEMS(keys)
         for at in range(count):
-            rows[at] = <uint32_t>pairs[at]
-        if keys is not None:
-            ordered = rl_array_take(keys, ordered)
+            moved[at] = items[<uint32_t>room[at]]
+        for at in range(count):
+            items[at] = moved[at]
+        return keys
+    order = rl_array_new(count, NPY_INTP)
+    rows = <Py_ssize_t *>rl_array_data(order)
+    for at in range(count):
+        rows[at] = <uint32_t>room[at]
+    return order if keys is None else rl_array_take(keys, order)
+
+
+cdef dict _batches(const Call *call, table, ordered, const uint64_t *pairs):
+    """The parts of a list or an array in the order of `pairs`, by the name of their owner."""
+    cdef size_t count = call.keys.count, lo = 0, hi
+    cdef Py_ssize_t owner_count = count > 0
+    cdef uint32_t position
+    cdef object batch
+    for hi in range(1, count):
+        owner_count += pairs[hi] >> 32 != pairs[hi - 1] >> 32
+    cdef dict batches = _PyDict_NewPresized(owner_count)
     while lo < count:
         position, hi = <uint32_t>(pairs[lo] >> 32), lo + 1
         while hi < count and pairs[hi] >> 32 == position:
             hi += 1
-        if ordered is None:
-            batch = PyList_New(<Py_ssize_t>(hi - lo))
-            for at in range(lo, hi):
-                key = (<tuple>keys)[<uint32_t>pairs[at]]
-                Py_INCREF(key)
-                PyList_SET_ITEM(batch, <Py_ssize_t>(at - lo), key)
+        if type(ordered) is list:
+            batch = PyList_GetSlice(ordered, <Py_ssize_t>lo, <Py_ssize_t>hi)
         else:
             batch = rl_array_part(ordered, lo, hi)
         batches[call.table.name(table, position)] = batch

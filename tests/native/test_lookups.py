@@ -198,6 +198,12 @@ def test_batches_outlive_the_keys_and_leave_no_reference() -> None:
     assert [sys.getrefcount(each) for each in watched] == before
 
 
+def test_the_list_of_the_caller_keeps_its_order() -> None:
+    keys = list(range(50))
+    HashRing(NAMES).group_keys(keys)
+    assert keys == list(range(50))
+
+
 def test_equal_names_of_a_long_column_share_their_memory() -> None:
     assert len({id(name) for name in JumpHash(100).lookup_names(np.arange(5000))}) == 100
 
