@@ -67,13 +67,13 @@ class Owners:
 
         The positions are signed, as Spark has no other integers.
         """
-        found: NDArray[np.uint32]
         try:
             lookup = self.ring.lookup
             found = lookup(keys, nulls="keep") if self.keeps_nulls else lookup(keys)
         except KeyTypeError as error:
             raise self._explained(error, keys) from None
-        return found.view(np.int32)
+        positions: NDArray[np.int32] = found.view(np.int32)
+        return positions
 
     def _explained(self, error: KeyTypeError, keys: Any) -> KeyTypeError:
         """The error in terms of the column. A position in some batch would not find the row."""

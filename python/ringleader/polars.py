@@ -23,7 +23,11 @@ except ImportError as error:
 __all__ = ["owner"]
 
 _OTHER_KEYS = (pl.String, pl.Binary, pl.Categorical, pl.Enum, pl.Object, pl.Null)
-_NUMPY_TYPES = {pl.UInt8(): np.uint8, pl.UInt16(): np.uint16, pl.UInt32(): np.uint32}
+_NUMPY_TYPES: dict[pl.DataType, type[np.integer]] = {
+    pl.UInt8(): np.uint8,
+    pl.UInt16(): np.uint16,
+    pl.UInt32(): np.uint32,
+}
 
 
 def owner(key: str | pl.Expr, ring: Locator, *, nulls: _engines.Nulls = "refuse") -> pl.Expr:

@@ -89,6 +89,11 @@ def test_every_locator(run: Any) -> None:
         assert run(cases.table("int64"), ring) == owners(LARGE, ring), name
 
 
+def test_a_snapshot(run: Any) -> None:
+    found = run(pa.table({"id": [None, *LARGE]}), RING.snapshot(), nulls="keep")
+    assert found == [None, *owners(LARGE)]
+
+
 @pytest.mark.parametrize("count", [1, 256, 257])
 def test_positions_at_the_end_of_a_byte(run: Any, count: int) -> None:
     ring = HashRing({f"{at:03}'\"": 500 if at == count - 1 else 1 for at in range(count)}, vnodes=1)
@@ -218,6 +223,7 @@ def test_a_relation_of_many_batches_is_read_again(
     assert column(db.sql("SELECT owner FROM stored ORDER BY id")) == owners(range(101))
 
 
+@pytest.mark.soak
 def test_a_program_ends_after_it_has_read_only_some_rows() -> None:
     program = """
 import duckdb, ringleader
