@@ -83,7 +83,8 @@ class Container:
         self.keys = keys
 
     def __iter__(self) -> Iterator[Any]:
-        return iter(self.keys)
+        keys: Iterator[Any] = iter(self.keys)
+        return keys
 
     def column(self, first: int = 0) -> Column | None:
         """The keys as a `Column` whose errors count from `first`. None: they must be iterated."""
