@@ -24,7 +24,6 @@ for adapter in pkgutil.iter_modules(ringleader.compat.__path__):
 """,
     "from ringleader import kernels; kernels.simd()",
     "from ringleader import Snapshot, capi, get_include; capi._capsule(); get_include()",
-    "from ringleader import Snapshot, get_include; get_include()",
     f"from ringleader import open_mapped; open_mapped({str(MAPPED)!r}).get_nodes('key', 2)",
     "from ringleader.compat.pymemcache import Hasher; Hasher(['a']).get_node('k')",
     "from ringleader.compat.kafka import partitioner; partitioner(b'k', [0], [0])",
