@@ -146,7 +146,6 @@ KNOW_CORES = (
 LINES_MAX = 800
 #: Files that were longer before there was a limit, and their length: they may only shrink.
 LONG: dict[str, int] = {
-    "csrc/balance.c": 866,
     "python/ringleader/consensus/core.py": 1336,
     "python/ringleader/consensus/paxos/core.py": 1577,
     "python/ringleader/consensus/quorum.py": 812,
