@@ -9,6 +9,8 @@ from ringleader._native.keys import Column
 from ringleader.keys import Key
 
 _Method = TypeVar("_Method", bound=Callable[..., Any])
+KEY_INT_MIN: int
+KEY_INT_MAX: int
 
 @type_check_only
 class Named(Protocol):
