@@ -1,6 +1,6 @@
-# The C API for Cython: `cimport ringleader.capi as rl`. include/ringleader.h explains each function.
-# Add `ringleader.get_include()` to the extension's include_dirs, and call `rl.import_ringleader()`
-# at the top of the module.
+# The C API for Cython: `cimport ringleader.capi as rl`. include/ringleader.h explains each
+# function. Add `ringleader.get_include()` to the include_dirs of the extension, and call
+# `rl.import_ringleader()` at the top of the module.
 
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
