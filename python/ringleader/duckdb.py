@@ -37,6 +37,8 @@ _TEXTS = {"varchar", "enum", "uuid"}
 #: The settings that a second connection takes over from the first.
 _SETTINGS = "SELECT name, value FROM duckdb_settings() WHERE name IN ('search_path', 'TimeZone')"
 _TEMPORARY = "SELECT table_name FROM information_schema.tables WHERE table_catalog = 'temp'"
+#: A comment, a quoted text or name, a word, or any other character of SQL.
+_TOKEN = re.compile(r"""(?s)--[^\n]*|/\*.*?\*/|'[^']*'|"[^"]*"|(\$\w*\$).*?\1|[\w$]+|\S""")
 _OWNER_TYPE = pa.dictionary(pa.int32(), pa.string())
 
 
@@ -109,8 +111,8 @@ def with_owner(
     Raises:
         ColumnNotFound: no column has the name `key`.
         KeyTypeError: its type is not that of a key.
-        SettingError: `column` exists, `db` is in a transaction, or `source` names a temporary table
-            or reads a SQL variable.
+        SettingError: `column` exists, `db` is in a transaction, or `source` is empty, names a
+            temporary table or reads a SQL variable.
         EmptyRingError: no node has a positive weight.
     """
     _check_connection(db)
@@ -122,9 +124,7 @@ def with_owner(
     _engines.check_name("key", key)
     _engines.check_name("column", column)
     _check_visible(db, source)
-    source = source.strip().removesuffix(";")
-    is_query = re.match(r"(select|from|with)\s", source, re.IGNORECASE)
-    rows = f"({source}\n)" if is_query else f"(FROM {source}\n)"  # it may end with a comment
+    rows = _subquery(source)
     settings = dict(db.sql(_SETTINGS).fetchall())
     with _second_connection(db, settings) as second:
         empty = second.sql(f"FROM {rows} LIMIT 0")
@@ -175,6 +175,17 @@ class _Scan:
                 positions = _positions(self.owners, batch[self.owners.key])
                 owner = pa.DictionaryArray.from_arrays(positions, names, safe=False)
                 yield pa.RecordBatch.from_arrays([*batch.columns, owner], schema=self.schema)
+
+
+def _subquery(source: str) -> str:
+    """A query in parentheses for the rows of `source`, which may have comments and a semicolon."""
+    tokens = [token for token in _TOKEN.finditer(source) if not token[0].startswith(("--", "/*"))]
+    while tokens and tokens[-1][0] == ";":
+        source = source[: tokens.pop().start()]
+    if not tokens:
+        raise SettingError("source is empty; pass a table's name or a SQL query")
+    is_query = tokens[0][0].lower() in ("select", "from", "with")
+    return f"({source}\n)" if is_query else f"(FROM {source}\n)"  # it may end with a comment
 
 
 def _second_connection(db: DuckDBPyConnection, settings: dict[str, str]) -> DuckDBPyConnection:

@@ -236,11 +236,21 @@ print(placed.limit(1).fetchall(), db.execute("FROM placed").fetchone())
 
 
 @pytest.mark.parametrize(
-    "source", ["main.t", " select id\nfrom t; ", "FROM t -- all", "t a JOIN t b ON a.id = b.id"]
+    "source",
+    [
+        *("main.t", " select id\nfrom t; ", "FROM t -- all", "t a JOIN t b ON a.id = b.id"),
+        *("-- é;\nSELECT id FROM t", "/* é */ select*from t WHERE 'é;' > ''; -- all", "t;;"),
+    ],
 )
 def test_forms_of_a_source(db: Any, source: str) -> None:
     placed = with_owner(db, source, "id", RING)
     assert column(placed.order("id").select("owner")) == owners(range(100))
+
+
+@pytest.mark.parametrize("source", ["", " ; ", "-- t"])
+def test_an_empty_source_is_refused(db: Any, source: str) -> None:
+    with pytest.raises(errors.SettingError, match="source is empty"):
+        with_owner(db, source, "id", RING)
 
 
 def test_the_search_path_and_the_time_zone_are_those_of_the_session(db: Any) -> None:
