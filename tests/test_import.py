@@ -70,6 +70,15 @@ def test_an_unknown_name_is_an_attribute_error(name: str) -> None:
         getattr(ringleader, name)
 
 
+def test_a_module_whose_extra_is_missing_is_no_attribute() -> None:
+    start = ("sys.modules['polars'] = None", "import ringleader")
+    assert output_of(*start, "print(hasattr(ringleader, 'polars'))") == "False"
+    for use, error in (("ringleader.polars", "Attr"), ("from ringleader import polars", "Missing")):
+        last = output_of(*start, use).splitlines()[-1]
+        assert error in last
+        assert last.endswith('pip install "ringleader[polars]"')
+
+
 @needs_kernels
 def test_a_broken_build_says_what_to_do() -> None:
     said = output_of(

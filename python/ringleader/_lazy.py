@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from importlib import import_module
 
+from ringleader.errors import MissingExtra
+
 TYPE_CHECKING = False  # importing `typing` would take longer than all of `import ringleader`
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -30,6 +32,8 @@ def lazy_exports(
         if name.isidentifier() and not name.startswith("__"):  # `__main__` would run the command
             try:
                 return import_module(f"{package}.{name}")
+            except MissingExtra as error:  # `hasattr` must answer; `import` still raises this
+                raise AttributeError(str(error)) from error
             except ModuleNotFoundError as error:
                 if error.name != f"{package}.{name}":
                     raise
