@@ -20,7 +20,7 @@ typedef struct rl_column_calls {
 } rl_column_calls;
 
 typedef struct rl_table_calls {
-    PyTypeObject *type; /* `table` below must have exactly this type */
+    PyTypeObject *type; /* of `table` below; only a snapshot may have a subtype */
     /* out[lo:hi] = the positions of the owners of keys [lo, hi). Returns 1, or 0 if a key cannot be
      * decoded (scratch->error says why) or no node has a positive weight. May release the GIL. */
     int (*owners)(PyObject *table, const rl_keys *keys, uint32_t *out, size_t lo, size_t hi,

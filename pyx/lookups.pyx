@@ -1,16 +1,16 @@
 """The entry points of `lookup`, `lookup_names` and `group_keys`, with their direct path.
 
-`DirectPath` decorates these methods of `Located`. A compiled method answers a call by itself if
-the keys are exactly a list, a tuple or a NumPy array, there is one thread, and nulls are refused.
-It passes any other call on to the method that it decorates, which gives the same results and
-errors. Both take one table from `self.table`, so a subclass may override the property.
+`DirectPath` decorates these methods of `Located` and of `Snapshot`. A compiled method answers a
+call by itself if the keys are exactly a list, a tuple or a NumPy array, there is one thread, and
+nulls are refused. It passes any other call on to the method that it decorates, which gives the same
+results and errors. Both take a locator's table from `self.table`, which a subclass may override.
 """
 
 cimport cython
 from cpython.exc cimport PyErr_CheckSignals
 from cpython.list cimport PyList_GetSlice
 from cpython.mem cimport PyMem_Free, PyMem_Malloc
-from cpython.object cimport Py_TYPE
+from cpython.object cimport Py_TYPE, PyObject_TypeCheck
 from cpython.pycapsule cimport PyCapsule_GetPointer
 from cpython.ref cimport PyObject
 from cpython.sequence cimport PySequence_Fast_ITEMS, PySequence_List
@@ -52,24 +52,28 @@ ctypedef struct Call:
     const rl_keys *keys
     const rl_column_calls *columns
     const rl_table_calls *table
+    bint is_snapshot
+
+
+cdef const rl_table_calls *_table_calls(kernel) except NULL:
+    return <rl_table_calls *>PyCapsule_GetPointer(kernel._calls, RL_TABLE_CALLS_CAPSULE)
 
 
 @cython.final
 cdef class DirectPath:
-    """The three decorators, for the kernels of columns, of rings and of placers."""
+    """The three decorators. The first call that they answer takes its kernels from `kernels`.
 
+    So a class can use them before NumPy is loaded.
+    """
+
+    cdef object _kernels
     cdef const rl_column_calls *_columns
     cdef const rl_table_calls *_rings
     cdef const rl_table_calls *_placers
+    cdef const rl_table_calls *_snapshots
 
-    def __cinit__(self, keys, ring, placer):
-        self._columns = <rl_column_calls *>PyCapsule_GetPointer(
-            keys._calls, RL_COLUMN_CALLS_CAPSULE
-        )
-        self._rings = <rl_table_calls *>PyCapsule_GetPointer(ring._calls, RL_TABLE_CALLS_CAPSULE)
-        self._placers = <rl_table_calls *>PyCapsule_GetPointer(
-            placer._calls, RL_TABLE_CALLS_CAPSULE
-        )
+    def __cinit__(self, kernels):
+        self._kernels = kernels
 
     def lookup(self, general):
         return update_wrapper(_lookup(self, general), general)
@@ -80,14 +84,35 @@ cdef class DirectPath:
     def group_keys(self, general):
         return update_wrapper(_group_keys(self, general), general)
 
-    cdef object _open(self, Call *call, table, keys, threads, nulls):
-        """Fill `call` and return the `Column` of the keys, or None if the path is not direct."""
-        call.columns = self._columns
+    cdef int _load(self) except -1:
+        """Find the kernels' functions. Threads that do so at once store the same addresses."""
+        self._columns = <rl_column_calls *>PyCapsule_GetPointer(
+            self._kernels.keys._calls, RL_COLUMN_CALLS_CAPSULE
+        )
+        self._rings = _table_calls(self._kernels.ring)
+        self._placers = _table_calls(self._kernels.placer)
+        self._snapshots = _table_calls(self._kernels.snapshot)
+        return 0
+
+    cdef object _table_of(self, Call *call, locator):
+        """Fill the functions of `call`, and return the table. A snapshot is its own table."""
+        if not (self._columns and self._rings and self._placers and self._snapshots):
+            self._load()
+        call.columns, call.table = self._columns, NULL
+        call.is_snapshot = PyObject_TypeCheck(locator, self._snapshots.type)
+        if call.is_snapshot:
+            call.table = self._snapshots
+            return locator
+        table = locator.table
         if Py_TYPE(table) == self._rings.type:
             call.table = self._rings
         elif Py_TYPE(table) == self._placers.type:
             call.table = self._placers
-        else:
+        return table
+
+    cdef object _open(self, Call *call, keys, threads, nulls):
+        """Complete `call` and return the keys' `Column`, or None if the path is not direct."""
+        if call.table == NULL:
             return None
         if not (type(threads) is int and threads == 1 and type(nulls) is str and nulls == "refuse"):
             return None
@@ -104,8 +129,8 @@ def _lookup(DirectPath path, general):
     def lookup(self, keys, out=None, threads=1, nulls="refuse"):
         cdef Call call
         cdef uint32_t positions[RL_BLOCK_KEYS]
-        table = self.table
-        column = path._open(&call, table, keys, threads, nulls)
+        table = path._table_of(&call, self)
+        column = path._open(&call, keys, threads, nulls)
         if column is not None and out is None:
             found = rl_array_new(call.keys.count, NPY_UINT32)
             _find(&call, self, table, column, <uint32_t *>rl_array_data(found))
@@ -125,8 +150,8 @@ def _lookup_names(DirectPath path, general):
         cdef Call call
         cdef uint32_t *positions
         if to is None or (type(to) is str and <str>to == "numpy"):
-            table = self.table
-            column = path._open(&call, table, keys, threads, nulls)
+            table = path._table_of(&call, self)
+            column = path._open(&call, keys, threads, nulls)
             if column is not None:
                 positions = <uint32_t *>_allocate(call.keys.count * sizeof(uint32_t))
                 try:
@@ -146,11 +171,11 @@ def _group_keys(DirectPath path, general):
         cdef uint32_t *positions
         cdef size_t count
         if rows is False or rows is True:
-            table = self.table
+            table = path._table_of(&call, self)
             held = keys
             if rows is False and (type(keys) is list or type(keys) is tuple):
                 held = PySequence_List(keys)  # to be sorted, and cut into batches
-            column = path._open(&call, table, held, threads, nulls)
+            column = path._open(&call, held, threads, nulls)
             if column is not None:
                 count = call.keys.count
                 room = <uint64_t *>_allocate(2 * count * sizeof(uint64_t))
@@ -192,15 +217,20 @@ cdef int _find(const Call *call, locator, table, column, uint32_t *out) except -
     cdef size_t count = call.keys.count, lo = 0, hi
     cdef rl_scratch scratch = rl_scratch(NULL, 0, 0, 0)
     cdef bint done
-    int_keys = getattr(locator, "_int_key", None)
-    if int_keys is not None and call.columns.has_ints(column):
-        return _find_with(int_keys.around(table.lookup), table, column, count, out)
+    if call.is_snapshot:
+        if (table._int_keys or table._watcher is not None) and call.columns.has_ints(column):
+            return _find_with(table._watched(table._lookup), column, count, out)
+    else:
+        int_keys = getattr(locator, "_int_key", None)
+        if int_keys is not None and call.columns.has_ints(column):
+            table.check_wanted(1)
+            return _find_with(int_keys.around(table.lookup), column, count, out)
     while True:
         hi = min(count, lo + run_keys)
         done = call.table.owners(table, call.keys, out, lo, hi, &scratch)
         rl_scratch_free(&scratch)
         if not done:
-            table.check_wanted(1)
+            (table._check_wanted if call.is_snapshot else table.check_wanted)(1)
             column.raise_error(scratch.error, scratch.error_index)
         if hi == count:
             return 0
@@ -208,10 +238,9 @@ cdef int _find(const Call *call, locator, table, column, uint32_t *out) except -
         lo = hi
 
 
-cdef int _find_with(kernel, table, column, size_t count, uint32_t *out) except -1:
+cdef int _find_with(kernel, column, size_t count, uint32_t *out) except -1:
     """The same, with a kernel that is called through Python."""
     cdef size_t lo = 0
-    table.check_wanted(1)
     found = rl_array_new(count, NPY_UINT32)
     while lo < count:
         kernel(column, found, lo, min(count, lo + run_keys))
@@ -225,10 +254,11 @@ cdef object _names(const Call *call, table, const uint32_t *positions):
     """The names at these positions, as an array of objects."""
     cdef size_t count = call.keys.count, at
     cdef list known
+    cdef size_t node_count = <size_t>len(table if call.is_snapshot else table.nodes)
     names = rl_array_new(count, NPY_OBJECT)
     # A numbered bucket creates its name each time. In a long column, equal names share one str.
-    if count > RL_BLOCK_KEYS and <size_t>len(table.nodes) <= count:
-        known = [call.table.name(table, <uint32_t>at) for at in range(<size_t>len(table.nodes))]
+    if count > RL_BLOCK_KEYS and node_count <= count:
+        known = [call.table.name(table, <uint32_t>at) for at in range(node_count)]
         for at in range(count):
             rl_array_put(names, at, known[positions[at]])
     else:

@@ -5,11 +5,13 @@ A lookup of one key counts no reference to anything that threads share.
 
 cimport cython
 from cpython.number cimport PyNumber_Index
-from cpython.pycapsule cimport PyCapsule_GetPointer
+from cpython.object cimport PyTypeObject
+from cpython.pycapsule cimport PyCapsule_GetPointer, PyCapsule_New
 from cpython.ref cimport PyObject
 from libc.stdint cimport uint32_t, uint64_t, uintptr_t
 from libc.stdlib cimport calloc, free, malloc
 
+from csrc.direct cimport RL_TABLE_CALLS_CAPSULE, rl_table_calls
 from csrc.hash cimport rl_span
 from csrc.keys cimport RL_BLOCK_KEYS, RL_KEYS_CAPSULE, rl_keys, rl_scratch, rl_scratch_free
 from csrc.placer cimport RL_PLACER_CAPSULE, rl_placer
@@ -47,6 +49,9 @@ cdef extern from "namecache.h":
 cdef extern from "apitable.h":
     rl_snapshot *rl_api_share(const rl_snapshot *model, object owner) except NULL
     object rl_api_capsule(rl_snapshot *(*acquire)(object) except NULL)
+
+cdef enum:
+    FEW_KEYS = 64
 
 rl_pykey_init(KeyTypeError, KeyRangeError, KeyEncodingError)
 rl_simd()  # decided here, under the import lock, and then only read
@@ -247,11 +252,7 @@ cdef class SnapshotBase:
             seen = <uint64_t *>calloc(rl_snapshot_seen_words(&self._c), sizeof(uint64_t))
             if seen == NULL:
                 raise MemoryError()
-        if keys.needs_gil:
-            done = _blocks(&self._c, keys, wanted, out, <size_t>lo, <size_t>hi, &scratch, seen)
-        else:
-            with nogil:
-                done = _blocks(&self._c, keys, wanted, out, <size_t>lo, <size_t>hi, &scratch, seen)
+        done = _find(&self._c, keys, wanted, out, <size_t>lo, <size_t>hi, &scratch, seen)
         free(seen)
         rl_scratch_free(&scratch)
         if not done:
@@ -269,6 +270,17 @@ cdef bint _has_keys(column, Py_ssize_t size, Py_ssize_t lo, Py_ssize_t hi) excep
     if not 0 <= lo <= hi <= len(column) or hi > size:
         raise ValueError("the range lies outside the column or out")
     return lo < hi
+
+
+cdef inline bint _find(
+    const rl_snapshot *snapshot, const rl_keys *keys, size_t wanted, uint32_t *out, size_t lo,
+    size_t hi, rl_scratch *scratch, uint64_t *seen,
+) noexcept:
+    # For a few keys, releasing the GIL would cost more than the lookups.
+    if keys.needs_gil or (keys.is_words and hi - lo <= FEW_KEYS):
+        return _blocks(snapshot, keys, wanted, out, lo, hi, scratch, seen)
+    with nogil:
+        return _blocks(snapshot, keys, wanted, out, lo, hi, scratch, seen)
 
 
 cdef bint _blocks(
@@ -296,10 +308,28 @@ cdef bint _blocks(
     return True
 
 
+cdef bint _owners_in(
+    object table, const rl_keys *keys, uint32_t *out, size_t lo, size_t hi, rl_scratch *scratch
+) noexcept:
+    cdef const rl_snapshot *snapshot = &(<SnapshotBase>table)._c
+    return snapshot.live_count != 0 and _find(snapshot, keys, 1, out + lo, lo, hi, scratch, NULL)
+
+
+cdef object _name_in(object table, uint32_t position):
+    return (<SnapshotBase>table)._name(position)
+
+
+cdef rl_table_calls _table_calls = rl_table_calls(
+    <PyTypeObject *>SnapshotBase, _owners_in, _name_in
+)
+_calls = PyCapsule_New(&_table_calls, RL_TABLE_CALLS_CAPSULE, NULL)
+
+
 cdef rl_snapshot *_acquire(object locator) except NULL:
     taken = locator
-    if not isinstance(locator, (SnapshotBase, type)) and hasattr(locator, "snapshot"):
-        taken = locator.snapshot()
+    # A live ring's `snapshot` returns a tuple, and that of a state machine writes its whole state.
+    if not isinstance(locator, SnapshotBase) and hasattr(type(locator), "_lookup_snapshot"):
+        taken = locator._lookup_snapshot()
     if not isinstance(taken, SnapshotBase):
         raise NodeTypeError(
             f"{type(locator).__name__} has no snapshot; pass one of ringleader's locators, such as "

@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from pathlib import Path
 from queue import Queue
 from typing import Any
 
@@ -20,7 +21,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.store_parts import redis_server
 
-from ringleader import HashRing, Node, errors, limits, live
+from ringleader import HashRing, Node, errors, limits, live, open_mapped, save_mapped
 from ringleader.live import entries, store
 
 PATIENCE_S = 60
@@ -163,6 +164,16 @@ def test_without_members(client: Client, ring: live.LiveRing, answer: object) ->
     client.have("b", "a")
     until(lambda: ring.version == version)
     assert ring["k"] == HashRing(["a", "b"], vnodes=8)["k"]
+
+
+def test_a_live_ring_is_saved_as_a_mapped_file(ring: live.LiveRing, tmp_path: Path) -> None:
+    save_mapped(ring, tmp_path / "ring")
+    assert open_mapped(tmp_path / "ring").group_keys(range(50)) == ring.group_keys(range(50))
+    with (
+        live.from_store(Client(), "k") as vacant,
+        pytest.raises(errors.EmptyRingError, match="the key 'k' has no member"),
+    ):
+        save_mapped(vacant, tmp_path / "ring")
 
 
 def test_a_key_that_vanishes_empties_the_ring_only_if_that_is_allowed(

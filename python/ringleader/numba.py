@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 
 from ringleader import capi, kernels
-from ringleader.errors import KeyEncodingError, MissingExtra
+from ringleader.errors import KeyEncodingError, MissingExtra, NodeTypeError
 from ringleader.placement.snapshot import Snapshot
 
 try:
@@ -196,7 +196,7 @@ def owner(snapshot: Snapshot, key: Any) -> int:
     `NUMBA_DISABLE_JIT=1` does.
 
     Args:
-        snapshot: the result of `ring.snapshot()`.
+        snapshot: the result of `ring.snapshot()`, or for a live ring of `ring.copy().snapshot()`.
         key: an integer, a `str`, `bytes`, a `bytearray`, an item of a NumPy array of the type `S`
             or `U`, or a one-dimensional `uint8` array that holds the bytes of one key.
 
@@ -204,6 +204,11 @@ def owner(snapshot: Snapshot, key: Any) -> int:
         KeyEncodingError: a text has a lone surrogate.
         numba.TypingError: an argument has another type. This happens when numba compiles.
     """
+    if not isinstance(snapshot, Snapshot):
+        raise NodeTypeError(
+            f"owner() takes a Snapshot, not {type(snapshot).__name__}; call ring.snapshot(), or "
+            "ring.copy().snapshot() if the ring is live"
+        )
     if isinstance(key, np.ndarray) and key.dtype == np.uint8 and key.ndim == 1:
         key = key.tobytes()
     return snapshot.position(key)

@@ -12,6 +12,7 @@ import sys
 import sysconfig
 import weakref
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -20,7 +21,7 @@ from support.needs import needs
 from support.user_code import run_python, save_files
 
 import ringleader
-from ringleader import HashRing, errors, kernels, placement
+from ringleader import HashRing, errors, kernels, live, placement
 
 pytestmark = pytest.mark.skipif(kernels.PURE, reason="the C API needs the compiled kernels")
 
@@ -114,6 +115,26 @@ def test_acquire_refuses_what_has_no_snapshot(user: Any) -> None:
             user.acquire(other)
     with pytest.raises(errors.EmptyRingError):
         user.acquire(HashRing())
+
+
+def test_acquire_does_not_call_the_snapshot_of_a_state_machine(user: Any) -> None:
+    machine = SimpleNamespace(snapshot=lambda: pytest.fail("the state was written"))
+    with pytest.raises(errors.NodeTypeError, match="has no snapshot"):
+        user.acquire(machine)
+
+
+def test_acquire_takes_a_live_ring(user: Any) -> None:
+    client = SimpleNamespace(execute_command=lambda *_, **__: {b"a": b"{}", b"b": b"{}"})
+    with live.from_store(client, "caches") as ring:
+        snapshot = user.acquire(ring)
+    assert user.nodes(snapshot) == (2, ("a", "b"))
+    user.release(snapshot)
+    client.execute_command = lambda *_, **__: {}
+    with (
+        live.from_store(client, "caches") as ring,
+        pytest.raises(errors.EmptyRingError, match="'caches' has no member"),
+    ):
+        user.acquire(ring)
 
 
 def test_the_reference_implementations_say_why_they_have_no_c_api(user: Any) -> None:

@@ -105,6 +105,8 @@ def test_bad_arguments_are_refused() -> None:
             one(snapshot, key)
     with pytest.raises(numba.TypingError, match=r"takes the result of ring.snapshot\(\)"):
         one(5, 5)
+    with pytest.raises(errors.NodeTypeError, match="takes a Snapshot, not HashRing"):
+        owner(HashRing(NAMES), 5)
     with pytest.raises(errors.KeyEncodingError, match="lone surrogate"):
         one(snapshot, "a\ud800")
     with pytest.raises(numba.TypingError, match="pass it as an argument"):

@@ -8,12 +8,13 @@ import pickle
 import sys
 import warnings
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pytest
 
-from ringleader import HashRing, errors, kernels, limits
+from ringleader import HashRing, Snapshot, errors, kernels, limits, open_mapped, save_mapped
 from ringleader.placement import (
     IntKeyWarning,
     JumpHash,
@@ -100,6 +101,35 @@ def test_results_and_errors_are_those_of_the_general_path(make: Callable[[], Any
             direct = getattr(Located, name)
             wanted = outcome(direct.__wrapped__, locator, keys, **options)
             assert outcome(direct, locator, keys, **options) == wanted, (name, options, keys)
+
+
+@pytest.mark.parametrize("kind", ["ring", "ketama text", "slots bytes", "pymemcache", "jump"])
+def test_a_snapshot_has_the_results_and_errors_of_its_locator(kind: str) -> None:
+    locator = LOCATORS[kind]()
+    snapshot = locator.snapshot()
+    for keys in columns():
+        for name, options in CALLS:
+            wanted = outcome(getattr(locator, name), keys, **options)
+            assert outcome(getattr(snapshot, name), keys, **options) == wanted, (name, keys)
+
+
+def test_a_snapshot_of_a_column_of_several_runs() -> None:
+    ring, keys = changed_ring(), np.arange(limits.KERNEL_RUN_KEYS + 5)
+    assert np.array_equal(ring.snapshot().lookup(keys), ring.lookup(keys))
+
+
+def test_snapshots_and_mapped_rings_do_not_take_the_general_path(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    save_mapped(KetamaRing(NAMES, int_keys="text"), tmp_path / "ring")
+    for general in ("keys.compute", "placement.owners.named", "placement.owners.grouped"):
+        monkeypatch.delattr(f"ringleader.{general}")
+    for snapshot in (changed_ring().snapshot(), open_mapped(tmp_path / "ring")):
+        for keys in (["a", "b"], ("a", 1), np.arange(2)):
+            for name, options in CALLS:
+                assert len(getattr(snapshot, name)(keys, **options)) > 0
+    with pytest.raises(TypeError, match="not initialised"):
+        Snapshot.__new__(Snapshot).lookup_names(["a"])
 
 
 def test_plain_containers_do_not_take_the_general_path(monkeypatch: pytest.MonkeyPatch) -> None:

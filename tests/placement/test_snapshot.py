@@ -207,5 +207,5 @@ def test_a_copy_is_another_object_with_the_same_answers() -> None:
     for other in (snapshot.copy(), copy.copy(snapshot), copy.deepcopy(snapshot)):
         assert other is not snapshot
         assert [other[key] for key in SIGNED] == [snapshot[key] for key in SIGNED]
-    assert repr(snapshot) == "<LocatorSnapshot of 20 nodes>"
+    assert repr(snapshot) == "<Snapshot of 20 nodes>"
     assert Node(NAMES[0]) in snapshot

@@ -16,7 +16,7 @@ Method = TypeVar("Method", bound=Callable[..., Any])
 class DirectPath:
     """The three decorators. Here they need nothing from the other kernels."""
 
-    def __init__(self, keys: ModuleType, ring: ModuleType, placer: ModuleType) -> None:
+    def __init__(self, kernels: ModuleType) -> None:
         pass
 
     def lookup(self, general: Method) -> Method:

@@ -166,7 +166,7 @@ class _VacantRing(LiveRing):
             + ("; the ring is stale" if self.stale else "")
         )
 
-    __getitem__ = get_node = get_nodes = handoffs = _refuse
+    __getitem__ = get_node = get_nodes = handoffs = _lookup_snapshot = _refuse
     lookup = lookup_names = lookup_replicas = group_keys = _refuse
 
 

@@ -24,7 +24,7 @@ from ringleader.keys import Column, Kernel, Key, KeyColumn, compute
 from ringleader.placement.locator import TableLocator
 from ringleader.placement.node import Node
 from ringleader.placement.owners import Library, Nulls, grouped, named, with_nulls
-from ringleader.placement.snapshot import Snapshot
+from ringleader.placement.snapshot import DIRECT, Snapshot
 from ringleader.placement.stats import SampledStats, ideal_shares
 from ringleader.placement.topology import Replicas, closeness
 from ringleader.placement.values import checked_int as checked_int
@@ -33,9 +33,6 @@ if TYPE_CHECKING:
     from ringleader.placement.movement import Movement
 
 Self = TypeVar("Self", bound="Located")
-
-#: Answers for exact lists, tuples and arrays in compiled code. The decorated method does the rest.
-_DIRECT = kernels.lookups.DirectPath(kernels.keys, kernels.ring, kernels.placer)
 
 
 class Table(Protocol):
@@ -83,26 +80,6 @@ class _NodeNames(Sequence[str]):
 
     def __iter__(self) -> Iterator[str]:
         return (node.name for node in self._nodes)
-
-
-class LocatorSnapshot(Snapshot):
-    """The `Snapshot` of a locator. It has the locator's table, and so its path for few keys."""
-
-    __slots__ = ("_int_key",)
-
-    def __init__(self, table: Table, ints: Any) -> None:
-        nodes, choice = table.nodes, None if ints is None else ints.choice
-        names = _NodeNames(nodes) if isinstance(nodes, tuple) else table.names
-        super().__init__(table, names, choice, ints if choice is None else None)
-        self._int_key = ints
-
-    table = Snapshot._table
-    lookup = _DIRECT.lookup(Snapshot.lookup)
-    lookup_names = _DIRECT.lookup_names(Snapshot.lookup_names)
-    group_keys = _DIRECT.group_keys(Snapshot.group_keys)
-
-    def copy(self) -> LocatorSnapshot:
-        return LocatorSnapshot(self._table, self._int_key)
 
 
 class Located(TableLocator):
@@ -223,16 +200,22 @@ class Located(TableLocator):
         Raises:
             EmptyRingError: no node has a positive weight.
         """
-        table = self.table
+        return self._lookup_snapshot()
+
+    def _lookup_snapshot(self) -> Snapshot:
+        """`snapshot`, also where that name has another meaning. The C API calls it."""
+        table, ints = self.table, getattr(self, "_int_key", None)
         table.check_wanted(1)
-        return LocatorSnapshot(table, getattr(self, "_int_key", None))
+        nodes, choice = table.nodes, None if ints is None else ints.choice
+        names = _NodeNames(nodes) if isinstance(nodes, tuple) else table.names
+        return Snapshot(table, names, choice, ints if choice is None else None)
 
     def _keyed(self, kernel: Kernel) -> Kernel:
         """`kernel`, with int keys hashed as `int_keys` says."""
         ints = getattr(self, "_int_key", None)  # a subclass may have only `table`
         return kernel if ints is None else ints.around(kernel)
 
-    @_DIRECT.lookup
+    @DIRECT.lookup
     def lookup(
         self,
         keys: KeyColumn,
@@ -279,7 +262,7 @@ class Located(TableLocator):
         table.check_wanted(1)
         return compute(keys, self._keyed(table.lookup), np.uint32, None, None, threads)
 
-    @_DIRECT.lookup_names
+    @DIRECT.lookup_names
     def lookup_names(
         self,
         keys: KeyColumn,
@@ -309,7 +292,7 @@ class Located(TableLocator):
         table = self.table
         return named(partial(self._lookup_in, table, threads), table.names, keys, to, nulls)
 
-    @_DIRECT.group_keys
+    @DIRECT.group_keys
     def group_keys(
         self, keys: KeyColumn, *, rows: bool = False, threads: int = 1, nulls: Nulls = "refuse"
     ) -> dict[str, Any]:

@@ -63,8 +63,7 @@ def save_mapped(ring: Locator, path: str | os.PathLike[str]) -> None:
         raise BuildError("mapped ring files need a little-endian CPU")
     if os.path.exists(path) and not os.path.isfile(path):
         raise SettingError(f"{path} is not a regular file, so it is not replaced")
-    table = ring.table  # read once, because another thread may change the ring
-    table.check_wanted(1)
+    table = ring._lookup_snapshot()._table  # read once, because another thread may change the ring
     data = kernels.mapped.encode(table, _INT_KEYS.index(ring.int_keys))
     is_secret = kernels.mapped.hash_kind(table) == HASHES["siphash13"]
     mode = 0o666 if sys.platform == "win32" else 0o444  # Windows cannot replace a read-only file

@@ -21,6 +21,9 @@ if TYPE_CHECKING:
     from ringleader.keys import Kernel, KeyColumn
     from ringleader.placement.owners import Library, Nulls
 
+#: Answers for exact lists, tuples and arrays in compiled code. The decorated method does the rest.
+DIRECT = kernels.lookups.DirectPath(kernels)
+
 
 class Snapshot(kernels.snapshot.SnapshotBase):
     """An immutable state of a locator. `ring.snapshot()` takes one in O(1).
@@ -102,6 +105,7 @@ class Snapshot(kernels.snapshot.SnapshotBase):
     def _watched(self, kernel: Kernel) -> Kernel:
         return kernel if self._watcher is None else self._watcher.around(kernel)
 
+    @DIRECT.lookup
     def lookup(
         self,
         keys: KeyColumn,
@@ -137,6 +141,7 @@ class Snapshot(kernels.snapshot.SnapshotBase):
             return with_nulls(partial(self.lookup_replicas, n=n, threads=threads), keys, nulls, out)
         return compute(keys, self._watched(self._lookup_replicas), "uint32", n, out, threads)
 
+    @DIRECT.lookup_names
     def lookup_names(
         self,
         keys: KeyColumn,
@@ -150,6 +155,7 @@ class Snapshot(kernels.snapshot.SnapshotBase):
 
         return named(partial(self.lookup, threads=threads), self._all_names(), keys, to, nulls)
 
+    @DIRECT.group_keys
     def group_keys(
         self, keys: KeyColumn, *, rows: bool = False, threads: int = 1, nulls: Nulls = "refuse"
     ) -> dict[str, Any]:
