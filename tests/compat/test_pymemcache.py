@@ -187,3 +187,11 @@ def test_django(servers: dict[Address, Any]) -> None:
         for key in data:
             new.set(key, 1)
             assert old.incr(key) == 2
+
+
+def test_a_seed_that_is_assigned_later_moves_no_key() -> None:
+    ours, theirs = Hasher(["a", "b"]), RendezvousHash(["a", "b"])
+    for hasher in (ours, theirs):
+        hasher.seed = 7
+        hasher.add_node("c")
+    assert list(map(ours.get_node, range(50))) == list(map(theirs.get_node, range(50)))

@@ -42,12 +42,13 @@ class Hasher:
             nodes = [] if nodes is None else list(nodes)
         self.nodes: list[Any] = nodes
         self.seed = seed
+        self._hash_seed = seed & 0xFFFFFFFF  # As in pymemcache, assigning to `seed` moves no key.
         self._table = self._build()
 
     def _build(self) -> tuple[list[Any], kernels.clients.Servers]:
         """Return a copy of the nodes, and the table of that copy."""
         nodes = list(self.nodes)
-        return nodes, kernels.clients.Servers(tuple(nodes), self.seed & 0xFFFFFFFF)
+        return nodes, kernels.clients.Servers(tuple(nodes), self._hash_seed)
 
     def add_node(self, node: Any) -> None:
         """Add a node, unless it is there already. Keys move only to this node."""
