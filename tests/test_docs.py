@@ -70,6 +70,7 @@ def test_the_python_of_a_page(page: str) -> None:
 @pytest.mark.parametrize(
     "page",
     [
+        "concepts.md",
         "design/paxos.md",
         "design/raft.md",
         "howto/availability.md",

@@ -140,14 +140,10 @@ VARIANTS = {
 README_ROWS = (
     ("scalar/subscript[arriving]", "paired"),
     ("bulk_u64/bulk_u64[medium]", "paired"),
-    ("raft/propose_to_applied[3-1]", "paired"),
-    ("raft/propose_to_applied[3-1024]", "paired"),
     ("cluster/load[set-32]", "load"),
-    ("cluster/load[set-pipelined]", "load"),
     ("cluster/load[get-32]", "load"),
     ("cluster/leader_killed", "times at equal timeouts"),
     ("objects/counter", "times of serial"),
-    ("objects/counter", "times of pending"),
 )
 
 #: All that a run for the page has to measure.
