@@ -56,5 +56,16 @@ def show_as_written(app, what, name, obj, options, lines):
     lines[:] = written
 
 
+def add_toctrees(app, name, source):
+    """Make the sidebar from the index's lists of links, which also read well on GitHub."""
+    if name != "index":
+        return
+    for section in source[0].split("\n## ")[1:]:
+        caption = section.partition("\n")[0]
+        pages = "\n".join(re.findall(r"^- \[.*?\]\((\S+)\.md\)", section, re.MULTILINE))
+        source[0] += f"\n```{{toctree}}\n:hidden:\n:caption: {caption}\n{pages}\n```\n"
+
+
 def setup(app):
+    app.connect("source-read", add_toctrees)
     app.connect("autodoc-process-docstring", show_as_written, priority=400)  # before napoleon
