@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 import subprocess
+import sys
 import threading
 import time
 import uuid
@@ -54,6 +55,17 @@ FROM_ALL = {"load_balancing_strategy": LoadBalancingStrategy.ROUND_ROBIN}
 def everywhere(cluster: Cluster) -> Iterator[RedisCluster]:
     with cluster_client(cluster, "eu-2") as connected:
         yield connected
+
+
+def test_the_python_of_the_manual(cluster: Cluster) -> None:
+    """Each `print` gives what its comment shows. Django's settings need a process of their own."""
+    pytest.importorskip("django")
+    page = (Path(__file__).parents[2] / "docs/howto/redis-clients.md").read_text(encoding="utf-8")
+    source = "".join(re.findall(r"^```python\n(.*?)^```$", page, re.M | re.S))
+    command = [sys.executable, "-c", source.replace("7000", str(cluster.nodes["eu-1"].port))]
+    done = subprocess.run(command, capture_output=True, encoding="utf-8", timeout=120, check=False)
+    assert done.returncode == 0, done.stderr
+    assert done.stdout.splitlines() == re.findall(r"print\(.*\)  # (.*)", source) != []
 
 
 class TestRedisPy:

@@ -128,8 +128,9 @@ def test_the_python_of_the_manual(hosts: str, capsys: pytest.CaptureFixture[str]
     exec(source.replace(theirs, hosts), {})
     said = capsys.readouterr().out.replace("changed", "").split()
     assert " ".join(said) == (
-        "holding: True leading: report leading: index still holding leader: b'eu-2' "
-        "stored: block 1 b'100' b'200' cache-1"
+        "holding: True b'10.0.0.1:80' ['a', 'b'] None /workers/w-0000000000 [] "
+        "Change(kind='created', path='/services/web/c') leading: report leading: index "
+        "still holding stored: block 1 b'100' b'200' cache-1 leader: b'eu-2'"
     )
 
 
