@@ -39,7 +39,8 @@ PAGES_NOT_RUN = {
     "docs/start/consensus.md": "it needs several terminals: replicated/test_manual.py runs it",
     "docs/howto/clients.md": "it starts its own members: replicated/test_manual.py runs it",
     "docs/operations.md": "it needs systemd and three machines: test_operations.py runs it",
-    "docs/howto/grow.md": "it needs more machines: test_cluster_changes.py has these commands",
+    "docs/howto/grow.md": "it starts its own cluster: test_manual_trials.py runs it",
+    "docs/howto/backup.md": "it starts its own cluster: test_manual_trials.py runs it",
     "docs/howto/addresses.md": "it needs more machines: test_copies.py has these commands",
 }
 #: Long runs are cut short.

@@ -66,6 +66,8 @@ def steps(page: str) -> Iterator[tuple[str, str]]:
     """Each block of the page, as a machine and its commands.  The paragraph before says where."""
     for block in re.finditer(r"\n\n(?:```(\w+)\n((?s:.*?))```|((?: {4}.*\n)*(?: {4}.*)))", page):
         kind, text, commands = block.groups()
+        if kind == "text":  # the output of the block before
+            continue
         before = " ".join(page[: block.start()].rpartition("\n\n")[2].split())
         for name, host in MACHINES.items():
             if kind:
