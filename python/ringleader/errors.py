@@ -22,7 +22,7 @@ def nearest(name: object, known: Iterable[str]) -> str:
 
 
 class RingleaderError(Exception):
-    """Base of all errors below."""
+    """The base class of every error that ringleader defines."""
 
 
 class KeyTypeError(RingleaderError, TypeError):
@@ -328,7 +328,7 @@ class SnapshotRefused(RingleaderError, ValueError):
 
 
 class CellError(RingleaderError, RuntimeError):
-    """The lock service refused a request. Also the base of the errors below."""
+    """The lock service refused a request. This is also the base class of its other errors."""
 
 
 class CellUnavailable(CellError, ConnectionError):

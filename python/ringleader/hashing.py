@@ -161,7 +161,7 @@ def xxh3_64_column(
     out: NDArray[np.uint64] | None = None,
     threads: int = 1,
 ) -> NDArray[np.uint64]:
-    """`xxh3_64` of every key. With AVX-512, an int takes 0.3 ns and a short text 2 to 4 ns.
+    """`xxh3_64` of every key.
 
     Args:
         keys: any column of keys.

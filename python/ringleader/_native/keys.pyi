@@ -2,7 +2,12 @@ from typing import Any, NoReturn, Self, final
 
 import numpy as np
 
-def key_bytes(key: Any, position: int = -1) -> bytes: ...
+def key_bytes(key: Any, position: int = -1) -> bytes:
+    """Return the bytes that are hashed for a key.
+
+    An error names the key's `position` in its column, unless `position` is negative.
+    """
+
 def int_as_text(key: Any, position: int = -1) -> Any: ...
 
 @final

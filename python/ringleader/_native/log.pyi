@@ -24,13 +24,17 @@ class Block:
         first: int, terms: int | Sequence[int], payloads: Iterable[Buffer], control: bool = False
     ) -> Block: ...
     @property
-    def first(self) -> int: ...
+    def first(self) -> int:
+        """The index of the first entry."""
     @property
-    def last(self) -> int: ...
+    def last(self) -> int:
+        """The index of the last entry."""
     @property
-    def last_term(self) -> int: ...
+    def last_term(self) -> int:
+        """The term of the last entry."""
     @property
-    def has_control(self) -> bool: ...
+    def has_control(self) -> bool:
+        """Whether any of the entries is a control entry."""
     @property
     def nbytes(self) -> int: ...
     @property
@@ -60,9 +64,11 @@ class Entries:
     """A zero-copy view of consecutive entries of a log; it never changes while it is held."""
     def __init__(self, *args: object, **kwargs: object) -> None: ...  # always raises
     @property
-    def first(self) -> int: ...
+    def first(self) -> int:
+        """The index of the first entry."""
     @property
-    def last(self) -> int: ...
+    def last(self) -> int:
+        """The index of the last entry."""
     @property
     def terms(self) -> NDArray[np.uint64]: ...
     @property

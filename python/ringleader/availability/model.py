@@ -322,7 +322,7 @@ class Model:
     # --- exact results --------------------------------------------------------------------------
 
     def live(self, dc: str | None = None) -> tuple[Fraction, ...]:
-        """P(exactly i replicas are live) for i = 0, 1, ...: of all, or of one datacenter.
+        """The probability of each number of live replicas, from 0, in all or in one datacenter.
 
         Raises:
             PolicyError: there is no such datacenter.
@@ -527,6 +527,6 @@ def avoids_exactly(n: int, k: int, failed: int) -> Fraction:
 def avoids(n: int, k: int, failed: int) -> float:
     """The probability that k random replicas out of n include no failed one, as a float.
 
-    Arguments, errors and formula as `avoids_exactly`.
+    The arguments, the errors and the formula are those of `avoids_exactly`.
     """
     return float(avoids_exactly(n, k, failed))

@@ -79,7 +79,7 @@ class Quorum(ABC):
 
 @dataclass(frozen=True)
 class AtLeast(Quorum):
-    """At least `count` of the `of` replicas in `dcs` are live."""
+    """A quorum that needs `count` live replicas among the `of` replicas in `dcs`."""
 
     count: int
     of: int
@@ -100,7 +100,7 @@ class AtLeast(Quorum):
 
 @dataclass(frozen=True)
 class InEach(Quorum):
-    """At least `inside[dc]` live replicas in each of `count` of the datacenters of `inside`."""
+    """A quorum that needs `count` datacenters, each with at least `inside[dc]` live replicas."""
 
     count: int
     inside: Mapping[str, int]

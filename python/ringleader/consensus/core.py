@@ -254,6 +254,7 @@ class CoreBase:
 
     @property
     def role(self) -> str:
+        """The name of this node's role, such as "follower", "candidate" or "leader"."""
         return self._roles[self.role_number]
 
     @property

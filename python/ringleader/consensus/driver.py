@@ -72,10 +72,12 @@ class Recovered:
 
 
 class Storage(Protocol):
-    """One group's durable state. `failed` is the error that stopped the storage, or None."""
+    """Keeps the durable state of one group: its log, its hard state and its snapshot."""
 
     @property
-    def failed(self) -> BaseException | None: ...
+    def failed(self) -> BaseException | None:
+        """The error that stopped the storage, or None while it works."""
+        ...
 
     def load(self) -> Recovered:
         """Return the durable state.

@@ -43,6 +43,8 @@ class Core(Protocol):
 
 
 class Transport(Protocol):
+    """Carries a core's messages to other nodes. It may lose, repeat or reorder them."""
+
     def send(self, messages: Sequence[Any]) -> None:
         """Try to deliver each message to its `to`. Must not block or raise."""
         ...

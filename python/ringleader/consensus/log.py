@@ -42,8 +42,10 @@ A log guarantees, for any input:
 
 Use a log from one thread at a time. Views and blocks may be shared between threads.
 
-The layout of blocks is in docs/formats.  `AppendEntries` is from D. Ongaro and J. Ousterhout, In
-Search of an Understandable Consensus Algorithm, USENIX ATC 2014, figure 2 and section 5.3.
+The layout of blocks is in docs/formats/log.md.
+
+`AppendEntries` is from D. Ongaro and J. Ousterhout, In Search of an Understandable Consensus
+Algorithm, USENIX ATC 2014, figure 2 and section 5.3.
 """
 
 from __future__ import annotations

@@ -152,12 +152,15 @@ class Membership:
 
     @property
     def joint(self) -> bool:
+        """Whether the group is changing its voters, so that the old and the new ones must agree."""
         return bool(self.outgoing)
 
     def is_voter(self, node: NodeId | None) -> bool:
+        """Whether the node votes. During a joint change, the outgoing voters also vote."""
         return node in self.voters or node in self.outgoing
 
     def is_witness(self, node: NodeId | None) -> bool:
+        """Whether the node is a witness, which stores no payloads and cannot lead."""
         return node in self.witnesses
 
     def __eq__(self, other: object) -> bool:

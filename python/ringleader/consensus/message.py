@@ -72,6 +72,8 @@ class TimeoutNow(Message):
 
 
 class ReadRequest(Message):
+    """Asks the leader for the index that must be applied before the read `context` is served."""
+
     __slots__ = ("context",)
     FIELDS = ("sender", "to", "term", "context")
 

@@ -764,7 +764,7 @@ def vote_groups(
 
     Raises: as for `committed_groups`.
 
-    Cost: linear in groups, about 2 ns each for up to 8 voters.  The GIL is released.
+    The time is linear in the number of groups. The GIL is released.
     """
     ballots = _checked_rows(ballots, np.int8, "ballots")
     result = _checked_out(out, np.int8, len(ballots), (ballots,))

@@ -75,7 +75,9 @@ class SnapshotSource(Protocol):
     """The bytes of a snapshot. They stay readable and unchanged while this object lives."""
 
     @property
-    def total_bytes(self) -> int: ...
+    def total_bytes(self) -> int:
+        """The size of the snapshot in bytes."""
+        ...
 
     def read(self, offset: int, count: int) -> bytes:
         """Return `count` bytes from `offset`, or fewer at the end."""

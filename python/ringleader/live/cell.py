@@ -81,7 +81,7 @@ def announce(
 
 
 class Member:
-    """A member, from `announce`. If it loses its session or its znode, it announces itself again.
+    """A member that `announce` returns. It announces itself again after a lost session or znode.
 
     It leaves at `close`, at the end of its `with` block, or when Python exits. After a fork it
     stays the parent's.
@@ -104,7 +104,7 @@ class Member:
         self._presence._wake.set()
 
     def close(self) -> None:
-        """Leave: at once if the cell can be reached, else after the timeout."""
+        """Leave the ring at once, or after the timeout if the cell cannot be reached."""
         self._presence.close()
 
     def __enter__(self) -> Self:

@@ -66,7 +66,7 @@ class Cache(BaseCache):
             return default
 
     def children(self, key: str = "/") -> list[str]:
-        """The names below a key, sorted."""
+        """Return the sorted names of the children of the znode at a key."""
         return sorted(map(text, self._read(Op.GET_CHILDREN, key).strings()))
 
     def _read(self, op: int, key: str) -> Reader:

@@ -42,12 +42,12 @@ def connect(
     Args:
         hosts: "HOST:PORT,HOST:PORT", or a list.  The default port is 2181.  A name may stand for
             several servers.  If the lock service moves to other nodes, the session follows it.  A
-            path after the last host is a chroot, below which all paths are then.
+            path after the last host is a chroot: all other paths are relative to it.
         timeout: the cell frees this client's locks after so many seconds of silence.  It may choose
             another value: see `Cell.timeout`.
         grace: for how many seconds a call waits while no server answers anything.  A server
             that is connected gets at least 1 s.
-        password: the cluster's.
+        password: the password of the cluster, if it has one.
         tls: a context, or True to trust the system's authorities.
         connect_timeout: for how many seconds to try to connect.  The default is `timeout`.
 
@@ -164,37 +164,37 @@ class Cell(BaseCell):
     def check(
         self, sequencer: str | bytes, path: str | None = None, *, exclusive: bool = False
     ) -> int:
-        """Make sure that a sequencer holds its lock now.  Returns its generation.
+        """Check that a sequencer holds its lock now, and return its generation.
 
         Args:
-            path: the lock that it must be of.
+            path: the lock that the sequencer must belong to.
             exclusive: refuse a shared holder.
 
         Raises:
-            SequencerError: it does not, or is no sequencer at all.
+            SequencerError: the sequencer does not hold the lock, or it is malformed.
         """
         return self._run(recipe.check(self._session, sequencer, path, exclusive))
 
     def contenders(self, path: str) -> list[Contender]:
-        """Who holds a lock and who waits for it, in order."""
+        """Return the clients that hold a lock or wait for it, in the order of their requests."""
         return self._run(recipe.contenders(self._session, self._session.path(path)))
 
     # --- znodes ---------------------------------------------------------------------------------
 
     def get(self, path: str) -> bytes:
-        """A znode's data.  Raises `ZnodeNotFound`."""
+        """Return a znode's data, or raise `ZnodeNotFound`."""
         return self.read(path)[0]
 
     def read(self, path: str) -> tuple[bytes, Stat]:
-        """A znode's data, and its metadata of the same moment.  Raises `ZnodeNotFound`."""
+        """Return a znode's data and its metadata of the same moment, or raise `ZnodeNotFound`."""
         return self._run(znodes.read(self._session, path))
 
     def exists(self, path: str) -> Stat | None:
-        """A znode's metadata, or None."""
+        """Return a znode's metadata, or None if there is no such znode."""
         return self._run(znodes.exists(self._session, path))
 
     def children(self, path: str) -> list[str]:
-        """The names below a znode, sorted.  Raises `ZnodeNotFound`."""
+        """Return the sorted names of a znode's children, or raise `ZnodeNotFound`."""
         return self._run(znodes.children(self._session, path))
 
     def create(
@@ -203,8 +203,8 @@ class Cell(BaseCell):
         """Create a znode, and missing ones above it.  Returns its path.  Raises `ZnodeExists`.
 
         Args:
-            ephemeral: it ends with this session.
-            sequential: append ten digits that count up.
+            ephemeral: delete the znode when this session ends.
+            sequential: append a rising number of ten digits to the znode's name.
         """
         return self._run(znodes.create(self._session, path, data, ephemeral, sequential))
 

@@ -79,7 +79,7 @@ class Election(BaseElection):
         return Held(self._run(self._candidate.campaign(timeout)))
 
     def leader(self) -> Contender | None:
-        """Who leads now, if anybody.  This does not make the caller a candidate."""
+        """Return the present leader, or None. This does not make the caller a candidate."""
         return self._run(self._candidate.leader())
 
     def close(self, timeout: float | None = None) -> None:

@@ -96,7 +96,18 @@ class Event:
 
 
 class Stat(NamedTuple):
-    """A znode's metadata.  Times are in ms since 1970.  `owner` is a session, or 0."""
+    """The metadata of a znode. A zxid is the number of the transaction that made a change.
+
+    Attributes:
+        czxid: the zxid that created the znode.
+        mzxid: the zxid that last changed its data.
+        ctime, mtime: when it was created and when its data last changed, in ms since 1970.
+        version, cversion, aversion: how often its data, its children and its ACL have changed.
+        owner: the session that owns an ephemeral znode, or 0 for any other znode.
+        data_length: the size of its data in bytes.
+        children: the number of its children.
+        pzxid: the zxid that last added or removed a child.
+    """
 
     czxid: int
     mzxid: int

@@ -20,7 +20,7 @@ class BaseHeld:
 
     @property
     def generation(self) -> int:
-        """Higher than that of all earlier holders that this one excludes."""
+        """The fencing token. It exceeds that of every earlier holder that this one excludes."""
         return self._claim.generation
 
     @property
@@ -30,7 +30,7 @@ class BaseHeld:
 
     @property
     def remaining(self) -> float:
-        """For how many seconds it stays true even if the cell is never heard again."""
+        """The seconds for which the lock is certainly held, even if no server answers again."""
         return self._claim.remaining_s
 
     def __bool__(self) -> bool:

@@ -10,13 +10,13 @@ __all__ = ["Change", "Watch"]
 
 
 class Watch:
-    """What `Cell.watch` and `Cell.on_state` return.  `close`, or leaving its block, ends it."""
+    """A subscription from `Cell.watch` or `Cell.on_state`. It ends at `close` or after `with`."""
 
     def __init__(self, notifier: Notifier) -> None:
         self._notifier = notifier
 
     def close(self) -> None:
-        """End it.  A callback that has begun runs to its end."""
+        """End the callbacks. A callback that has begun runs to its end."""
         with self._notifier.session.transport.mutex:
             self._notifier.close()
 

@@ -79,7 +79,7 @@ class BucketLocator(CopyMixin, SampledLocator):
 
     __hash__: ClassVar[None]  # type: ignore[assignment]
 
-    #: The number in `saved.KINDS`.
+    #: The number that identifies this class in saved bytes.
     KIND: ClassVar[int]
     _settings: tuple[str, int]
     _now: Buckets

@@ -216,7 +216,7 @@ class Partitions(CopyMixin, PlacerLocator):
 
     @property
     def version(self) -> int:
-        """Tables made so far."""
+        """The number of tables that have been made so far."""
         built = self._built
         return 0 if built is None else built.version
 

@@ -257,7 +257,7 @@ class Plan(Generic[MovementT]):
         }  # fmt: skip
 
     def to_json(self, indent: int | None = None) -> str:
-        """The plan as JSON (docs/formats); the same plan gives the same text everywhere."""
+        """The plan as JSON (docs/formats/saved.md). Equal plans give equal text everywhere."""
         return json.dumps(self.to_dict(), indent=indent, ensure_ascii=False, allow_nan=False)
 
     def __repr__(self) -> str:

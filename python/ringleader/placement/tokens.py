@@ -243,7 +243,7 @@ class TokenRing(PointRing):
     # --- nodes of tokens ------------------------------------------------------------------------
 
     def get_nodes_by_token(self, token: int | str, n: int | Replicas = 1) -> list[str]:
-        """`get_nodes` for the keys that have this token.
+        """Return what `get_nodes` returns for the keys that have this token.
 
             >>> TokenRing(tokens={"a": ["-5"], "b": ["7"]}).get_nodes_by_token(0, 2)
             ['b', 'a']

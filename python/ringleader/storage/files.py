@@ -36,7 +36,9 @@ class Reader(Protocol):
     """An open file. It stays readable even if it is renamed or deleted."""
 
     @property
-    def total_bytes(self) -> int: ...
+    def total_bytes(self) -> int:
+        """The size of the file in bytes."""
+        ...
 
     def read(self, offset: int, count: int) -> bytes:
         """`count` bytes from `offset` on, fewer only at the end.
@@ -93,7 +95,9 @@ class Disk(Protocol):
         after a failed sync. Only recovery uses this."""
         ...
 
-    def open(self, name: str) -> Reader: ...
+    def open(self, name: str) -> Reader:
+        """Open a file for reading."""
+        ...
 
     def truncate(self, name: str, total_bytes: int) -> None:
         """Cut a file to its first `total_bytes`."""
@@ -103,4 +107,6 @@ class Disk(Protocol):
         """Rename a file, replacing any file called `new`."""
         ...
 
-    def delete(self, name: str) -> None: ...
+    def delete(self, name: str) -> None:
+        """Delete a file. The deletion is durable after the next `sync_names`."""
+        ...

@@ -120,6 +120,7 @@ class GroupLog:
 
     @property
     def failed(self) -> StorageError | None:
+        """The error that stopped the write-ahead log, or None while it works."""
         return self.wal.failed
 
     @property

@@ -42,6 +42,7 @@ class MemoryStorage:
         return self._hard_state.term, self._log.last_term, self._log.last
 
     def load(self) -> Recovered:
+        """Return what has been written so far, with a copy of the log."""
         log = Log(self._log.base, self._log.base_term)
         while log.last < self._log.last:
             log.append_block(self._log.block(log.last + 1, self._log.last + 1))
@@ -58,6 +59,7 @@ class MemoryStorage:
         return Recovered(self._hard_state, log, self._snapshot, partial, self._aside)
 
     def write(self, ready: Ready, done: Callable[[Ready], None]) -> None:
+        """Keep the writes of `ready`, and call `done(ready)` before returning."""
         if ready.hard_state is not None:
             self._hard_state = ready.hard_state
         if ready.chunks is not None:
@@ -97,6 +99,7 @@ class MemoryStorage:
         self._received = bytearray()
 
     def save_snapshot(self, snapshot: Snapshot, keep_from: int, done: Callable[[], None]) -> None:
+        """Keep a newer snapshot, drop the entries below `keep_from`, and call `done()`."""
         if self._snapshot is None or snapshot.index > self._snapshot.index:
             data = snapshot.source.read(0, snapshot.source.total_bytes)
             self._snapshot = Snapshot(
@@ -117,6 +120,7 @@ class MemoryStorage:
         self._aside = [block for block in self._aside if block.last > covered]
 
     def open_snapshot(self) -> SnapshotSource:
+        """Return the bytes of the latest snapshot, or raise `StorageError` if there is none."""
         if self._snapshot is None:
             raise StorageError("there is no snapshot yet")
         return self._snapshot.source
@@ -148,40 +152,50 @@ class MemoryDisk:
         self.contents = {name: bytearray(data) for name, data in (contents or {}).items()}
 
     def names(self) -> list[str]:
+        """Return the names of all files, in ascending order."""
         return sorted(self.contents)
 
     def create(self, name: str) -> None:
+        """Create an empty file, or raise `StorageError` if the name is taken."""
         if name in self.contents:
             raise StorageError(f"{name}: there is a file of this name")
         self.contents[name] = bytearray()
 
     def append(self, name: str, data: Bytes) -> None:
+        """Copy `data` to the end of a file."""
         self._file(name).extend(data)
 
     def sync(self, name: str, done: Done) -> None:
+        """Check that the file exists, and call `done` at once."""
         self._file(name)
         done(None)
 
     def sync_names(self, done: Done) -> None:
+        """Call `done` at once."""
         done(None)
 
     def settle(self) -> None:
-        pass
+        """Do nothing, because no write is ever pending."""
 
     def rewrite(self, name: str, offset: int, data: Bytes) -> None:
+        """Overwrite the bytes of a file from `offset` on."""
         self._file(name)[offset : offset + len(data)] = data
 
     def open(self, name: str) -> MemoryReader:
+        """Open a file for reading."""
         return MemoryReader(self._file(name))
 
     def truncate(self, name: str, total_bytes: int) -> None:
+        """Cut a file to its first `total_bytes` bytes."""
         del self._file(name)[total_bytes:]
 
     def rename(self, old: str, new: str) -> None:
+        """Rename a file, replacing any file called `new`."""
         self.contents[new] = self._file(old)
         del self.contents[old]
 
     def delete(self, name: str) -> None:
+        """Delete a file."""
         self._file(name)
         del self.contents[name]
 

@@ -236,6 +236,7 @@ class Wal:
 
     @property
     def segment_count(self) -> int:
+        """The number of segment files that the log has."""
         return len(self._segments)
 
     # --- the queues --------------------------------------------------------------------------

@@ -48,10 +48,12 @@ def check_numbers(nodes: Iterable[NodeId]) -> None:
 
 
 def round_of(ballot: int) -> int:
+    """Return the round of a ballot."""
     return ballot >> 32
 
 
 def owner_number(ballot: int) -> int:
+    """Return the number of the proposer that owns a ballot."""
     return ballot & (_NUMBERS - 1)
 
 

@@ -80,6 +80,8 @@ class RequestVote(Message):
 
 
 class VoteReply(Message):
+    """Grants or refuses a vote. `pre` is true if it answers the request for a pre-vote."""
+
     __slots__ = ("granted", "pre")
     FIELDS = ("sender", "to", "term", "granted", "pre")
 

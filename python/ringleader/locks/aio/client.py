@@ -88,7 +88,7 @@ class _Lost(asyncio.Event):
 
 
 class Held(BaseHeld):
-    """As `ringleader.locks.Held`.  Leaving its `async with` block releases it.
+    """The asyncio form of `ringleader.locks.Held`. Leaving its `async with` block releases it.
 
     Attributes:
         lost: an `asyncio.Event`.
@@ -113,7 +113,7 @@ class Held(BaseHeld):
 
 
 class Cache(BaseCache):
-    """As `ringleader.locks.Cache`, but reads are awaited: `await cache["/rate"]`."""
+    """The asyncio form of `ringleader.locks.Cache`. Reads are awaited: `await cache["/rate"]`."""
 
     async def __getitem__(self, key: str) -> bytes:
         return (await self._read(Op.GET_DATA, key)).string()
@@ -130,7 +130,7 @@ class Cache(BaseCache):
             return default
 
     async def children(self, key: str = "/") -> list[str]:
-        """The names below a key, sorted."""
+        """Return the sorted names of the children of the znode at a key."""
         return sorted(map(text, (await self._read(Op.GET_CHILDREN, key)).strings()))
 
     async def _read(self, op: int, key: str) -> Reader:
@@ -139,7 +139,7 @@ class Cache(BaseCache):
 
 
 class Cell(BaseCell):
-    """As `ringleader.locks.Cell`, from `connect`.  The tasks of one event loop may share it.
+    """The asyncio form of `ringleader.locks.Cell`. The tasks of one event loop may share it.
 
     Nothing closes it when Python exits, so use `async with`.  A write that is cancelled may still
     take effect.
@@ -181,27 +181,27 @@ class Cell(BaseCell):
     async def check(
         self, sequencer: str | bytes, path: str | None = None, *, exclusive: bool = False
     ) -> int:
-        """Make sure that a sequencer holds its lock now.  Returns its generation."""
+        """Check that a sequencer holds its lock now, and return its generation."""
         return await run(recipe.check(self._session, sequencer, path, exclusive))
 
     async def contenders(self, path: str) -> list[Contender]:
-        """Who holds a lock and who waits for it, in order."""
+        """Return the clients that hold a lock or wait for it, in the order of their requests."""
         return await run(recipe.contenders(self._session, self._session.path(path)))
 
     async def get(self, path: str) -> bytes:
-        """A znode's data."""
+        """Return a znode's data."""
         return (await self.read(path))[0]
 
     async def read(self, path: str) -> tuple[bytes, Stat]:
-        """A znode's data, and its metadata of the same moment."""
+        """Return a znode's data and its metadata of the same moment."""
         return await run(znodes.read(self._session, path))
 
     async def exists(self, path: str) -> Stat | None:
-        """A znode's metadata, or None."""
+        """Return a znode's metadata, or None if there is no such znode."""
         return await run(znodes.exists(self._session, path))
 
     async def children(self, path: str) -> list[str]:
-        """The names below a znode, sorted."""
+        """Return the sorted names of a znode's children."""
         return await run(znodes.children(self._session, path))
 
     async def create(
@@ -266,7 +266,7 @@ def connect(
 
 
 class Election(BaseElection):
-    """As `ringleader.locks.Election`, with `async with` and `async for`."""
+    """The asyncio form of `ringleader.locks.Election`, for `async with` and `async for`."""
 
     async def cell(self) -> Cell:
         """The present session, for other calls.  Ask for it again in each term."""
@@ -281,7 +281,7 @@ class Election(BaseElection):
         return Opening(stand())
 
     async def leader(self) -> Contender | None:
-        """Who leads now, if anybody.  This does not make the caller a candidate."""
+        """Return the present leader, or None. This does not make the caller a candidate."""
         return await run(self._candidate.leader())
 
     async def close(self, timeout: float | None = None) -> None:

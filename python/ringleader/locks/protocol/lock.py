@@ -35,7 +35,14 @@ class ClaimDeleted(errors.CellError):
 
 
 class Contender(NamedTuple):
-    """A claim on a lock.  `state` is "holds", "waits", or "delays" for an expired holder."""
+    """A client that holds a lock or waits for it.
+
+    Attributes:
+        state: "holds", "waits", or "delays" for an expired holder whose lock-delay still runs.
+        sequencer: the text that identifies this claim on the lock.
+        session: the id of the client's session.
+        data: the bytes that the client gave when it asked for the lock.
+    """
 
     state: str
     sequencer: str

@@ -19,9 +19,12 @@ _KINDS = {Event.CREATED: "created", Event.CHANGED: "changed", Event.DELETED: "de
 
 
 class Change(NamedTuple):
-    """What a watch reports.  `kind` is "created", "changed", "deleted" or "unknown".
+    """A change that a watch reports.
 
-    "unknown": changes may have been missed, as after a reconnect.  Read again what you need.
+    Attributes:
+        kind: "created", "changed", "deleted" or "unknown". "unknown" means that changes may have
+            been missed, as after a reconnect, so read again what you need.
+        path: the path of the znode.
     """
 
     kind: str

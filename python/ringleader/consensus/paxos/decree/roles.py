@@ -53,6 +53,7 @@ _VALUE_BYTES_MAX = PAYLOAD_BYTES_MAX
 #: How many rounds a ballot may jump ahead. One corrupt ballot must not use up all rounds.
 ROUND_JUMP_MAX = 2**20
 _JUMP_MAX = ROUND_JUMP_MAX
+#: The longest timeout that a role accepts, in ticks.
 TICKS_MAX = 2**31
 _RANDOM_MODULUS = 2**31 - 1
 
@@ -61,6 +62,7 @@ _PREPARE = 1
 _ACCEPT = 2
 _WAIT = 3
 _DONE = 4
+#: The values of `Proposer.phase`.
 PHASES = ("idle", "prepare", "accept", "wait", "done")
 
 _NOTHING = AcceptorState()
@@ -559,10 +561,12 @@ class Proposer:
 
     @property
     def phase(self) -> str:
+        """What the proposer is doing, as one of the names in `PHASES`."""
         return PHASES[self._phase]
 
     @property
     def chosen(self) -> bytes | None:
+        """The value that was chosen, or None until this proposer has learned it."""
         return self._learner.chosen
 
     @property
