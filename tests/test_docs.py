@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import ast
 import doctest
-import importlib.util
 import re
 import subprocess
 import sys
+from functools import cache
 from pathlib import Path
 from types import ModuleType
 
 import pytest
 
+import generate
+from generators import markup, roles
 from ringleader import kernels, placement
 from ringleader.consensus.config import CoreConfig
 from ringleader.consensus.paxos import core as paxos
@@ -24,26 +26,16 @@ ROOT = Path(__file__).parent.parent
 DOCS = ROOT / "docs"
 
 
-@pytest.fixture(scope="module")
-def generate() -> ModuleType:
-    spec = importlib.util.spec_from_file_location("generate_docs", DOCS / "generate.py")
-    assert spec is not None
-    assert spec.loader is not None
-    module = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(module)
-    return module
-
-
-def test_what_is_made_of_the_code_is_up_to_date(generate: ModuleType) -> None:
+def test_what_is_made_of_the_code_is_up_to_date() -> None:
     for path, text in generate.pages().items():
         assert path.read_text(encoding="utf-8") == text, f"run docs/generate.py: {path.name}"
 
 
 @pytest.mark.parametrize("core", [raft, paxos], ids=["raft", "paxos"])
-def test_every_transition_is_drawn(generate: ModuleType, core: ModuleType) -> None:
-    drawing = generate.roles_svg(core)
+def test_every_transition_is_drawn(core: ModuleType) -> None:
+    drawing = roles.roles_svg(core)
     assert drawing.count("marker-end") == len(core.TRANSITIONS)
-    assert len(generate.roles(core).splitlines()) == len(core.TRANSITIONS)
+    assert len(roles.roles(core).splitlines()) == len(core.TRANSITIONS)
 
 
 @pytest.mark.parametrize("config", [Config, PaxosConfig])
@@ -107,7 +99,7 @@ def test_the_programs_of_a_page(page: str, tmp_path: Path) -> None:
         assert done.stdout == shown, done.stderr
 
 
-PAGES = [*sorted(DOCS.rglob("*.md")), ROOT / "README.md", ROOT / "CONTRIBUTING.md"]
+PAGES = [*sorted(DOCS.rglob("*.md")), *sorted(ROOT.glob("*.md"))]
 
 
 @pytest.mark.parametrize("path", PAGES, ids=lambda path: path.relative_to(ROOT).as_posix())
@@ -134,17 +126,11 @@ def test_a_page_is_whole(path: Path) -> None:
             assert not anchor or anchor in anchors(page), target
 
 
+@cache
 def anchors(page: Path) -> set[str]:
-    """Where links may lead to, here and in the built pages: headings."""
-    text = page.read_text(encoding="utf-8")
-    headings = re.findall(r"^#+ (.*)", text, re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
-
-
-def test_every_public_name_of_placement_is_in_the_reference() -> None:
-    reference = (DOCS / "reference" / "api.md").read_text(encoding="utf-8")
-    for name in placement.__all__:
-        assert re.search(rf"^\.\. auto\w+:: ringleader\.(\w+\.)*{name}\b", reference, re.M), name
+    """Where links may lead to, on GitHub and in the built pages: the headings outside of code."""
+    text = re.sub(r"^ *```.*?^ *```$", "", page.read_text(encoding="utf-8"), flags=re.M | re.S)
+    return set(map(markup.anchor, re.findall(r"^#+ (.*)", text, re.MULTILINE)))
 
 
 def listed(path: Path, title: str) -> list[str]:

@@ -140,9 +140,9 @@ def test_the_web_workers(terminals: Terminals) -> None:
 
 
 def test_every_public_name_is_in_the_reference() -> None:
-    reference = read_page("reference/api.md")
+    reference = read_page("reference/api/replicated.md")
     for name in set(replicated.__all__) - set(vars(errors)):
-        assert re.search(rf"^\.\. auto\w+:: ringleader\.replicated\.{name}\b", reference, re.M)
+        assert f"\nfrom ringleader.replicated import {name}\n" in reference, name
 
 
 @pytest.mark.parametrize("page", ["howto/objects.md", "howto/members.md"])

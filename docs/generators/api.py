@@ -1,0 +1,186 @@
+"""Writes reference/api.md and reference/api/ from the docstrings of the public names."""
+
+from __future__ import annotations
+
+import ast
+import re
+import textwrap
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from generators import markup, source
+from generators.public import ALL, INTRODUCTION, PAGES, Entry, Page
+from generators.signatures import signature
+from generators.source import Definition, Module
+
+NOTICE = "<!-- `python docs/generate.py` writes this page from the docstrings. Do not edit it. -->"
+#: The name of a class in backticks. Other code is matched too, so that it is passed over whole.
+CLASS_NAME = re.compile(r"```.*?```|`((?:[a-z_]+\.)*[A-Z]\w+)`|`[^`]*`", re.S)
+
+
+@dataclass(eq=False)
+class Item:
+    """A module, class, function or variable with a heading of its own."""
+
+    page: Page
+    path: str
+    title: str
+    target: Module | Definition
+    constructor: bool = True
+    members: dict[str, Definition] = field(default_factory=dict)
+
+
+class Reference:
+    """All items of all pages, and the place where each method is described."""
+
+    def __init__(self, pages: tuple[Page, ...] = PAGES) -> None:
+        self.pages = pages
+        self.sections: dict[tuple[str, str], list[Item]] = {}
+        for page in pages:
+            for section in page.sections:
+                items = [item for entry in section.entries for item in _items(page, entry)]
+                self.sections[page.name, section.title] = items
+        self.items = [item for items in self.sections.values() for item in items]
+        for page in pages:
+            _qualify(page, [item for item in self.items if item.page is page])
+        # A method is described under the class that defines it. If that class is private, the
+        # method is described under the first class of the page that inherits it.
+        self.homes: dict[tuple[str, Definition], Item] = {}
+        for own_only in (True, False):
+            for item in self.items:
+                for name, member in item.members.items():
+                    if not own_only or item.target.members.get(name) is member:
+                        self.homes.setdefault((item.page.name, member), item)
+
+    def docs(self) -> dict[str, str]:
+        """The docstring of each public name, by its import path."""
+        docs = {item.path: item.target.doc for item in self.items}
+        for item in self.items:
+            docs |= {f"{item.path}.{name}": member.doc for name, member in item.members.items()}
+        return docs
+
+    def files(self) -> dict[str, str]:
+        written = {f"reference/api/{page.name}.md": self._page(page) for page in self.pages}
+        rows = ((f"[{page.title}](api/{page.name}.md)", page.summary) for page in self.pages)
+        index = [
+            NOTICE,
+            "# Python API",
+            INTRODUCTION,
+            markup.table(("Package", "What it is for"), rows),
+        ]
+        return {"reference/api.md": "\n\n".join(index) + "\n", **written}
+
+    def _page(self, page: Page) -> str:
+        opening = source.module(page.module).doc if page.module else _filled(page.summary)
+        blocks = [NOTICE, f"# {page.title}", markup.from_docstring(opening), _filled(page.guides)]
+        contents = []
+        for section in page.sections:
+            items = self.sections[page.name, section.title]
+            named = [item for item in items if isinstance(item.target, Definition)]
+            links = ", ".join(_link(item.title, item.title) for item in named)
+            contents.append(_filled(f"- **{section.title}:** {links}", "  "))
+        blocks.append("\n".join(contents))
+        for section in page.sections:
+            blocks += [f"## {section.title}", _filled(section.text)]
+            for item in self.sections[page.name, section.title]:
+                blocks += self._item(item)
+        return "\n\n".join(filter(None, blocks)) + "\n"
+
+    def _item(self, item: Item) -> Iterator[str]:
+        yield f"### `{item.title}`"
+        if isinstance(item.target, Definition):
+            package, _, name = item.path.rpartition(".")
+            code = signature(name, item.target, constructor=item.constructor)
+            if source.module(package):
+                code = f"from {package} import {name}\n\n{code}"
+            yield markup.fenced(code, "python")
+        yield self._described(item, item.target.doc)
+        elsewhere: dict[Item, list[str]] = {}
+        for name, member in item.members.items():
+            elsewhere.setdefault(self.homes[item.page.name, member], []).append(name)
+        own = elsewhere.pop(item, [])
+        for home, names in elsewhere.items():
+            links = ", ".join(_link(name, f"{home.title}.{name}") for name in names)
+            yield _filled(f"`{item.title}` shares these members with `{home.title}`: {links}.")
+        for name in own:
+            yield f"#### `{item.title}.{name}`"
+            if (code := signature(name, item.members[name])) != name:
+                yield markup.fenced(code, "python")
+            yield self._described(item, item.members[name].doc)
+
+    def _described(self, item: Item, doc: str) -> str:
+        """A docstring as Markdown, in which the names of other public classes are links."""
+
+        def linked(found: re.Match[str]) -> str:
+            meant = self._meant(found[1], item.page) if found[1] else None
+            if meant is None or meant is item:
+                return found[0]
+            return _link(found[1], meant.title, "" if meant.page is item.page else meant.page.name)
+
+        return CLASS_NAME.sub(linked, markup.from_docstring(doc))
+
+    def _meant(self, name: str, page: Page) -> Item | None:
+        """The one item that a name can mean. Only errors need no module on another page."""
+        found = [
+            item
+            for item in self.items
+            if f".{item.path}".endswith(f".{name}")
+            and ("." in name or item.page is page or item.page.name == "errors")
+        ]
+        return found[0] if len(found) == 1 else None
+
+
+def _items(page: Page, entry: Entry) -> Iterator[Item]:
+    target = source.module(entry.path) or source.find(entry.path)
+    if target is None:
+        raise LookupError(f"{entry.path} is listed as public, but the package does not define it")
+    if isinstance(target, Definition):
+        item = Item(page, entry.path, entry.path.rpartition(".")[2], target, entry.constructor)
+        if isinstance(target.node, ast.ClassDef):
+            item.members = _members(target, entry)
+        yield item
+        return
+    if entry.path != page.module:
+        yield Item(page, entry.path, entry.path, target)
+    for name in target.exported() if entry.members == ALL else entry.members.split():
+        if name not in entry.without.split():
+            yield from _items(page, Entry(f"{entry.path}.{name}", ALL, inherited=entry.inherited))
+
+
+def _members(owner: Definition, entry: Entry) -> dict[str, Definition]:
+    names = entry.members.split()
+    if entry.members == ALL:
+        classes = owner.lineage if entry.inherited else [owner]
+        names = [name for each in classes for name in each.members]
+    members = {}
+    for name in names:
+        found = owner.inherited(name)
+        if not found:
+            raise LookupError(f"{entry.path}.{name} is listed as public, but it is not defined")
+        # An override without a docstring keeps the promise of the method that it overrides.
+        member = next((each for each in found if each.doc), found[0])
+        if name not in entry.without.split() and (entry.members != ALL or source.is_public(member)):
+            members[name] = member
+    return members
+
+
+def _qualify(page: Page, items: list[Item]) -> None:
+    """Put as much of its import path into each title as gives it an anchor of its own."""
+    taken = {markup.anchor(f"{item.title}.{name}") for item in items for name in item.members}
+    for item in items:
+        if isinstance(item.target, Definition):
+            parts = item.path.split(".")
+            titles = (".".join(parts[-n:]) for n in range(1 + page.qualified, len(parts) + 1))
+            item.title = next(title for title in titles if markup.anchor(title) not in taken)
+        taken.add(markup.anchor(item.title))
+
+
+def _link(text: str, heading: str, page: str = "") -> str:
+    file = f"{page}.md" if page else ""
+    return f"[`{text}`]({file}#{markup.anchor(heading)})"
+
+
+def _filled(text: str, indent: str = "") -> str:
+    return textwrap.fill(
+        text, 100, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
+    )

@@ -1,0 +1,578 @@
+"""The public names of the package, in the order in which the reference shows them.
+
+A name that is listed here is a promise: later releases keep it and its import path.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+#: Stands for every member whose name does not begin with an underscore.
+ALL = "*"
+
+INTRODUCTION = """\
+These pages describe every public class and function. The names on them are stable: later releases
+keep them and their import paths.
+
+All other names are private and can change. That includes everything in `ringleader.runtime`,
+`ringleader.services`, `ringleader.node`, `ringleader.sim.scenarios`, `ringleader.cli`,
+`ringleader._native` and `ringleader._reference`. The [command line](cli.md) is public, both as
+`ringleader` and as `python -m ringleader`."""
+
+
+@dataclass(frozen=True)
+class Entry:
+    """A public module, class, function or variable.
+
+    Attributes:
+        path: the import path.
+        members: the public members of a module or a class, separated by spaces, or `ALL`.
+        inherited: whether `ALL` includes the members of base classes.
+        without: the members that `ALL` leaves out.
+        constructor: False for a class whose instances only the package creates.
+    """
+
+    path: str
+    members: str = ""
+    inherited: bool = False
+    without: str = ""
+    constructor: bool = True
+
+
+@dataclass(frozen=True)
+class Section:
+    title: str
+    entries: tuple[Entry, ...]
+    text: str = ""
+
+
+@dataclass(frozen=True)
+class Page:
+    """A file in reference/api/.
+
+    Attributes:
+        summary: the sentence that the index shows.
+        module: the module whose docstring opens the page. Without one, the summary opens it.
+        qualified: whether every heading includes the name of the module.
+    """
+
+    name: str
+    title: str
+    summary: str
+    sections: tuple[Section, ...]
+    guides: str = ""
+    module: str = ""
+    qualified: bool = False
+
+
+PAGES = (
+    Page(
+        "placement",
+        "ringleader.placement",
+        summary="Hash rings and other locators decide which node owns a key, and plan how "
+        "data moves when nodes change.",
+        guides="See [the quick start](../../start/ring.md) and [how to place "
+        "replicas](../../howto/replicas.md).",
+        sections=(
+            Section(
+                "Rings, nodes and replicas",
+                (
+                    Entry("ringleader.HashRing", ALL, inherited=True),
+                    Entry("ringleader.Node", "with_weight"),
+                    Entry("ringleader.Replicas", "parse check choose handoffs"),
+                    Entry(
+                        "ringleader.placement.RingStats",
+                        "load peak_to_mean least_to_mean deviation",
+                    ),
+                    Entry("ringleader.placement.load_ring"),
+                    Entry("ringleader.placement.load_locator"),
+                    Entry("ringleader.placement.locator_from_bytes"),
+                    Entry("ringleader.placement.Locator", ALL),
+                    Entry("ringleader.placement.Ranges", ALL),
+                    Entry("ringleader.placement.Space"),
+                    Entry("ringleader.placement.owners.NO_NODE"),
+                ),
+            ),
+            Section(
+                "Snapshots and compiled code",
+                (
+                    Entry("ringleader.Snapshot", ALL, inherited=True, constructor=False),
+                    Entry("ringleader.get_include"),
+                    Entry("ringleader.numba.owner"),
+                    Entry("ringleader.numba.snapshot_type"),
+                ),
+                "Every locator has the method `snapshot`. [The guide to compiled "
+                "code](../../howto/compiled.md) also lists the functions of the C API.",
+            ),
+            Section(
+                "Mapped ring files",
+                (
+                    Entry("ringleader.save_mapped"),
+                    Entry("ringleader.open_mapped"),
+                    Entry("ringleader.MappedRing", "latest path", constructor=False),
+                    Entry("ringleader.get_c_sources"),
+                ),
+                "See [how to share a ring between processes](../../howto/compiled.md).",
+            ),
+            Section(
+                "Moving data",
+                (
+                    Entry("ringleader.placement.located.Located", "diff", constructor=False),
+                    Entry("ringleader.placement.moved"),
+                    Entry("ringleader.placement.Movement", ALL, constructor=False),
+                    Entry("ringleader.placement.KeyMovement", "count share", constructor=False),
+                    Entry("ringleader.placement.plan.make_plan"),
+                    Entry(
+                        "ringleader.placement.Plan",
+                        "transfer_count to_dict to_json",
+                        constructor=False,
+                    ),
+                    Entry("ringleader.placement.Step", constructor=False),
+                    Entry("ringleader.placement.Transfer", constructor=False),
+                    Entry("ringleader.placement.Drop", constructor=False),
+                ),
+                "Every locator has the method [`diff`](#locateddiff), which returns a "
+                "`Movement`. See [how to move data](../../howto/move-data.md).",
+            ),
+            Section(
+                "Maglev, JumpHash and MultiProbe",
+                (
+                    Entry("ringleader.placement.maglev"),
+                    Entry("ringleader.placement.Maglev", ALL, inherited=True),
+                    Entry("ringleader.placement.jump"),
+                    Entry("ringleader.placement.JumpHash", ALL, inherited=True),
+                    Entry("ringleader.placement.multiprobe"),
+                    Entry("ringleader.placement.MultiProbe", ALL, inherited=True),
+                ),
+            ),
+            Section(
+                "Rendezvous, AnchorHash and MementoHash",
+                (
+                    Entry("ringleader.placement.Rendezvous", ALL, inherited=True),
+                    Entry("ringleader.placement.AnchorHash", ALL, inherited=True),
+                    Entry("ringleader.placement.MementoHash", ALL, inherited=True),
+                    Entry("ringleader.placement.SampledStats", "error chi_square"),
+                ),
+                "[Placement formats](../../formats/placement.md) defines these algorithms.",
+            ),
+            Section(
+                "Bounded loads",
+                (
+                    Entry("ringleader.placement.bounded"),
+                    Entry("ringleader.placement.assign_bounded"),
+                    Entry("ringleader.placement.bounded.capacities"),
+                    Entry(
+                        "ringleader.placement.BoundedLoads",
+                        "c locator acquire release loads capacities excess",
+                    ),
+                    Entry("ringleader.placement.bounded_keys"),
+                    Entry("ringleader.placement.BoundedKeys", ALL),
+                    Entry("ringleader.placement.bounded_keys.Move"),
+                ),
+            ),
+            Section(
+                "Fixed partitions",
+                (
+                    Entry("ringleader.placement.partitions"),
+                    Entry("ringleader.placement.Partitions", ALL, inherited=True),
+                    Entry("ringleader.placement.Rebalance"),
+                    Entry("ringleader.placement.partitions.Moves"),
+                    Entry("ringleader.placement.PartitionStats"),
+                    Entry(
+                        "ringleader.placement.partition_plan",
+                        "Topology server_of shares cells limits",
+                    ),
+                ),
+            ),
+            Section(
+                "Formats of other systems",
+                (
+                    Entry("ringleader.placement.IntKeyWarning"),
+                    Entry("ringleader.placement.KetamaRing", ALL, inherited=True),
+                    Entry(
+                        "ringleader.placement.NginxRing",
+                        "servers add_node remove_node set_weight from_bytes",
+                    ),
+                    Entry(
+                        "ringleader.placement.EnvoyRing",
+                        "servers minimum_ring_size maximum_ring_size hash_function from_bytes",
+                    ),
+                    Entry(
+                        "ringleader.placement.TokenRing",
+                        "token_column partition_key vnodes signed_tokens tokens_of "
+                        "get_nodes_by_token lookup_tokens add_node remove_node set_weight "
+                        "from_bytes",
+                    ),
+                    Entry("ringleader.placement.RedisSlots", ALL),
+                ),
+                "[Placement formats](../../formats/placement.md) defines how each of these "
+                "places keys.",
+            ),
+        ),
+    ),
+    Page(
+        "compat",
+        "ringleader.compat",
+        summary="These classes replace the rings and partitioners of other Python libraries, "
+        "and keep every key on its node.",
+        guides="See [how to switch from another library](../../howto/switch.md).",
+        module="ringleader.compat",
+        qualified=True,
+        sections=(
+            Section(
+                "pymemcache and Kafka",
+                (
+                    Entry("ringleader.compat"),
+                    Entry("ringleader.compat.pymemcache", ALL),
+                    Entry("ringleader.compat.kafka", ALL),
+                ),
+            ),
+            Section(
+                "uhashring, hashring and tooz",
+                (
+                    Entry("ringleader.compat.uhashring.HashRing", ALL, inherited=True),
+                    Entry("ringleader.compat.uhashring.monkey.patch_memcache"),
+                    Entry("ringleader.compat.hashring.HashRing", ALL),
+                    Entry("ringleader.compat.tooz.HashRing", ALL),
+                    Entry("ringleader.compat.tooz.UnknownNode"),
+                ),
+            ),
+        ),
+    ),
+    Page(
+        "engines",
+        "Polars, DuckDB, Spark and Dask",
+        summary="These modules look up the node of each row inside a data engine.",
+        guides="See [how to place rows in an engine](../../howto/engines.md).",
+        qualified=True,
+        sections=(
+            Section(
+                "Modules",
+                (
+                    Entry("ringleader.polars", ALL),
+                    Entry("ringleader.duckdb", ALL),
+                    Entry("ringleader.spark", ALL),
+                    Entry("ringleader.dask", ALL),
+                ),
+            ),
+        ),
+    ),
+    Page(
+        "availability",
+        "ringleader.availability",
+        summary="This package computes how often reads and writes succeed when nodes and "
+        "datacenters fail.",
+        guides="See [how to estimate availability](../../howto/availability.md).",
+        sections=(
+            Section(
+                "Models and quorums",
+                (
+                    Entry(
+                        "ringleader.availability.Model",
+                        "live quorum availability blind sample estimate",
+                    ),
+                    Entry("ringleader.availability.Availability", ALL),
+                    Entry("ringleader.availability.avoids"),
+                    Entry("ringleader.availability.avoids_exactly"),
+                    Entry("ringleader.availability.better"),
+                    Entry("ringleader.availability.assess"),
+                    Entry("ringleader.availability.ranked"),
+                    Entry("ringleader.availability.Choice", ALL),
+                    Entry("ringleader.availability.quorums"),
+                    Entry("ringleader.availability.meet"),
+                    Entry("ringleader.availability.AtLeast"),
+                    Entry("ringleader.availability.InEach"),
+                    Entry("ringleader.availability.Estimate", "agrees_with"),
+                ),
+            ),
+        ),
+    ),
+    Page(
+        "replicated",
+        "ringleader.replicated",
+        summary="This package replicates an object of your own Python class over several "
+        "processes.",
+        guides="See [the quick start](../../start/consensus.md) and [how to write a "
+        "class](../../howto/objects.md). The package also exports the "
+        "[errors](errors.md) that calls raise.",
+        sections=(
+            Section(
+                "Members and clients",
+                (
+                    Entry("ringleader.replicated.replicate"),
+                    Entry("ringleader.replicated.command"),
+                    Entry("ringleader.replicated.query"),
+                    Entry("ringleader.replicated.now"),
+                    Entry("ringleader.replicated.random"),
+                    Entry("ringleader.replicated.Member", ALL, constructor=False),
+                    Entry("ringleader.replicated.Watch", "close", constructor=False),
+                    Entry("ringleader.replicated.Lead", "get", constructor=False),
+                    Entry("ringleader.replicated.AsyncLead", "get", constructor=False),
+                    Entry("ringleader.replicated.connect"),
+                    Entry("ringleader.replicated.Client", ALL, constructor=False),
+                    Entry("ringleader.replicated.new_secret"),
+                    Entry("ringleader.replicated.client_token"),
+                    Entry("ringleader.replicated.TlsFiles"),
+                ),
+            ),
+            Section(
+                "Testing",
+                (
+                    Entry("ringleader.replicated.testing.check"),
+                    Entry("ringleader.replicated.testing.local_members"),
+                    Entry("ringleader.replicated.fixtures"),
+                ),
+            ),
+        ),
+    ),
+    Page(
+        "consensus",
+        "ringleader.consensus",
+        summary="This package has what Raft and Multi-Paxos share: the driver, the log, the "
+        "quorums and the settings.",
+        guides="See [how to use your own transport or storage](../../howto/driver.md).",
+        module="ringleader.consensus",
+        sections=(
+            Section(
+                "Running a core",
+                (
+                    Entry("ringleader.consensus"),
+                    Entry("ringleader.consensus.Driver", ALL),
+                    Entry("ringleader.consensus.load_core"),
+                    Entry("ringleader.consensus.Outcome"),
+                    Entry("ringleader.consensus.driver.Storage", ALL),
+                    Entry("ringleader.consensus.driver.Transport", ALL),
+                    Entry("ringleader.consensus.driver.StateMachine", ALL),
+                    Entry("ringleader.consensus.Recovered"),
+                    Entry("ringleader.consensus.ConfChange", "leave_joint"),
+                    Entry("ringleader.consensus.Membership", ALL),
+                ),
+            ),
+            Section("Settings", (Entry("ringleader.consensus.config.CoreConfig"),)),
+            Section(
+                "The log",
+                (
+                    Entry("ringleader.consensus.log"),
+                    Entry("ringleader.consensus.Log", ALL),
+                    Entry("ringleader.consensus.Block", ALL),
+                    Entry("ringleader.consensus.Entries", ALL),
+                ),
+            ),
+            Section(
+                "The output of a core",
+                (
+                    Entry(
+                        "ringleader.consensus.ready",
+                        "Ready HardState FoundedState Snapshot SnapshotChunk SnapshotSource "
+                        "ReadState Placed",
+                    ),
+                ),
+            ),
+            Section(
+                "Quorums",
+                (
+                    Entry(
+                        "ringleader.consensus.quorum",
+                        "Majority Flexible Joint QuorumSystem AtLeast disjoint_pair "
+                        "committed_groups committed_joint_groups vote_groups",
+                    ),
+                ),
+            ),
+        ),
+    ),
+    Page(
+        "raft",
+        "ringleader.consensus.raft",
+        summary="This package is the Raft algorithm, as a core that does no input or output "
+        "itself.",
+        guides="See [the design of Raft](../../design/raft.md) and [the settings of all "
+        "cores](consensus.md#coreconfig).",
+        module="ringleader.consensus.raft",
+        sections=(
+            Section(
+                "The core",
+                (
+                    Entry("ringleader.consensus.raft"),
+                    Entry("ringleader.consensus.Raft", ALL, inherited=True),
+                    Entry("ringleader.consensus.raft.Config", "lease_ticks"),
+                    Entry("ringleader.consensus.raft.Status"),
+                    Entry("ringleader.consensus.raft.PeerStatus"),
+                ),
+            ),
+            Section(
+                "Messages",
+                (
+                    Entry("ringleader.consensus.raft.messages", ALL),
+                    Entry("ringleader.consensus.raft.wire", "encode decode"),
+                    Entry("ringleader.consensus.wire", "Codec"),
+                ),
+            ),
+            Section(
+                "Many groups",
+                (
+                    Entry(
+                        "ringleader.consensus.raft.groups",
+                        "RaftGroups Envelope NodeHeartbeat GroupsStatus NodeStatus",
+                    ),
+                ),
+            ),
+        ),
+    ),
+    Page(
+        "paxos",
+        "ringleader.consensus.paxos",
+        summary="This package has Multi-Paxos for a log, and single-decree Paxos for one value.",
+        guides="See [the design of Paxos](../../design/paxos.md).",
+        module="ringleader.consensus.paxos",
+        sections=(
+            Section(
+                "The core",
+                (
+                    Entry("ringleader.consensus.paxos"),
+                    Entry("ringleader.consensus.paxos.MultiPaxos", ALL),
+                    Entry("ringleader.consensus.paxos.Config"),
+                    Entry("ringleader.consensus.paxos.Status"),
+                    Entry("ringleader.consensus.paxos.PeerStatus"),
+                    Entry("ringleader.consensus.paxos.ballot", ALL),
+                ),
+            ),
+            Section(
+                "Messages",
+                (
+                    Entry(
+                        "ringleader.consensus.paxos.messages",
+                        ALL,
+                        without="Propose ProposeReply ReadReply ReadRequest TimeoutNow",
+                    ),
+                    Entry("ringleader.consensus.paxos.wire", "encode decode"),
+                ),
+            ),
+            Section("Single-decree Paxos", (Entry("ringleader.consensus.paxos.decree", ALL),)),
+        ),
+    ),
+    Page(
+        "locks",
+        "ringleader.locks",
+        summary="This client of the lock service offers locks, elections, watches and caches.",
+        guides="See [how to use locks](../../howto/locks.md).",
+        module="ringleader.locks",
+        sections=(
+            Section(
+                "The client",
+                (
+                    Entry("ringleader.locks", "connect Contender Change Stat"),
+                    Entry("ringleader.locks.Cell", ALL, inherited=True, constructor=False),
+                    Entry("ringleader.locks.Held", ALL, inherited=True, constructor=False),
+                    Entry("ringleader.locks.Election", ALL),
+                    Entry(
+                        "ringleader.locks.Cache", "get children on_change close", constructor=False
+                    ),
+                    Entry("ringleader.locks.Watch", "close", constructor=False),
+                ),
+            ),
+        ),
+    ),
+    Page(
+        "locks-aio",
+        "ringleader.locks.aio",
+        summary="This is the client of the lock service for asyncio.",
+        guides="See [how to use locks](../../howto/locks.md).",
+        module="ringleader.locks.aio",
+        sections=(
+            Section(
+                "The client",
+                (
+                    Entry("ringleader.locks.aio.connect"),
+                    Entry("ringleader.locks.aio.Cell", ALL, constructor=False),
+                    Entry("ringleader.locks.aio.Held", ALL, constructor=False),
+                    Entry("ringleader.locks.aio.Election", ALL),
+                    Entry("ringleader.locks.aio.Cache", ALL, constructor=False),
+                ),
+            ),
+        ),
+    ),
+    Page(
+        "live",
+        "ringleader.live",
+        summary="A live ring follows a list of members that is kept in the lock service or in"
+        " the store.",
+        module="ringleader.live",
+        sections=(
+            Section(
+                "Live rings",
+                (
+                    Entry("ringleader.live", ALL, without="LiveRing Member"),
+                    Entry("ringleader.live.LiveRing", ALL, constructor=False),
+                    Entry("ringleader.live.Member", ALL, constructor=False),
+                ),
+            ),
+        ),
+    ),
+    Page(
+        "storage",
+        "ringleader.storage",
+        summary="This package keeps the logs and snapshots of consensus groups on disk or in "
+        "memory.",
+        guides="See [how to use your own transport or storage](../../howto/driver.md).",
+        module="ringleader.storage",
+        sections=(
+            Section(
+                "Logs and disks",
+                (
+                    Entry("ringleader.storage"),
+                    Entry("ringleader.storage.wal", "Wal GroupLog GroupStorage"),
+                    Entry("ringleader.storage.directory", "Directory"),
+                    Entry("ringleader.storage.files", "Disk Reader"),
+                    Entry("ringleader.storage.memory", "MemoryStorage MemoryDisk"),
+                    Entry("ringleader.storage.record.LogIdentity"),
+                ),
+            ),
+        ),
+    ),
+    Page(
+        "sim",
+        "ringleader.sim",
+        summary="The simulator tests consensus and your state machines in virtual time, with "
+        "injected faults.",
+        guides="See [how to test a state machine](../../howto/test.md).",
+        module="ringleader.sim",
+        sections=(
+            Section(
+                "Runs and checks",
+                (
+                    Entry("ringleader.sim"),
+                    Entry("ringleader.sim.user", "simulate Findings"),
+                    Entry("ringleader.sim.runner", "Settings Report Failure run run_many shrink"),
+                    Entry(
+                        "ringleader.sim.linearizability",
+                        "Operation Model RegisterModel Verdict check",
+                    ),
+                    Entry("ringleader.sim.transcript", "replay"),
+                ),
+            ),
+        ),
+    ),
+    Page(
+        "hashing",
+        "ringleader.hashing",
+        summary="These functions hash one key or a whole column of keys.",
+        module="ringleader.hashing",
+        sections=(Section("Functions", (Entry("ringleader.hashing", ALL),)),),
+    ),
+    Page(
+        "keys",
+        "ringleader.keys",
+        summary="This module defines which values are keys, and reads columns of them.",
+        module="ringleader.keys",
+        sections=(
+            Section("Functions", (Entry("ringleader.keys", "as_column key_bytes compute"),)),
+        ),
+    ),
+    Page(
+        "errors",
+        "ringleader.errors",
+        summary="This module has every exception that ringleader raises.",
+        module="ringleader.errors",
+        sections=(Section("Exceptions", (Entry("ringleader.errors", ALL),)),),
+    ),
+)
