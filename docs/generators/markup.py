@@ -17,7 +17,7 @@ SECTIONS = {
 }
 CODE = re.compile(r"(``.+?``|`[^`]+`)", re.S)
 MARKUP = re.compile(r"[\\*]|<(?=[A-Za-z/])|(?<!\w)_|\](?=[(:])|^[>#+]", re.M)
-EMPHASIS = re.compile(r"(?<![\w*\\])((?:\\\*){1,2})([A-Za-z][A-Za-z -]*)\1(?![\w\\])")
+EMPHASIS = re.compile(r"(?<![\w*\\])((?:\\\*){1,2})([A-Za-z][A-Za-z\s-]*)\1(?![\w\\])")
 MANUAL_PAGE = re.compile(r"\bdocs/([\w/-]+\.md)")
 LIST_ITEM = re.compile(r" *(\d+\.|[-*]) +(?=\S)")
 NAMED_ITEM = re.compile(r"((?:\*{0,2}[\w.]+, )*\*{0,2}[\w.]+):(?: |$)(.*)", re.S)

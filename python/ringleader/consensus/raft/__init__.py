@@ -1,4 +1,6 @@
-"""Raft: the algorithm is in `core`, its RPCs in `messages`, its settings in `config`.
+"""The Raft consensus algorithm, as a core that does no input or output itself.
+
+The algorithm is in `core`, its RPCs are in `messages`, and its settings are in `config`.
 
 With witnesses, the group works while a quorum is up that includes a full replica which was *in
 step* when the others failed: it stored within `election_ticks` what the leader sent
