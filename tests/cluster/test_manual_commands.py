@@ -42,6 +42,7 @@ PAGES_NOT_RUN = {
     "docs/howto/grow.md": "it starts its own cluster: test_manual_trials.py runs it",
     "docs/howto/backup.md": "it starts its own cluster: test_manual_trials.py runs it",
     "docs/howto/addresses.md": "it needs more machines: test_copies.py has these commands",
+    "docs/upgrade.md": "it needs systemd and two releases: test_upgrade.py has these steps",
 }
 #: Long runs are cut short.
 SHORTER = {
