@@ -11,6 +11,7 @@ from ringleader.consensus.membership import Membership
 from ringleader.consensus.paxos.progress import Progress as PaxosProgress
 from ringleader.consensus.raft.progress import Progress as RaftProgress
 from ringleader.runtime.groups.replica import Replica
+from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.registry import ReplicaRegistry
 from ringleader.services.store.machine.store import Store
 
@@ -29,11 +30,10 @@ def transferee_of(progress: dict[str, Any], commit: int = 10, **peers: str) -> s
     groups: Any = ReplicaRegistry.__new__(ReplicaRegistry)
     groups.diverged = dict
     groups.spec = lambda number: SimpleNamespace(replicas=("a", "b", "c", "d"))
-    groups.peers = SimpleNamespace(
-        connected=lambda name: peers.get(name) != "gone",
-        silent=lambda name: peers.get(name) == "silent",
-        draining=lambda name: peers.get(name) == "draining",
-    )
+    groups.peers = Peers.__new__(Peers)
+    groups.peers.connected = lambda name: peers.get(name) != "gone"
+    groups.peers.silent = lambda name: peers.get(name) == "silent"
+    groups.peers.draining = lambda name: peers.get(name) == "draining"
     return ReplicaRegistry._transferee(groups, replica)
 
 
