@@ -22,7 +22,7 @@ class Invariant(NamedTuple):
 COMMON: tuple[Invariant, ...] = (
     Invariant(
         14,
-        "composure",
+        "no unexpected error",
         "only documented exceptions are raised, and no message of an honest peer is rejected as "
         "malformed",
         "docs/design/overview.md",
