@@ -20,7 +20,7 @@ GROUPS: Final = {
         ),
     },
     "Place keys on nodes": {
-        "ring": "Show or draw a ring.",
+        "ring": "Show or draw a ring, or save it for processes to map.",
         "balance": "Show how evenly the ring in FILE loads its nodes.",
         "plan": "Plan the data movement from the ring in OLD to the ring in NEW.",
         "plot": "Draw the ring in FILE, or the movement from the ring in FILE to the ring in NEW.",
