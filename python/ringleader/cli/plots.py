@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import colorsys
 import math
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -135,6 +135,11 @@ def _inset(figure: Figure, cell: Any) -> Axes:
     return axes
 
 
+def datacenter_hues(dcs: Iterable[str]) -> dict[str, str]:
+    """Return the hue of each datacenter, in order of name, so that all pictures agree on it."""
+    return {dc: _HUES[number % len(_HUES)] for number, dc in enumerate(sorted(set(dcs)))}
+
+
 def _colours(loads: Sequence[Load]) -> list[Colour]:
     """Return a colour for each node: a hue per datacenter, and a shade of it per node.
 
@@ -142,15 +147,15 @@ def _colours(loads: Sequence[Load]) -> list[Colour]:
     """
     from matplotlib.colors import to_rgb
 
-    dcs = sorted({load.dc for load in loads})
+    dcs = datacenter_hues(load.dc for load in loads)
     if len(dcs) == 1 and len(loads) <= len(_HUES):
         return [to_rgb(_HUES[at]) for at in range(len(loads))]
     if len(dcs) == 1:
         return [colorsys.hls_to_rgb(at / len(loads), 0.5, 0.5) for at in range(len(loads))]
     colours: list[Colour] = [(0.0, 0.0, 0.0)] * len(loads)
-    for number, dc in enumerate(dcs):
+    for dc, hue in dcs.items():
         members = [at for at, load in enumerate(loads) if load.dc == dc]
-        red, green, blue = to_rgb(_HUES[number % len(_HUES)])
+        red, green, blue = to_rgb(hue)
         for rank, at in enumerate(members):
             white = 0.5 * rank / max(1, len(members) - 1)
             colours[at] = (

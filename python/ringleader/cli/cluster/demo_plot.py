@@ -9,10 +9,8 @@ from matplotlib.ticker import LogLocator, NullFormatter, StrMethodFormatter
 
 from ringleader.cli.cluster.demo_clients import NO_CONNECTION, TimedWrite, Timeline
 from ringleader.cli.files.atomic import replacing
+from ringleader.cli.plots import _ALERT, _INK, datacenter_hues
 from ringleader.cli.progress import working
-
-_COLOURS = {"eu": "#0072B2", "us": "#E69F00", "ap": "#009E73"}
-_INK, _ALERT = "#222831", "#c0392b"
 
 
 @working("drawing")
@@ -26,7 +24,7 @@ def draw(timeline: Timeline, killed_dc: str, title: str, path: str) -> None:
         latencies = [(write.ended - write.begun) * 1e3 for write in writes]
         axes.plot(ends, latencies, marker, markersize=size, color=colour, label=label)
 
-    for dc, colour in _COLOURS.items():
+    for dc, colour in datacenter_hues(write.dc for write in timeline.writes).items():
         own = [write for write in timeline.acknowledged() if write.dc == dc]
         plot(own, ".", 4, colour, f"acknowledged to a client in {dc}")
     # A write that found no connection was never sent, so it has no latency.

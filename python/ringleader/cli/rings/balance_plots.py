@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from ringleader.cli.files.atomic import replacing
-from ringleader.cli.plots import _ALERT, _FAINT, _HUES, _INK, _short
+from ringleader.cli.plots import _ALERT, _FAINT, _HUES, _INK, _short, datacenter_hues
 from ringleader.cli.progress import working
 from ringleader.cli.rings.shared import bins_of, load_statistics
 from ringleader.cli.tables import Load
@@ -49,8 +49,7 @@ def balance_figure(loads: Sequence[Load]) -> Figure:
     from matplotlib.figure import Figure
 
     live = [load for load in loads if not math.isnan(load.load)]
-    dcs = sorted({load.dc for load in live})
-    hues = {dc: _HUES[number % DCS_MAX] for number, dc in enumerate(dcs)}
+    hues = datacenter_hues(load.dc for load in live)
     figure = Figure(figsize=(12.4, 5.4), facecolor="white")
     _draw_histogram(figure.add_axes((0.055, 0.13, 0.43, 0.68)), live, hues)
     _draw_order(figure.add_axes((0.555, 0.13, 0.42, 0.68)), live, hues)

@@ -1,4 +1,7 @@
-"""Draws the comparison of placement algorithms: six log-log panels, with a line per algorithm."""
+"""Draws the comparison of placement algorithms in six panels.
+
+With several numbers of nodes, each algorithm is a line on log-log axes. With one, it is a bar.
+"""
 
 from __future__ import annotations
 
@@ -51,11 +54,14 @@ def save_comparison(rows: Sequence[Measured], path: str) -> None:
 
 
 def comparison_figure(rows: Sequence[Measured]) -> Figure:
-    """Draw the measurements of the placement algorithms in six panels with one legend."""
+    """Draw the measurements of the placement algorithms in six panels."""
     from matplotlib.figure import Figure
 
     names = list(dict.fromkeys(row.algorithm for row in rows))
     figure = Figure(figsize=(13.5, 8.2), facecolor="white")
+    if len({row.nodes for row in rows}) == 1:
+        _draw_bars(figure, rows)
+        return figure
     grid = figure.add_gridspec(
         2, 3, left=0.06, right=0.83, top=0.9, bottom=0.08, hspace=0.36, wspace=0.3
     )
@@ -73,6 +79,29 @@ def comparison_figure(rows: Sequence[Measured]) -> Figure:
     )
     figure.text(0.06, 0.955, "Placement algorithms compared", fontsize=14, color=_INK)
     return figure
+
+
+def _draw_bars(figure: Figure, rows: Sequence[Measured]) -> None:
+    """Draw the panels for one number of nodes, with a named bar for each algorithm."""
+    figure.set_layout_engine("constrained", hspace=0.06, wspace=0.04)
+    title = f"Placement algorithms compared on {rows[0].nodes:,} nodes (shorter is better)"
+    figure.suptitle(title, fontsize=14, color=_INK)
+    for at, (title, value, unit) in enumerate(PANELS):
+        axes = figure.add_subplot(2, 3, at + 1)
+        # `PANELS` raises zeros to a floor for the logarithmic axes, and the rounding undoes that.
+        values = [round(value(row), 3) if unit != "bytes" else row.nbytes for row in rows]
+        bars = axes.barh(range(len(rows)), values, height=0.7, color=_HUES[0])
+        labels = [f"{each:,.0f}" if each >= 100 else f"{each:.3g}" for each in values]
+        axes.bar_label(bars, labels, padding=3, fontsize=8.5, color=_INK)
+        axes.set_yticks(range(len(rows)), [row.algorithm for row in rows])
+        axes.set_ylim(len(rows) - 0.4, -0.6)
+        axes.set_xlim(0, 1.25 * max(values) or 1)
+        axes.set_xticks([])
+        axes.set_title(title, fontsize=11, color=_INK, loc="left")
+        axes.set_xlabel(unit, fontsize=9, color=_INK, loc="left")
+        axes.tick_params(colors=_INK, labelsize=9, length=0)
+        axes.spines[["top", "right", "bottom"]].set_visible(False)
+        axes.spines["left"].set_color(_FAINT)
 
 
 def _draw(

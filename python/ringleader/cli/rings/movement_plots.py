@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 from ringleader.cli.files.atomic import replacing
 from ringleader.cli.plots import (
     _FAINT,
+    _HUES,
     _INK,
     _PALE,
     CIRCLE_PIXELS,
@@ -27,6 +28,7 @@ from ringleader.cli.plots import (
     _paint,
     _short,
     _visible,
+    datacenter_hues,
 )
 from ringleader.cli.progress import working
 from ringleader.cli.rings.shared import percent
@@ -45,6 +47,8 @@ BARS_MAX = 36
 #: Inner and outer radii: old ring, what moves, new ring.
 _OLD_BAND, _MOVED_BAND, _NEW_BAND = (0.60, 0.72), (0.745, 0.855), (0.88, 1.0)
 _OTHERS: Colour = (0.72, 0.74, 0.77)
+#: The part of their panel's height that the flows fill. The rest separates the nodes.
+_FLOWS_HEIGHT = 0.55
 
 
 @working("drawing")
@@ -67,19 +71,45 @@ def movement_figure(movement: Movement) -> Figure:
     """Draw which data moves between two rings, and between which nodes. It may be none."""
     from matplotlib.figure import Figure
 
-    loads = [
-        Load(node.name, node.dc, node.weight, 0.0, after / CIRCLE, zone=node.zone)
-        for node, after in zip(movement.nodes, movement.after, strict=True)
-    ]
-    colours = _colours(loads)
-    figure = Figure(figsize=(16.4, 6.6), facecolor="white")
-    _draw_circles(figure.add_axes((0.005, 0.03, 0.37, 0.88)), movement, colours)
+    colours, legend = _palette(movement)
+    figure = Figure(figsize=(16.4, 7.4), facecolor="white")
+    circles = figure.add_axes((0.005, 0.19, 0.37, 0.75))
+    _draw_circles(circles, movement, colours)
+    _draw_legend(circles, legend)
     if movement.length:
         _draw_flows(figure.add_axes((0.385, 0.08, 0.30, 0.80)), movement, colours)
         _draw_bars(figure.add_axes((0.785, 0.08, 0.205, 0.80)), movement, colours)
     title = "What moves, from whom, and to whom" if movement.length else "Nothing moves"
     figure.text(0.5, 0.955, title, ha="center", va="center", fontsize=14, color=_INK)
     return figure
+
+
+def _palette(movement: Movement) -> tuple[list[Colour], list[tuple[str, Colour]]]:
+    """Return the colour of each node, and the entries of the legend.
+
+    If few nodes give or get data, each has a hue of its own, because shades of one hue are hard
+    to tell apart in the flows. Otherwise the colours are those of the picture of one ring.
+    """
+    from matplotlib.colors import to_rgb
+
+    amounts = zip(movement.names, movement.outgoing, movement.incoming, strict=True)
+    involved = [name for name, going, coming in amounts if going or coming]
+    if 0 < len(involved) <= len(_HUES):
+        own = {name: to_rgb(hue) for name, hue in zip(involved, _HUES, strict=False)}
+        others = [("other nodes", _OTHERS)] if len(own) < len(movement.names) else []
+        return [own.get(name, _OTHERS) for name in movement.names], [*own.items(), *others]
+    colours = _colours(
+        [
+            Load(node.name, node.dc, node.weight, 0.0, after / CIRCLE, zone=node.zone)
+            for node, after in zip(movement.nodes, movement.after, strict=True)
+        ]
+    )
+    if len(colours) <= len(_HUES):
+        return colours, list(zip(movement.names, colours, strict=True))
+    hues = datacenter_hues(node.dc for node in movement.nodes)
+    if 1 < len(hues) <= len(_HUES):
+        return colours, [(dc or "none", to_rgb(hue)) for dc, hue in hues.items()]
+    return colours, []  # there are too many to list, and the bars name the nodes
 
 
 # --- the circle -----------------------------------------------------------------------------------
@@ -128,10 +158,32 @@ def _draw_circles(axes: Axes, movement: Movement, colours: Sequence[Colour]) -> 
         (-0.05, f"had to:  {percent(movement.needed_share)}", 10.5, _INK),
         (-0.15, f"ideal by weight:  {percent(movement.ideal_share)}", 9, _INK),
         (-0.31, nodes + (f"  ({label})" if label else ""), 9, _INK),
-        (-0.40, "inside: before · outside: after", 8, _FAINT),
     ]
     for y, text, font, colour in lines:
         axes.text(0, y, text, ha="center", va="center", fontsize=font, color=colour)
+
+
+def _draw_legend(axes: Axes, entries: Sequence[tuple[str, Colour]]) -> None:
+    """Explain the three bands and the colours under the circle."""
+    from matplotlib.patches import Patch
+
+    bands = (
+        "inner band: owners before  ·  outer band: owners after\n"
+        "middle band: what moves, in the colour of the node that gets it"
+    )
+    axes.text(0, -1.08, bands, ha="center", va="top", fontsize=10.5, color=_INK, linespacing=1.5)
+    if entries:
+        axes.legend(
+            handles=[Patch(facecolor=colour, label=_short(name, 14)) for name, colour in entries],
+            loc="upper center",
+            bbox_to_anchor=(0.5, -0.095),
+            ncols=min(4, len(entries)),
+            frameon=False,
+            fontsize=10,
+            handlelength=1,
+            columnspacing=1.2,
+            labelcolor=_INK,
+        )
 
 
 def _paint_moved(image: Any, movement: Movement, palette: Any) -> None:
@@ -217,33 +269,36 @@ def _draw_flows(axes: Axes, movement: Movement, colours: Sequence[Colour]) -> No
 
     sides = [sorted({pair[side] for pair in flows}, key=rank) for side in (0, 1)]
     total = sum(flows.values())
-    gap = 0.02
     tops: list[dict[str, float]] = []
     heights: list[dict[str, float]] = []
     for side, names in enumerate(sides):
-        room = 1.0 - gap * (len(names) - 1)
+        gap = (1.0 - _FLOWS_HEIGHT) / len(names)
         height = {
-            name: room * sum(v for pair, v in flows.items() if pair[side] == name) / total
+            name: _FLOWS_HEIGHT * sum(v for pair, v in flows.items() if pair[side] == name) / total
             for name in names
         }
-        at, top = 1.0, {}
+        at, top = 1.0 - gap / 2, {}
         for name in names:
             top[name] = at
             at -= height[name] + gap
         tops.append(top)
         heights.append(height)
     spent: list[dict[str, float]] = [dict(tops[0]), dict(tops[1])]
-    rooms = [1.0 - gap * (len(names) - 1) for names in sides]
     for one, other in sorted(flows, key=lambda pair: (rank(pair[0]), rank(pair[1]))):
-        share = flows[one, other] / total
+        width = _FLOWS_HEIGHT * flows[one, other] / total
         left, right = spent[0][one], spent[1][other]
-        left_end, right_end = left - share * rooms[0], right - share * rooms[1]
+        left_end, right_end = left - width, right - width
         spent[0][one], spent[1][other] = left_end, right_end
         corners = [(0.03, left), (0.45, left), (0.55, right), (0.97, right)]
         corners += [(0.97, right_end), (0.55, right_end), (0.45, left_end), (0.03, left_end)]
         codes = [Outline.MOVETO, *[Outline.CURVE4] * 3, Outline.LINETO, *[Outline.CURVE4] * 3]
         axes.add_patch(
-            PathPatch(Outline(corners, codes), facecolor=shades[one], alpha=0.45, linewidth=0)
+            PathPatch(
+                Outline(corners, codes),
+                facecolor=(*shades[one], 0.6),
+                edgecolor="white",
+                linewidth=0.4,
+            )
         )
     for side, names in enumerate(sides):
         size = 9 if len(names) <= 12 else 7.5

@@ -1,0 +1,41 @@
+"""The pictures can be read: their colours differ and are explained, and their bars are named."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from ringleader import HashRing, Node
+from ringleader.cli.rings.comparison import Measured
+from ringleader.cli.rings.comparison_plots import PANELS, comparison_figure
+from ringleader.cli.rings.movement_plots import movement_figure
+
+pytest.importorskip("matplotlib")
+
+
+@pytest.mark.parametrize(
+    ("count", "expected"),
+    [(3, ["n0", "n1", "n2", "new"]), (30, ["dc0", "dc1", "dc2"])],
+    ids=["nodes", "datacenters"],
+)
+def test_the_legend_of_a_movement(count: int, expected: list[str]) -> None:
+    old = HashRing(Node(f"n{at}", dc=f"dc{at % 3}") for at in range(count))
+    new = old.copy()
+    new.add_node(Node("new", dc="dc0"))
+    legend = movement_figure(old.diff(new)).axes[0].get_legend()
+    assert legend is not None
+    assert [text.get_text() for text in legend.get_texts()] == expected
+    assert len({patch.get_facecolor() for patch in legend.get_patches()}) == len(expected)
+
+
+def test_one_number_of_nodes_gets_bars_and_several_get_lines() -> None:
+    ring = Measured("ring", 10, 1.1, True, 0.1, 0.1, 0.1, 0.1, 0.0, 2.0, 30.0, 0.001, 4096)
+    rows = [ring, replace(ring, algorithm="jump", nbytes=0)]
+    panels = comparison_figure(rows).axes
+    assert len(panels) == len(PANELS)
+    for axes in panels:
+        assert [label.get_text() for label in axes.get_yticklabels()] == ["ring", "jump"]
+    assert [text.get_text() for text in panels[-1].texts] == ["4,096", "0"]
+    lines = comparison_figure([*rows, *(replace(row, nodes=100) for row in rows)]).axes[0].lines
+    assert [line.get_label() for line in lines] == ["ring", "jump"]
