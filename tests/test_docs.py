@@ -68,6 +68,7 @@ def test_the_python_of_a_page(page: str) -> None:
         "howto/availability.md",
         "howto/choose.md",
         "howto/compiled.md",
+        "howto/files.md",
         "howto/move-data.md",
         "howto/replicas.md",
         "howto/router.md",

@@ -36,12 +36,8 @@ def measured() -> list[Measured]:
 
 
 def comparison() -> str:
-    """The algorithms on a thousand nodes."""
-    columns = {header: cell for header, cell in COLUMNS if header != "moved -1"}  # much as +1
-    moved, strays = columns["moved +1"], columns.pop("strays")  # few algorithms have strays
-    columns["moved +1"] = lambda row: (
-        moved(row) if strays(row) == "none" else f"{moved(row)}, {strays(row)} strays"
-    )
+    """The figures of the algorithms on a thousand nodes that do not depend on the machine."""
+    columns = {name: dict(COLUMNS)[name] for name in ("peak/mean", "moved +1", "strays", "memory")}
     return table(
         ("", *columns),
         (
