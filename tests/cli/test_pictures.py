@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from ringleader import HashRing, Node
+from ringleader.cli.plots import ring_figure
 from ringleader.cli.rings.comparison import Measured
 from ringleader.cli.rings.comparison_plots import PANELS, comparison_figure
 from ringleader.cli.rings.movement_plots import movement_figure
@@ -39,3 +40,9 @@ def test_one_number_of_nodes_gets_bars_and_several_get_lines() -> None:
     assert [text.get_text() for text in panels[-1].texts] == ["4,096", "0"]
     lines = comparison_figure([*rows, *(replace(row, nodes=100) for row in rows)]).axes[0].lines
     assert [line.get_label() for line in lines] == ["ring", "jump"]
+
+
+@pytest.mark.parametrize(("placement", "has_fullest"), [("hashed", True), ("balanced", False)])
+def test_no_node_of_an_even_ring_is_the_fullest(placement: str, has_fullest: bool) -> None:
+    circle = ring_figure(HashRing(["a", "b", "c"], placement=placement)).axes[0]
+    assert any("fullest" in text.get_text() for text in circle.texts) == has_fullest

@@ -143,7 +143,8 @@ def test_pictures_of_any_number_of_nodes(count: int) -> None:
     texts = [text for axes in figure.axes for text in axes.texts if text.get_text()]
     shown = {text.get_text() for text in texts}
     assert f"{count:,} node{'s' * (count > 1)}" in shown
-    assert f"fullest  {ring.stats().peak_to_mean:.3f}" in shown
+    fullest = f"fullest  {ring.stats().peak_to_mean:.3f}"
+    assert (fullest if count > 1 else "every node has its fair share") in shown
     names = [label.get_text() for axes in figure.axes[1:] for label in axes.get_yticklabels()]
     if count <= 100:
         assert sorted(names) == sorted(ring.names)

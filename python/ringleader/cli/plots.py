@@ -1,8 +1,9 @@
 """Draws a hash ring: the owner of each arc, and each node's load.
 
 On the left is the circle. Its outer band shows each arc in its owner's colour: a hue per
-datacenter, a shade per node. Its inner band shows the fullest node's arcs. On the right is a bar
-per node, with a line at the fair share. Many nodes get a histogram, with the extremes named.
+datacenter, a shade per node. Its inner band shows the fullest node's arcs, unless all loads are
+equal. On the right is a bar per node, with a line at the fair share. Many nodes get a histogram,
+with the extremes named.
 
 matplotlib's object interface is used throughout: no window system, no global state.
 """
@@ -183,23 +184,30 @@ def _draw_circle(
     # The arc that wraps past 0 appears at both ends, with the first token's owner.
     turns = np.concatenate([[0.0], ring.tokens.astype(np.float64) / 2.0**64, [1.0]])
     owners = np.append(ring.token_owners, ring.token_owners[0])
-    marks = _visible(turns[:-1][owners == fullest], turns[1:][owners == fullest])
-    mark_colours = np.tile([to_rgb(_PALE), to_rgb(_ALERT)], (len(marks) // 2, 1))[:-1]
     image = np.zeros((CIRCLE_PIXELS, CIRCLE_PIXELS, 4))
     _paint(image, _ARCS_BAND, turns, np.array(colours)[owners])
-    _paint(image, _FULLEST_BAND, marks, mark_colours)
+    stats = ring.stats()
+    most, least = f"{stats.peak_to_mean:.3f}", f"{stats.least_to_mean:.3f}"
+    if most == least:
+        extremes = [(-0.14, "every node has its fair share", 11.0, _INK)]
+    else:
+        marks = _visible(turns[:-1][owners == fullest], turns[1:][owners == fullest])
+        mark_colours = np.tile([to_rgb(_PALE), to_rgb(_ALERT)], (len(marks) // 2, 1))[:-1]
+        _paint(image, _FULLEST_BAND, marks, mark_colours)
+        extremes = [
+            (-0.09, f"fullest  {most}", 12, _ALERT),
+            (-0.20, _short(loads[fullest].name, 26) + "  (inner band)", 8.5, _ALERT),
+            (-0.36, f"emptiest  {least}", 12, _INK),
+        ]
     axes.imshow(image, extent=(-1.01, 1.01, -1.01, 1.01), interpolation="bilinear")
     axes.set_xlim(-1.12, 1.12)
     axes.set_ylim(-1.12, 1.12)
-    stats = ring.stats()
     dcs = len({load.dc for load in loads})
     lines = [
         (0.34, f"{len(loads):,} node{'s' * (len(loads) > 1)}", 17, _INK),
         (0.19, f"in {dcs} datacenters" if dcs > 1 else "", 10, _INK),
         (0.09, f"{ring.point_count:,} points · vnodes {ring.vnodes} · {ring.hash}", 8.5, _INK),
-        (-0.09, f"fullest  {stats.peak_to_mean:.3f}", 12, _ALERT),
-        (-0.20, _short(loads[fullest].name, 26) + "  (inner band)", 8.5, _ALERT),
-        (-0.36, f"emptiest  {stats.least_to_mean:.3f}", 12, _INK),
+        *extremes,
     ]
     for y, text, size, colour in lines:
         axes.text(0, y, text, ha="center", va="center", fontsize=size, color=colour)
