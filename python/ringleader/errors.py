@@ -140,7 +140,7 @@ class FormatError(RingleaderError, ValueError):
 
 
 class FormatTypeError(RingleaderError, TypeError):
-    """The argument is not bytes."""
+    """The saved data that was passed to a function such as `from_bytes` is not bytes."""
 
 
 class VersionError(FormatError):
@@ -229,8 +229,8 @@ class MisuseError(RingleaderError, RuntimeError):
 class StorageError(RingleaderError, OSError):
     """Stored data is damaged or belongs to another node, or a write failed.
 
-    If the operating system reported an error, `errno` has its number. EAGAIN: another process uses
-    the directory.
+    If the operating system reported an error, `errno` has its number. The number EAGAIN means that
+    another process uses the directory.
     """
 
 
@@ -305,7 +305,7 @@ class ArgumentError(RingleaderError, TypeError):
 
 
 class Unavailable(RingleaderError, ConnectionError):
-    """No majority answered in time. The call has not applied and never will."""
+    """No majority of the replicas answered in time. The call had no effect, and will have none."""
 
 
 class RemoteError(RingleaderError, RuntimeError):
@@ -336,7 +336,7 @@ class CellUnavailable(CellError, ConnectionError):
 
 
 class OutcomeUnknown(CellError, ConnectionError):
-    """A write was sent, but no reply came. Read to learn whether it took effect."""
+    """A write was sent, but no reply came. Read the data to learn whether the write took effect."""
 
 
 class SessionLost(CellError, ConnectionError):

@@ -10,14 +10,20 @@ In the store, you keep the list in a hash:
     client.hset("caches", "cache-1", '{"weight": 2}')
     ring = live.from_store(client, "caches")
 
-An *entry*, the data of a child znode or the value of a field, is a JSON object with the fields of
-`Node`, in UTF-8. All are optional, and others are passed over. The default name is that of the
-znode or field. An entry and its znode's or field's name have at most 4,096 bytes together, and the
-entry has at most 32 opening brackets. Of entries with the same name, the newest znode counts, or
-the last field in the order of bytes.
+Each member is described by an *entry*. In the lock service, the entry is the data of a child znode.
+In the store, it is the value of a field of the hash. These rules apply to entries:
 
-All followers ignore the same invalid entries. If the ring would have over 2**22 points, they also
-ignore the heaviest members. Problems are logged to "ringleader.live".
+- An entry is a JSON object in UTF-8 with the attributes of `Node`, such as "weight". Every
+  attribute is optional, and unknown ones are ignored.
+- If an entry has no "name", the member gets the name of the znode or field.
+- An entry and the name of its znode or field may have at most 4,096 bytes together. The entry may
+  have at most 32 opening brackets.
+- If several entries name the same member, the newest znode counts. In the store, the field whose
+  name sorts last by its bytes counts.
+
+A process that follows the members is a *follower*. All followers ignore the same invalid entries.
+If the ring would have more than 2**22 points, they also ignore the members with the largest
+weights. Problems are logged to the logger "ringleader.live".
 """
 
 from ringleader.live.cell import Member, announce, from_cell

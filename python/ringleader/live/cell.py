@@ -50,9 +50,10 @@ def from_cell(
     The ring is stale while it has no connection, or its session is in doubt.
 
     Args:
-        hosts, timeout, password, tls: as for `locks.connect`, whose errors are raised at the start.
-            The ring has a session of its own, and replaces it if it expires.
-        vnodes, hash, seed: as for `HashRing`. All followers need the same.
+        hosts, timeout, password, tls: as for `locks.connect`. If the first connection fails, this
+            function raises the same errors. The ring has a session of its own, and opens a new one
+            if that session expires.
+        vnodes, hash, seed: as for `HashRing`. Give all followers the same values.
     """
     roster = _Roster(hosts, path, timeout=timeout, password=password, tls=tls)
     return LiveRing(roster, vnodes=vnodes, hash=hash, seed=seed)
@@ -67,12 +68,14 @@ def announce(
     password: str | None = None,
     tls: ssl.SSLContext | bool | None = None,
 ) -> Member:
-    """Join the members below a path. Returns when the cell has the entry.
+    """Announce a member below a path, and return once the lock service has stored its entry.
 
     Args:
-        hosts, password, tls: as for `locks.connect`, whose errors are raised at the start.
-        node: a name, or a `Node`. It overrides an older member of this name, while both are there.
-        timeout: if this process dies or is cut off, it leaves after so many seconds.
+        hosts, password, tls: as for `locks.connect`. If the first connection fails, this function
+            raises the same errors.
+        node: a name, or a `Node`. If an older member of the same name is still announced, the
+            followers use the newer one.
+        timeout: the seconds after which the member leaves if this process dies or is cut off.
 
     Raises:
         LimitError: the node is too long for an entry.
@@ -81,10 +84,11 @@ def announce(
 
 
 class Member:
-    """A member that `announce` returns. It announces itself again after a lost session or znode.
+    """The member of a live ring that `announce` returns.
 
-    It leaves at `close`, at the end of its `with` block, or when Python exits. After a fork it
-    stays the parent's.
+    If its session expires or its znode is deleted, the member announces itself again. It leaves the
+    ring at `close`, at the end of its `with` block, or when Python exits. After a fork, the member
+    belongs only to the parent process.
     """
 
     def __init__(self, presence: _Presence) -> None:
@@ -97,7 +101,10 @@ class Member:
         return self._presence.is_current() and self._presence.written == self._presence.data
 
     def update(self, node: str | Node) -> None:
-        """Replace the entry in one step, for example by weight 0. It does not wait for the cell."""
+        """Replace the member's entry in one step, for example with a node of weight 0 to drain it.
+
+        This method returns at once. `announced` tells when the lock service has the new entry.
+        """
         if self._presence._closed.is_set():
             raise MisuseError("the member is closed, or belongs to the parent process")
         self._presence.data = _entry(node)

@@ -37,20 +37,23 @@ class _State(NamedTuple):
 
 
 class LiveRing(HashRing):
-    """A `HashRing` that follows its members, from `from_cell` or `from_store`.
+    """A `HashRing` that follows a list of members. `from_cell` and `from_store` return one.
 
     Lookups run the code of `HashRing` directly. They never wait, and see the ring either before
     or after a change. Without a member of positive weight, they raise `EmptyRingError`. Methods
-    that would change the ring raise `MisuseError`. Copies and pickles are plain rings that stay as
-    they are: use one for `lookup`, whose positions shift when members come and go.
+    that would change the ring raise `MisuseError`.
 
-    The points are always hashed, as balanced ones depend on the order of changes. So followers
-    with the same members and settings have the same ring. They do not all change at the same
-    instant: where two owners would do harm, also use a lock.
+    A copy or a pickle is a plain ring, which does not follow the members. Call `lookup` on a copy,
+    because it returns positions, and positions in the live ring shift when members come and go.
 
-    If the source cannot be reached, the last ring stays and is `stale`, until it can again.
-    The child of a fork goes on following, with the callbacks, on a connection of its own.
-    It follows until `close`, or the end of its `with` block.
+    Followers with the same members and settings have the same ring. For this reason a live ring is
+    always hashed: a balanced ring would depend on the order of the changes. Followers do not learn
+    of a change at the same instant, so two of them can briefly disagree about a key's owner. If
+    that would do harm, also use a lock.
+
+    While the lock service or the store cannot be reached, the ring keeps its last members, and
+    `stale` is true. The ring follows the members until `close`, or the end of its `with` block. In
+    the child of a fork, the ring keeps its callbacks and follows on a connection of its own.
     """
 
     def __init__(self, source: Source, *, vnodes: int, hash: str, seed: int) -> None:
@@ -66,12 +69,15 @@ class LiveRing(HashRing):
 
     @property
     def version(self) -> str:
-        """A digest of members and settings: equal for equal rings, in any process. Not ordered."""
+        """A digest of the members and settings, which is the same for equal rings in any process.
+
+        Two versions do not tell you which ring is newer.
+        """
         return self._state.version
 
     @property
     def stale(self) -> bool:
-        """Whether changes may be missing, because the source does not answer, or after `close`."""
+        """Whether the ring may be out of date, because it is closed or its source is silent."""
         return self._source._closed.is_set() or not self._source.is_current()
 
     @property
@@ -80,7 +86,7 @@ class LiveRing(HashRing):
         return dict(self._ignored)
 
     def snapshot(self) -> tuple[HashRing, str]:  # type: ignore[override]
-        """A copy, and the `version` of that copy.
+        """Return a copy of the ring together with the `version` of that copy.
 
         Other locators return a `Snapshot` here. To get one, call `ring.copy().snapshot()`.
         """
@@ -88,7 +94,7 @@ class LiveRing(HashRing):
         return ring.copy(), version
 
     def on_change(self, callback: _Callback) -> _Callback:
-        """Call `callback(old, new)` with two plain rings after a change. Also a decorator.
+        """Call `callback(old, new)` with two plain rings after a change. This works as a decorator.
 
         `old.diff(new)` tells what moves, unless one of them is empty. Each callback has its own
         thread, so a slow one delays nothing else. Several changes can share one call: `old` is
@@ -117,7 +123,7 @@ class LiveRing(HashRing):
         self.close()
 
     def copy(self) -> HashRing:  # type: ignore[override]
-        """A plain `HashRing` of the present members. O(1)."""
+        """Return a plain `HashRing` of the present members. This takes O(1)."""
         clone = self._state.ring.copy()
         clone._share(self)  # `_state` is set a moment later, and a lookup may have seen more
         return clone

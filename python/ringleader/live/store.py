@@ -27,20 +27,21 @@ def from_store(
 ) -> LiveRing:
     """Follow the members in a hash of the store, or of a Redis. Each field is a member.
 
-    The ring is stale after a poll has failed, or if the last answer is older than two intervals
-    and a second. If the first poll fails, the client's error is raised.
+    The ring polls the hash. It is stale after a poll has failed, or if the last answer is older
+    than `2 * every + 1` seconds. If the first poll fails, this function raises the client's error.
 
     A key that is missing at the start has no members. If the key vanishes later, as when Redis
     restarts without its data, the last ring stays and is stale, and a warning is logged. The ring
     follows the key again as soon as it exists, so write all members back with one `HSET`.
 
     Args:
-        client: a client of redis-py, not of its asyncio. It stays yours to use and to close. Give
-            it a `socket_timeout`, or a dead server can keep the ring stale for long.
-        every: seconds between polls. Each reads the whole hash.
+        client: a blocking client of redis-py, not one from `redis.asyncio`. You may go on using the
+            client, and the ring does not close it. Give it a `socket_timeout`, because without one
+            a dead server can keep the ring stale for a long time.
+        every: the seconds between two polls. Each poll reads the whole hash.
         allow_empty: whether a key that vanishes empties the ring. Redis deletes a hash with its
             last field, so pass True if you remove all members on purpose.
-        vnodes, hash, seed: as for `HashRing`. All followers need the same.
+        vnodes, hash, seed: as for `HashRing`. Give all followers the same values.
     """
     if not callable(getattr(client, "execute_command", None)):
         raise SettingTypeError(f"client must be a Redis client, not {type(client).__name__}")

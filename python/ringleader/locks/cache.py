@@ -38,14 +38,14 @@ class BaseCache(Watch):
 
 
 class Cache(BaseCache):
-    """A subtree, read from memory.  `cache["/rate"]` is the data of its child "rate".
+    """A copy in memory of a subtree of znodes.  `cache["/rate"]` is the data of the child "rate".
 
     The key "/" is the subtree's own znode.  The first read of a key asks the cell, as does each
     read while the cache cannot be trusted.  `close`, or leaving its `with` block, ends it.
 
     Attributes:
-        strict: no read is older than a write that has finished.  False on a ZooKeeper, where the
-            cache learns of a write a little later.
+        strict: whether each read sees every write that has finished.  It is False with ZooKeeper,
+            where the cache learns of a write a little later.
     """
 
     def __getitem__(self, key: str) -> bytes:

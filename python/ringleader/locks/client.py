@@ -43,12 +43,13 @@ def connect(
         hosts: "HOST:PORT,HOST:PORT", or a list.  The default port is 2181.  A name may stand for
             several servers.  If the lock service moves to other nodes, the session follows it.  A
             path after the last host is a chroot: all other paths are relative to it.
-        timeout: the cell frees this client's locks after so many seconds of silence.  It may choose
-            another value: see `Cell.timeout`.
-        grace: for how many seconds a call waits while no server answers anything.  A server
-            that is connected gets at least 1 s.
+        timeout: the session's timeout in seconds.  If the lock service hears nothing from this
+            client for that long, it frees the client's locks.  The service may grant another
+            timeout, which `Cell.timeout` shows.
+        grace: the seconds that a call waits while no server answers anything.  If the client is
+            connected to a server, the call waits at least 1 s.
         password: the password of the cluster, if it has one.
-        tls: a context, or True to trust the system's authorities.
+        tls: an `ssl.SSLContext`, or True to use TLS and trust the system's certificate authorities.
         connect_timeout: for how many seconds to try to connect.  The default is `timeout`.
 
     Raises:
@@ -68,7 +69,11 @@ class BaseCell:
 
     @property
     def state(self) -> State:
-        """Whether the session certainly lives ("safe"), is in "jeopardy", or is "lost"."""
+        """The state of the session: "safe", "jeopardy" or "lost".
+
+        A safe session is certainly alive.  A session in jeopardy may expire, or may have expired,
+        because no server has confirmed it in time.  A lost session has ended.
+        """
         return self._session.state
 
     @property
@@ -95,10 +100,11 @@ class BaseCell:
 
 
 class Cell(BaseCell):
-    """A session with the lock service, from `connect`.  Leaving its `with` block closes it.
+    """A session with the lock service, which is also called the cell.  `connect` returns it.
 
-    Threads and callbacks may share it.  Signal handlers may not call it, and the child of a fork
-    must connect again.  All reads are linearizable.
+    Leaving the `with` block closes the session.  Threads and callbacks may share a session, but
+    signal handlers must not use it, and the child of a fork must connect again.  All reads are
+    linearizable: a read sees every write that had finished before the read began.
 
     Each call can raise `CellUnavailable` and `SessionLost`.  `create`, `set` and `delete` raise
     `OutcomeUnknown` if their reply is lost; they are never sent twice.
@@ -136,19 +142,22 @@ class Cell(BaseCell):
         """Wait for a lock, and acquire it.  Locks are fair, and not reentrant.
 
         Args:
-            path: the lock's znode.  If it is missing, it is created as a container, as are those
-                above it.  The cell removes a container a minute after its last child, unless
-                data was written to it.  A ZooKeeper removes it even then.
-            data: what `contenders` shows of this client.
-            shared: hold it together with other shared holders.  kazoo's `WriteLock` waits for
-                them, but its `Lock` does not.
-            timeout: raise `LockTimeout` after so many seconds; 0: try once.  A server that does
-                not answer gets at least 1 s, and withdrawing the claim up to 0.25 s more.
-            delay: after a holder's session *expires*, the lock stays taken for so many seconds, at
-                most 60.  The lock keeps this setting for all holders, until one gives another,
-                or a nearly full cell removes the unused lock.
-            like: whose locks must respect this one: kazoo's, Curator's `InterProcessMutex`, or
-                ("curator-rw") its `InterProcessReadWriteLock`.  This one respects them all.
+            path: the path of the lock's znode.  Missing znodes on this path are created as
+                containers.  The cell removes a container a minute after its last child has gone,
+                unless data was written to it.  ZooKeeper also removes a container that has data.
+            data: bytes that describe this client.  `contenders` shows them to other clients.
+            shared: whether to hold the lock together with other shared holders.  kazoo's
+                `WriteLock` waits for shared holders, but kazoo's `Lock` does not.
+            timeout: the seconds after which the call raises `LockTimeout`.  With 0, the call tries
+                once.  If the server does not answer, the call waits at least 1 s for it, and up to
+                0.25 s more to withdraw the request.
+            delay: the seconds, at most 60, for which the lock stays taken after a holder's session
+                *expires*.  The setting is stored with the lock and applies to all holders, until a
+                holder gives another delay.  It is lost if a nearly full cell removes the unused
+                lock.
+            like: the library whose locks must wait for this lock.  "kazoo" stands for kazoo's
+                locks, "curator" for Curator's `InterProcessMutex`, and "curator-rw" for its
+                `InterProcessReadWriteLock`.  This lock waits for all of them, whichever you choose.
         """
         session = self._session
         claim = recipe.Claim(session, recipe.request(session.path(path), data, shared, delay, like))
@@ -168,7 +177,7 @@ class Cell(BaseCell):
 
         Args:
             path: the lock that the sequencer must belong to.
-            exclusive: refuse a shared holder.
+            exclusive: whether to refuse the sequencer of a shared holder.
 
         Raises:
             SequencerError: the sequencer does not hold the lock, or it is malformed.
@@ -200,7 +209,7 @@ class Cell(BaseCell):
     def create(
         self, path: str, data: bytes = b"", *, ephemeral: bool = False, sequential: bool = False
     ) -> str:
-        """Create a znode, and missing ones above it.  Returns its path.  Raises `ZnodeExists`.
+        """Create a znode and its missing parents, and return its path, or raise `ZnodeExists`.
 
         Args:
             ephemeral: delete the znode when this session ends.
@@ -212,7 +221,7 @@ class Cell(BaseCell):
         """Write a znode's data.  Without `version`, a missing znode is created.
 
         Raises:
-            ZnodeChanged: `version` is not the znode's.
+            ZnodeChanged: the znode has another version than `version`.
         """
         return self._run(znodes.write(self._session, path, data, version))
 
@@ -223,7 +232,7 @@ class Cell(BaseCell):
     # --- changes --------------------------------------------------------------------------------
 
     def watch(self, path: str, callback: Callable[[Change], object]) -> Watch:
-        """Call back for each change at or below a path, in order, in another thread."""
+        """Call `callback(change)` for each change at or below a path, in order, in a thread."""
         changes = Changes(self._session, self._session.path(path), callback)
         self._run(changes.open())
         return Watch(changes)

@@ -49,10 +49,13 @@ class BaseElection:
 
 
 class Election(BaseElection):
-    """A candidate for the lock at a path, with a session of its own that it replaces on expiry.
+    """A candidate in a leader election.  The candidate that holds the lock at `path` is the leader.
 
-    Iterate over it to lead again and again.  Each pass gets the `Held` of one term, and the next
-    pass gives that term up and stands again.  The loop ends when the election is closed.
+    The election has a session of its own, and opens a new one if that session expires.
+
+    Use the election in a `for` loop.  Each pass begins when this candidate has become the leader,
+    and gets the `Held` lock of that term.  When the pass ends, the candidate releases the lock and
+    waits for it again.  The loop ends when the election is closed.
 
     Args:
         hosts, timeout, grace, password, tls: as for `connect`.
@@ -60,19 +63,20 @@ class Election(BaseElection):
     """
 
     def cell(self) -> Cell:
-        """The present session, for other calls.  Ask for it again in each term.
+        """Return the election's present session, with which you can make other calls.
 
-        Closing it closes the election.
+        Ask for the session again in each term, because an expired session is replaced.  Closing
+        the session closes the election.
         """
         return Cell(self._run(self._candidate.ready()))
 
     def campaign(self, timeout: float | None = None) -> Held:
         """Give up the last term, if any, and wait until this candidate leads.
 
-        It waits through outages and expiries, and logs a warning for each.
+        If the cell is unreachable or the session expires, the method logs a warning and waits on.
 
         Raises:
-            LockTimeout: it does not lead after `timeout` seconds.
+            LockTimeout: this candidate has not become the leader within `timeout` seconds.
             SessionLost: the election is closed.
             AccessDenied: the password is wrong, or an ACL forbids the lock.
         """

@@ -20,12 +20,19 @@ class BaseHeld:
 
     @property
     def generation(self) -> int:
-        """The fencing token. It exceeds that of every earlier holder that this one excludes."""
+        """The fencing token, which is greater than the token of every earlier holder.
+
+        Two shared holders do not exclude each other, so this promise does not hold between them.
+        """
         return self._claim.generation
 
     @property
     def sequencer(self) -> str:
-        """Send this with each request to a service that the lock protects: see `Cell.check`."""
+        """A text that identifies this holder's claim on the lock.
+
+        If the lock protects a service, send the sequencer with each request to that service.  The
+        service can then call `Cell.check` to learn whether you still hold the lock.
+        """
         return self._claim.sequencer
 
     @property
@@ -68,14 +75,16 @@ class _Lost(threading.Event):
 class Held(BaseHeld):
     """A lock that `Cell.lock` has acquired.  Leaving its `with` block releases it.
 
-    It is true while the lock is certainly held.  It turns false after two thirds of the session's
-    timeout without contact, and true again if contact returns before it is `lost`.
+    `bool(held)` is true while you certainly hold the lock.  It turns false when the client has had
+    no contact with the cell for two thirds of the session's timeout.  It turns true again if
+    contact returns before `lost` is set.
 
     Attributes:
-        lost: an event that is set before the cell can give the lock to anybody else: after five
-            sixths of the timeout without contact, or when the session ends.  It is also set, a
-            little late, if somebody deletes the claim.  Once you have seen it set, the lock never
-            comes back.  Otherwise the lock stays yours for as long as the session lives.
+        lost: an event that is set before the cell can give the lock to anybody else.  It is set
+            after five sixths of the timeout without contact, or when the session ends.  If somebody
+            deletes the znode of your claim, the event is set too, but only after the deletion.
+            Once you have seen the event set, the lock never comes back.  If you have not seen it
+            set, the lock stays yours for as long as the session lives.
     """
 
     def __init__(self, claim: Claim) -> None:
@@ -93,7 +102,7 @@ class Held(BaseHeld):
 
         Without a working connection, this returns False when the session is no longer safe, or
         after `timeout` seconds.  The lock is then freed as soon as a server can be reached, or
-        when the session expires.  It raises no error of the cell, and can be called again.
+        when the session expires.  This method raises no `CellError`, and you may call it again.
         """
         session = self._claim.session
         try:

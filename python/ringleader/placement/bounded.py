@@ -305,8 +305,8 @@ class BoundedLoads(kernels.bounded.LoadsBase):
     Raises:
         SettingError, SettingTypeError: `c` is not a number above 1, or `locator` is not a locator.
 
-    On a ring, `acquire` and `release` take well under a microsecond. On other locators, a diverted
-    key calls `get_nodes`. The first call after the locator changes takes O(nodes).
+    `acquire` is fastest on a ring. On other locators, it calls `get_nodes` for each key that it
+    diverts from a full node. The first call after the locator changes takes O(nodes).
     """
 
     def __init__(self, locator: Locator, c: float | Fraction = 1.25) -> None:

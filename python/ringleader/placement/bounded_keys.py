@@ -109,7 +109,7 @@ class BoundedKeys:
     Raises:
         SettingError, SettingTypeError: `c` is not a number above 1, or `locator` is not a locator.
 
-    Each operation and each move takes microseconds. A change of the locator takes O(keys).
+    A change of the locator takes O(keys).
     """
 
     def __init__(self, locator: Locator, c: float | Fraction = 1.25) -> None:

@@ -97,7 +97,7 @@ class Located(TableLocator):
 
     @property
     def nodes(self) -> tuple[Node, ...]:
-        """All nodes, by position: sorted by name."""
+        """All nodes, sorted by name. The index of a node in this tuple is its position."""
         return tuple(self.table.nodes)
 
     @property
@@ -107,7 +107,7 @@ class Located(TableLocator):
 
     @property
     def nbytes(self) -> int:
-        """Memory of the lookup tables in bytes, including the tables for policies."""
+        """The size of the lookup tables in bytes, including the tables for replica policies."""
         table = self.table
         kept: list[Placing] = list(table.policies.values())
         return table.nbytes + sum(placing.nbytes for placing in kept)
@@ -124,7 +124,7 @@ class Located(TableLocator):
         return isinstance(name, str) and position_of(self.nodes, name)[1]
 
     def node(self, name: str) -> Node:
-        """The node of this name. O(log nodes).
+        """Return the `Node` that has this name. This takes O(log nodes).
 
         Raises:
             NodeNotFound: no node has this name.
@@ -148,18 +148,25 @@ class Located(TableLocator):
             >>> ring = HashRing(["a", "b"])
             >>> ring.update_node("a", address="10.0.0.7:80")
 
-        An address or a tag moves no keys. A weight moves those that `set_weight` moves. A zone or
-        datacenter changes no owner, and only the replicas that a policy now chooses differently.
-        So a balanced ring keeps its points. To balance its policy's replicas again, at the price
-        of more moves, set the weight to 0 before the change, and back after it.
+        Which keys move depends on the property that you change:
 
-        `Partitions` takes address and tags at once, and stages the rest. If they put two nodes on
-        one server, the next rebalance separates their replicas.
+        - A new address or new tags move no keys.
+        - A new weight moves the same keys as `set_weight` does.
+        - A new zone or datacenter changes no key's owner. The other replicas of a key move only if
+          the replica policy chooses other nodes for them.
+
+        A balanced ring keeps its points when a zone or datacenter changes, so its replicas may
+        become uneven. To balance them again, set the node's weight to 0 before the change, and
+        restore the weight afterwards. More keys move if you do this.
+
+        `Partitions` applies a new address and new tags at once, and the other changes at the next
+        rebalance. If an address or a tag puts two nodes on one server, the next rebalance separates
+        their replicas.
 
         Raises:
             NodeNotFound: no node has this name.
-            NodeError, NodeTypeError, WeightError, LimitError: as `Node` and `set_weight`; also for
-                the numbered buckets of `JumpHash`. Nothing changed.
+            NodeError, NodeTypeError, WeightError, LimitError: a new value is invalid, or the node
+                is a numbered bucket of a `JumpHash`. Nothing was changed.
         """
         given = {"weight": weight, "dc": dc, "zone": zone, "address": address, "tags": tags}
         changes = {field: value for field, value in given.items() if value is not None}
@@ -184,11 +191,14 @@ class Located(TableLocator):
 
     @property
     def int_keys(self) -> str | None:
-        """In other systems' formats: "text" or "bytes" if one was chosen. Otherwise None."""
+        """How a locator in another system's format hashes int keys: as "text" or as "bytes".
+
+        The value is None if you did not pass `int_keys`, or if the locator has no such argument.
+        """
         return None if self._int_key is None else self._int_key.choice
 
     def snapshot(self) -> Snapshot:
-        """The present state as an immutable `Snapshot`, for threads and for compiled code. O(1).
+        """Return an immutable `Snapshot` of the locator in O(1), for threads and compiled code.
 
             >>> from ringleader import HashRing
             >>> ring = HashRing(["cache-1", "cache-2", "cache-3"])
@@ -223,24 +233,25 @@ class Located(TableLocator):
         threads: int = 1,
         nulls: Nulls = "refuse",
     ) -> NDArray[np.uint32]:
-        """The position in `nodes` of each key's owner: the fastest way to look up many keys.
+        """Look up many keys at once, and return the position in `nodes` of each key's owner.
 
             >>> from ringleader import HashRing
             >>> ring = HashRing(["cache-1", "cache-2", "cache-3"])
             >>> ring.lookup(["user:42", "user:43"])
             array([2, 1], dtype=uint32)
 
-        The class says how long one key takes. Positions shift when nodes come and go. If another
-        thread may change the locator, use `lookup_names`, `group_keys`, or a `copy()`.
+        This is the fastest way to look up many keys. Positions shift when nodes are added or
+        removed. If another thread may change the locator, use `lookup_names` or `group_keys`, or
+        look the keys up in a `copy()`.
 
         Args:
             keys: a list, an iterator, a NumPy array, or an object with the Arrow PyCapsule
                 protocol.
-            out: array for the result: uint32, shape (len(keys),), C-contiguous.
-            threads: number of threads. Columns of Python objects use only one.
-            nulls: what to do with missing keys (null, masked, None, NaN, NA): "refuse" them,
-                "skip" their rows, or "keep" these with the position `NO_NODE`, 2**32 - 1.
-                The last two copy the keys, and need pyarrow for an Arrow column.
+            out: an array for the result. It must be uint32, C-contiguous and of shape (len(keys),).
+            threads: the number of threads. A column of Python objects uses only one thread.
+            nulls: what to do with missing keys (null, masked, None, NaN, NA). "refuse" raises an
+                error. "skip" leaves their rows out. "keep" gives them the position `NO_NODE`, which
+                is 2**32 - 1. "skip" and "keep" copy the keys, and need pyarrow for an Arrow column.
 
         Returns:
             `out`, or a new uint32 array of shape (len(keys),).
@@ -271,20 +282,20 @@ class Located(TableLocator):
         threads: int = 1,
         nulls: Nulls = "refuse",
     ) -> Any:
-        """The name of each key's owner. It is right even while another thread changes the nodes.
+        """Return the name of each key's owner. Another thread may change the nodes meanwhile.
 
             >>> from ringleader import HashRing
             >>> ring = HashRing(["cache-1", "cache-2", "cache-3"])
             >>> ring.lookup_names(["user:42", None], nulls="keep")
             array(['cache-3', None], dtype=object)
 
-        Arguments and errors are those of `lookup`, and:
+        This method has the arguments and errors of `lookup`, and also the following ones.
 
         Args:
-            to: the result's library; by default that of `keys`. "arrow" gives a dictionary array,
-                "polars" a Series of type Enum, and "numpy" an array of objects. "pandas" gives a
-                Categorical, in a Series if `keys` has an index. The categories are `names`; with
-                over 2**20 nodes, only those that occur.
+            to: the library of the result. The default is the library of `keys`. "arrow" gives a
+                dictionary array, "polars" a Series of type Enum, and "numpy" an array of objects.
+                "pandas" gives a Categorical, in a Series if `keys` has an index. The categories are
+                all `names`. With more than 2**20 nodes, they are only the names in the result.
 
         Raises:
             MissingExtra: the library is not installed.
@@ -296,7 +307,7 @@ class Located(TableLocator):
     def group_keys(
         self, keys: KeyColumn, *, rows: bool = False, threads: int = 1, nulls: Nulls = "refuse"
     ) -> dict[str, Any]:
-        """The keys by the name of their owner, to send each node one batch.
+        """Group the keys by the name of their owner, so that you can send each node one batch.
 
             >>> from ringleader import HashRing
             >>> ring = HashRing(["cache-1", "cache-2", "cache-3"])
@@ -304,12 +315,13 @@ class Located(TableLocator):
             {'cache-2': ['user:43'], 'cache-3': ['user:42', 'user:42']}
 
         A batch is a list, or a column of the library of `keys`. It keeps the order of the keys.
-        Nodes without keys are left out. Nulls that are kept stand under None.
+        Nodes without keys are left out. With `nulls="keep"`, missing keys are grouped under None.
 
-        Arguments and errors are those of `lookup`, and:
+        This method has the arguments and errors of `lookup`, and one more argument.
 
         Args:
-            rows: give arrays of indexes into `keys` instead, to pick values or put replies back.
+            rows: if True, each batch is an array of indexes into `keys`. Use the indexes to pick
+                the values that belong to the keys, or to put the nodes' replies back in order.
         """
         table = self.table
         return grouped(partial(self._lookup_in, table, threads), table.names, keys, rows, nulls)
@@ -322,13 +334,13 @@ class Located(TableLocator):
         threads: int = 1,
         nulls: Nulls = "refuse",
     ) -> NDArray[np.uint32]:
-        """The positions of each key's replicas, owner first.
+        """Return the positions in `nodes` of each key's replicas, with the owner first.
 
-        Arguments and errors are those of `lookup`, and:
+        This method has the arguments and errors of `lookup`, and also the following ones.
 
         Args:
-            n: number of distinct nodes, or a policy (`ringleader.placement.topology`). `out` has
-                the shape (len(keys), n) or (len(keys), n.total).
+            n: the number of distinct nodes, or a `Replicas` policy. The result, and `out`, have the
+                shape (len(keys), n), or with a policy (len(keys), n.total).
 
         Raises:
             TooFewNodes: fewer than `n` nodes have a positive weight, or n < 1.
@@ -348,20 +360,21 @@ class Located(TableLocator):
         return compute(keys, self._keyed(self._walks(table, n, keys)), np.uint32, n, out, threads)
 
     def handoffs(self, key: Key, n: int | Replicas, limit: int | None = None) -> list[str]:
-        """The names of the nodes that replace the key's replicas if these fail, in order.
+        """Return the names of the nodes to try, in order, when replicas of the key have failed.
 
             >>> from ringleader import HashRing
             >>> ring = HashRing(["cache-1", "cache-2", "cache-3"])
             >>> ring.get_nodes("user:42", 1), ring.handoffs("user:42", 1)
             (['cache-3'], ['cache-2', 'cache-1'])
 
-        First come the nodes that the policy would choose without those of `get_nodes(key, n)`, then
-        those that it would choose without these too, and so on. A datacenter that has too few nodes
-        left gives those that it has. O(nodes) for each such round.
+        The list is built in rounds. In the first round, the policy chooses among the nodes that are
+        not in `get_nodes(key, n)`. In each later round, it chooses among the nodes that are still
+        left. If a datacenter has too few nodes left, all of them are chosen. A round takes
+        O(nodes).
 
         Args:
-            n: number of distinct nodes, or a policy.
-            limit: highest number of names, or None for all.
+            n: the number of distinct nodes, or a `Replicas` policy.
+            limit: the most names to return, or None to return all.
 
         Raises:
             SettingError, SettingTypeError: `limit` is negative, or not an int.
@@ -395,8 +408,8 @@ class Located(TableLocator):
         """Sort replicas by their distance to a reader, nearest first.
 
         First come nodes of the reader's zone (if given), then those of its datacenter, then all
-        others. Replicas at the same distance keep their order. The reader's datacenter and zone may
-        have no nodes.
+        others. Replicas at the same distance keep their order. The reader's datacenter and zone do
+        not need to contain any nodes.
 
         Args:
             replicas: a list of names from `get_nodes`, or an array of positions from
@@ -467,22 +480,23 @@ class Located(TableLocator):
     def diff(
         self, other: Any, policy: Replicas | int | None = None, *, down: Iterable[str] = ()
     ) -> Movement:
-        """The exact ranges of keys that move if `other` replaces this locator, from which node to
-        which.
+        """Return the exact ranges of keys that move if `other` replaces this locator.
 
-        O(ranges of both): a few milliseconds for two rings of 160,000 points.
+        The result names the source and the target of each range. The time is proportional to the
+        number of ranges in both locators.
 
         Args:
             other: a locator with ranges of the same hash space.
-            policy: compare replicas, not only owners: which ranges are copied, from where, and
-                which are dropped.
+            policy: a `Replicas` policy or a number of replicas. If you give one, all replicas are
+                compared, and not only the owners. The result then says which ranges each node
+                copies, from where it copies them, and which ranges it drops.
             down: names of nodes of this locator that have failed. Nothing is copied from them.
 
         Raises:
             NodeNotFound: this locator has no node of a name in `down`.
-            SpaceError: the two hash keys differently, or one has no ranges. For such locators,
-                `moved(a, b, keys)` says which of your keys move.
-            EmptyRingError: one of them has no node with a positive weight.
+            SpaceError: the two locators hash keys differently, or one of them has no ranges. For
+                such locators, `moved(a, b, keys)` says which of your keys move.
+            EmptyRingError: one of the locators has no node with a positive weight.
             PolicyError, PolicyTypeError, TooFewNodes: the policy is invalid, or the nodes of one of
                 them cannot satisfy it.
             NodeTypeError: `other` is not a locator.

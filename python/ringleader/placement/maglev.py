@@ -105,11 +105,8 @@ class Maglev(MemberPlacer):
     Replicas are the owner and the distinct nodes among Envoy's retries.
 
     If a node is added to n nodes, 1 / (n + 1) of the keys move to it. Some keys also move between
-    the other nodes, and as many if a node is removed. Measured, in percent of all keys:
-
-        nodes            10       100      1000
-        65537 slots      0.2%     0.6%     0.6%
-        655373 slots     0.07%    0.14%    0.3%
+    the other nodes, and the same happens if a node is removed. The larger the table is, the fewer
+    keys move in this way. `diff` tells exactly how much a given change moves.
 
     If a weight changes, keys can move between any nodes.
 
@@ -299,7 +296,7 @@ class Maglev(MemberPlacer):
 
         Args:
             table_size_max: refuse a larger table. If the bytes are untrusted, set it: a small file
-                can request a table that takes 30 s and 550 MB to fill.
+                can request a table that takes much time and memory to fill.
 
         Raises:
             FormatError: the bytes are truncated, altered, or not a saved Maglev table.

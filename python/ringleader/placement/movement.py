@@ -78,10 +78,12 @@ class KeyMovement:
     """Which keys of a column move, and between which nodes.
 
     Attributes:
-        names: the nodes of both locators, sorted by name; columns hold positions in it.
-        moved: bool, shape (keys,). True if the owner, or with a policy the replica set, changes.
-        before: uint32 positions in `names`, shape (keys,), or (keys, replicas) with a policy.
-        after: likewise.
+        names: the sorted names of the nodes of both locators.
+        moved: one bool for each key, which is True if the key's owner changes. With a policy, it is
+            True if the set of the key's replicas changes.
+        before: the position in `names` of each key's old owner, as uint32. With a policy, the array
+            has a row for each key and a column for each replica.
+        after: the positions of the new owners or replicas, in the same form as `before`.
     """
 
     names: tuple[str, ...]
@@ -119,8 +121,9 @@ def moved(
     Args:
         a, b: locators of any algorithm. Nodes are matched by name.
         keys: any column of keys; an iterator is read to its end.
-        policy: compare sets of replicas: a policy, or a number of distinct nodes.
-        threads: as in `lookup`.
+        policy: a `Replicas` policy or a number of replicas. If you give one, a key counts as moved
+            when the set of its replicas changes.
+        threads: the number of threads, as in `lookup`.
 
     Raises:
         NodeTypeError: `a` or `b` is not a locator.
@@ -239,22 +242,27 @@ def diff(
 class Movement:
     """The ranges that move between two locators.
 
-    Row i means: hashes x with starts[i] < x <= ends[i] are copied from node `sources[i]` to node
-    `targets[i]`. If starts[i] >= ends[i], the range wraps around. If they are equal, it is the
-    whole circle. Adjacent ranges with the same source and target are merged. Rows are sorted by
-    (end, target). Without a policy, the source drops the range. With a policy, each new replica
+    A movement is a table with the columns `starts`, `ends`, `sources` and `targets`. Row i says
+    that the hashes x with starts[i] < x <= ends[i] are copied from node `sources[i]` to node
+    `targets[i]`. If starts[i] > ends[i], the range wraps around the end of the circle. If the two
+    are equal, the range is the whole circle. Adjacent ranges with the same source and target are
+    merged. Rows are sorted by their end, and then by their target.
+
+    Without a policy, the source drops a range once it is copied. With a policy, each new replica
     has its own row, and `dropped` lists the ranges that each node drops.
 
-    Returned by `a.diff(b)` or `a.diff(b, policy)`. Later changes of `a` or `b` do not affect it.
+    `a.diff(b)` and `a.diff(b, policy)` return a movement. Later changes of `a` or `b` do not affect
+    the movement.
 
     Attributes:
         nodes: the nodes of both locators, sorted by name. A node in both is taken from `b`.
-        names: their names; columns hold positions in it.
+        names: the names of those nodes. `sources` and `targets` hold positions in `names`.
         policy: the replica policy, or None.
         space: the hash space.
         old, new: the `Ranges` before and after.
         down: the names of nodes that cannot be sources.
-        piece_starts, piece_ends: the pieces whose owner, or set of replicas, changes.
+        piece_starts, piece_ends: the pieces whose owner, or set of replicas, changes. The pieces
+            are what results from cutting the circle at the ends of all old and new ranges.
         add_pieces, add_sources, add_targets: the piece, source and target of each new copy.
         drop_pieces, drop_nodes: the piece and node of each dropped copy.
     """
@@ -411,13 +419,15 @@ class Movement:
 
     @property
     def share(self) -> float:
-        """`length` / 2**64: with a policy, up to the number of replicas."""
+        """The copied share, `length` / 2**64. With a policy, it can reach the replica count."""
         return self.length / CIRCLE
 
     @cached_property
     def needed(self) -> int:
-        """The exact minimum `length` to get from the old shares to the new: half their L1
-        distance. If the replica counts differ, the total gain of the growing nodes."""
+        """The smallest `length` that could give each node its new share.
+
+        It is the sum of the gains of all nodes whose share grows.
+        """
         return sum(max(0, new - old) for old, new in zip(self.before, self.after, strict=True))
 
     @property
@@ -427,8 +437,7 @@ class Movement:
 
     @cached_property
     def ideal_share(self) -> float:
-        """The minimum share that would move if both locators were perfectly balanced: half the L1
-        distance between the shares by weight.
+        """The smallest share that would have to move if both locators were perfectly balanced.
 
         With a policy, weights divide each datacenter's replicas (or all replicas, if it names no
         datacenters). A node gets at most one replica of a key. Zones are ignored.

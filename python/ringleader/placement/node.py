@@ -74,12 +74,14 @@ class Node:
         2.0
 
     Attributes:
-        name: identifies the node. Its points on a ring are hashes of its name. Not empty.
-        weight: share of the keys, relative to the other nodes. 0 drains the node.
-        dc: datacenter; "" if there is only one.
-        zone: zone or rack in the datacenter.
-        address: for your use; ringleader stores it but does not read it.
-        tags: for your use; a read-only mapping of str to str.
+        name: the name that identifies the node. It must not be empty. On a hashed ring, the node's
+            points are hashes of this name.
+        weight: the node's share of the keys, relative to the other nodes. A node of weight 2 gets
+            about twice as many keys as a node of weight 1, and a node of weight 0 gets none.
+        dc: the node's datacenter. Leave it empty if you have only one.
+        zone: the node's zone or rack within its datacenter.
+        address: a text for your own use, such as "10.0.0.7:80". A ring only stores it.
+        tags: a read-only mapping of str to str, for your own use.
 
     Raises:
         NodeTypeError: a field has the wrong type.

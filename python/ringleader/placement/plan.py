@@ -89,8 +89,9 @@ class Transfer:
         source, target: the nodes' names.
         starts, ends: the ranges, uint64: x with starts[i] < x <= ends[i], as in `Movement`.
         length: the exact number of hashes in them, out of 2**64.
-        bytes: length * bytes_per_share / 2**64, rounded; None when no `bytes_per_share` was given.
-        seconds: at the slower of the node's and the link's full rate; None if unknown.
+        bytes: the estimated size of the ranges, or None if no `bytes_per_share` was given.
+        seconds: the time that the transfer takes at the node's full rate, or at the link's full
+            rate if that is lower. It is None if the size or the rate is unknown.
     """
 
     source: str
@@ -124,16 +125,17 @@ class Drop:
 
 @dataclass(frozen=True, eq=False)
 class Step:
-    """Concurrent transfers, and the drops that are safe once all have finished.
+    """Transfers that run at the same time, and the drops that are safe after all these transfers.
 
     Attributes:
-        transfers: sorted by (source, target).
-        drops: sorted by node.
-        length: of all transfers together; exact.
-        bytes: likewise; None if unknown.
-        seconds: how long the step takes; None if unknown.
-        busiest: the bottleneck: ("from" or "to", name) or ("link", "eu -> us"). None if the step
-            has no transfers.
+        transfers: the transfers, sorted by source and then by target.
+        drops: the drops, sorted by node.
+        length: the exact number of hashes that the step copies.
+        bytes: the number of bytes that the step copies, or None if it is unknown.
+        seconds: the time that the step takes, or None if it is unknown.
+        busiest: the bottleneck of the step. It is ("from", name) for a node that sends, ("to",
+            name) for a node that receives, or a link such as ("link", "eu -> us"). It is None if
+            the step has no transfers.
     """
 
     transfers: tuple[Transfer, ...]
@@ -150,7 +152,7 @@ class Step:
 
 @dataclass(frozen=True, eq=False, repr=False)
 class Plan(Generic[MovementT]):
-    """A movement in steps; made by `Movement.plan`.
+    """A movement that is divided into steps, as `Movement.plan` returns it.
 
     A node copies only what it holds at that time. A range is dropped only after all its new nodes
     have it. No node has more than `max_concurrent_per_node` transfers out, or in, at a time. The
@@ -159,11 +161,11 @@ class Plan(Generic[MovementT]):
 
     Attributes:
         movement: the planned `Movement`.
-        steps: in order.
-        bytes: of all steps; None if unknown.
-        seconds: of all steps, one after the other; None if unknown.
-        bound_s: a lower bound for any order: the bytes of the busiest node or link, divided by its
-            rate. None if unknown.
+        steps: the steps, in the order in which you carry them out.
+        bytes: the number of bytes that all steps copy, or None if it is unknown.
+        seconds: the time that the steps take one after the other, or None if it is unknown.
+        bound_s: the seconds that any plan of this movement needs at least, or None if unknown. It
+            is the number of bytes of the busiest node or link, divided by its rate.
         settings: the arguments of `Movement.plan`.
     """
 

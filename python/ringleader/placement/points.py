@@ -51,21 +51,21 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
 
     @property
     def point_count(self) -> int:
-        """Number of points of all nodes."""
+        """The total number of points on the ring."""
         return self.table.point_count
 
     @property
     def tokens(self) -> NDArray[np.uint64]:
-        """The tokens of all points, ascending. A copy."""
+        """A copy of all tokens, in ascending order. A token is a point's place on the ring."""
         return self.table.tokens()
 
     @property
     def token_owners(self) -> NDArray[np.uint32]:
-        """The position of the node of each token. A copy."""
+        """A new array that holds, for each of `tokens`, the position of its node in `nodes`."""
         return self.table.owners()
 
     def ranges(self, n: int | Replicas = 1) -> Ranges:
-        """The ranges of the hash space, with their owners and replicas. O(points * replicas).
+        """Return the ranges of the hash space, with their replicas, in O(points * replicas).
 
         Args:
             n: number of distinct nodes, or a policy. `Ranges.owners` has one column per replica.
@@ -118,7 +118,7 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
         return kernels.replicas.RingReplicas(table, rule, limits.SUCCESSORS_BYTES_MAX)
 
     def stats(self, policy: Replicas | None = None) -> RingStats:
-        """The exact share of the hash space that each node owns. O(points * replicas).
+        """Return the exact share of the hash space that each node owns, in O(points * replicas).
 
             >>> from ringleader import HashRing
             >>> HashRing({"small": 1, "large": 2}).stats().share.round(2)

@@ -109,15 +109,18 @@ class HashRing(PointRing):
 
     Args:
         nodes: names, `Node` objects, or a mapping of names to weights, in any order.
-        vnodes: points of a node with weight 1. More points spread keys more evenly, but take more
-            memory. The standard deviation of the load is about 1 / sqrt(vnodes).
+        vnodes: the number of points that a node of weight 1 has on the ring. More points spread
+            keys more evenly, but take more memory. On a hashed ring, the standard deviation of the
+            load is about 1 / sqrt(vnodes).
         hash: "xxh3" (default), "xxh64", "murmur3" (first half of x64-128) or "siphash13". If
             others can choose the keys, use siphash13 with a secret seed.
-        seed: the hash's seed. For siphash13, the 128-bit key as a little-endian integer.
-        placement: "hashed" (default): a node's points are hashes of its name. "balanced": the
-            points are chosen so that each node owns its fair share, with an error of about
-            1 / (2 * vnodes); see docs/howto/replicas.md.
-        replicas: for a balanced ring: balance all replicas under this policy, not only the owners.
+        seed: the seed of the hash function. For siphash13, the seed is the secret key of 128 bits,
+            read as a little-endian integer.
+        placement: how the points are chosen. With "hashed", the default, a node's points are hashes
+            of its name. With "balanced", the ring chooses the points so that each node owns its
+            fair share, with an error of about 1 / (2 * vnodes). See docs/howto/replicas.md.
+        replicas: a replica policy, which only a balanced ring accepts. The ring then balances all
+            replicas of the keys, and not only their owners.
             This works best if each zone (or datacenter) has one replica of a key, for example
             `Replicas(3, spread="zone")` with three zones.
 
@@ -131,28 +134,29 @@ class HashRing(PointRing):
     - Adding, removing or reweighting a node moves keys only to it or only from it, and exactly as
       many as its weight requires. This needs at least 4 vnodes.
     - Weights are rounded to multiples of 2**-32.
-    - After removals, nodes may have more points than their weights require. The ring then has at
-      most four times the required points, or as many as before.
+    - After you remove nodes, the remaining nodes may have more points than their weights require.
+      The ring then has at most four times the required points, unless it had more before.
 
     **Threads**: any number of threads may look up keys while another thread changes the ring.
     Lookups never wait, and see the ring either before or after the change. `lookup` returns
-    positions in `nodes`; if another thread may change the ring before you use them, look up in a
-    `copy()`, which takes O(1).
+    positions in `nodes`, and a change can shift these positions. If another thread may change the
+    ring, take a `copy()`, which costs O(1), and use the `lookup` and the `nodes` of that copy.
 
-    **Time**: a lookup takes O(1) on average; building the ring, or adding or removing a node,
-    O(points). A balanced ring takes a few times as long for a change, and longer for its first
-    change or with a policy. Building it takes O(nodes**2): about 1 s for 1000 nodes of 160 points,
-    and several times that with a policy whose replicas share a circle.
+    **Time**: a lookup takes O(1) on average. Building a hashed ring takes O(points), and so does
+    adding or removing a node. Building a balanced ring takes O(nodes**2). Changing a balanced ring
+    takes longer than changing a hashed ring, especially the first time. A replica policy can make
+    both building and changing slower.
 
-    **Memory**: 29 to 38 bytes per point (5 MB for 160,000 points). After the first change it is
-    twice that, because the ring keeps a buffer for the next change. A balanced ring without a
-    policy then also keeps its circle, which takes about 60 bytes per point.
+    **Memory**: a ring takes 29 to 38 bytes per point. After its first change it takes twice as
+    much, because it keeps a buffer for the next change. A balanced ring without a policy then also
+    keeps about 60 bytes per point of working data for balancing.
 
     Raises:
-        DuplicateNode, NodeError, NodeTypeError, WeightError: as `Node` and `add_node`.
-        SettingError, SettingTypeError: the hash is unknown, or `vnodes` or `seed` out of range.
+        DuplicateNode, NodeError, NodeTypeError, WeightError: a name is given twice, or a node is
+            invalid. See `Node`.
+        SettingError, SettingTypeError: the hash is unknown, or `vnodes` or `seed` is out of range.
         PolicyTypeError: `replicas` is not a `Replicas`.
-        LimitError: more points or nodes than `ringleader.limits` allows.
+        LimitError: the ring would have more points or nodes than `ringleader.limits` allows.
     """
 
     __hash__: ClassVar[None]  # type: ignore[assignment]
@@ -190,12 +194,12 @@ class HashRing(PointRing):
 
     @property
     def vnodes(self) -> int:
-        """Points of a node with weight 1."""
+        """The number of points that a node of weight 1 has on the ring."""
         return self._settings[0]
 
     @property
     def hash(self) -> str:
-        """Name of the ring's hash."""
+        """The name of the ring's hash function."""
         return self._settings[1]
 
     @property
@@ -205,7 +209,7 @@ class HashRing(PointRing):
 
     @property
     def placement(self) -> str:
-        """How the tokens of the points are chosen: "hashed" or "balanced"."""
+        """How the ring chooses its points: "hashed" or "balanced"."""
         return self._placement
 
     @property
@@ -249,7 +253,7 @@ class HashRing(PointRing):
     # --- changes --------------------------------------------------------------------------------
 
     def add_node(self, node: str | Node, weight: float = 1.0) -> None:
-        """Add a node. Keys move only to it. O(points).
+        """Add a node. Keys move only to the new node. This takes O(points).
 
         Args:
             node: a name, or a `Node`, which has its own weight.
@@ -257,7 +261,7 @@ class HashRing(PointRing):
 
         Raises:
             DuplicateNode: the ring has a node of this name.
-            NodeError, NodeTypeError, WeightError, LimitError: as `Node`.
+            NodeError, NodeTypeError, WeightError, LimitError: the node is invalid. See `Node`.
         """
         added = as_node(node, weight)
         count = points_of(added, self.vnodes)
@@ -279,7 +283,7 @@ class HashRing(PointRing):
 
         Raises:
             DuplicateNode: a name is given twice, or the ring has a node of this name.
-            NodeError, NodeTypeError, WeightError, LimitError: as `Node`.
+            NodeError, NodeTypeError, WeightError, LimitError: a node is invalid. See `Node`.
         """
         added = sorted_nodes(nodes)
         if not added:
@@ -299,7 +303,7 @@ class HashRing(PointRing):
             self._adopt(draft)
 
     def remove_node(self, name: str) -> None:
-        """Remove a node. Only its keys move. O(points).
+        """Remove a node. Only the keys of that node move. This takes O(points).
 
         Raises:
             NodeNotFound: the ring has no node of this name.
@@ -341,11 +345,13 @@ class HashRing(PointRing):
             self._adopt(draft)
 
     def set_weight(self, name: str, weight: float) -> None:
-        """Change a node's weight. 0 drains the node. Keys move only to or from it. O(points).
+        """Change a node's weight. Keys move only to or from that node. This takes O(points).
+
+        A weight of 0 drains the node: it stays in the ring, but owns no keys.
 
         Raises:
             NodeNotFound: the ring has no node of this name.
-            WeightError, NodeTypeError, LimitError: as `Node`.
+            WeightError, NodeTypeError, LimitError: the weight is invalid or too large.
         """
         with self._changing:
             self._swap(self.node(name).with_weight(weight))
@@ -421,7 +427,7 @@ class HashRing(PointRing):
     # --- copies and bytes -----------------------------------------------------------------------
 
     def copy(self: Self) -> Self:
-        """Copy the ring. Later changes of one do not affect the other. O(1)."""
+        """Copy the ring in O(1). Later changes of either ring do not affect the other."""
         clone = type(self).__new__(type(self))
         clone._settings = self._settings
         clone._placement, clone._policy = self._placement, self._policy

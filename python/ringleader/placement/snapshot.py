@@ -67,7 +67,7 @@ class Snapshot(kernels.snapshot.SnapshotBase):
 
     @property
     def int_keys(self) -> str | None:
-        """In other systems' formats: "text" or "bytes" if one was chosen. Otherwise None."""
+        """The `int_keys` of the snapshot's locator, which is "text", "bytes" or None."""
         return self._int_keys
 
     def __iter__(self) -> Iterator[str]:

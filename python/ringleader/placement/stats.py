@@ -20,25 +20,25 @@ class Loads:
 
     @property
     def load(self) -> NDArray[np.float64]:
-        """share / ideal of each node: 1 is the fair share. NaN for a node of weight 0."""
+        """Each node's `share` divided by its `ideal`. A fair load is 1. Weight 0 gives NaN."""
         with np.errstate(divide="ignore", invalid="ignore"):
             return np.where(self.ideal > 0, self.share / self.ideal, np.nan)
 
     @property
     def peak_to_mean(self) -> float:
-        """The largest `load`: that of the fullest node. NaN if the ring is empty."""
+        """The `load` of the fullest node, or NaN if the ring is empty."""
         load = self.load[self.ideal > 0]
         return float(load.max()) if len(load) else float("nan")
 
     @property
     def least_to_mean(self) -> float:
-        """The smallest `load`. NaN if the ring is empty."""
+        """The `load` of the emptiest node, or NaN if the ring is empty."""
         load = self.load[self.ideal > 0]
         return float(load.min()) if len(load) else float("nan")
 
     @property
     def deviation(self) -> float:
-        """The standard deviation of `load`. NaN if the ring is empty."""
+        """The standard deviation of `load`, or NaN if the ring is empty."""
         load = self.load[self.ideal > 0]
         return float(load.std()) if len(load) else float("nan")
 
@@ -53,17 +53,20 @@ def ideal_shares(weights: NDArray[np.float64]) -> NDArray[np.float64]:
 
 @dataclass(frozen=True, eq=False)
 class RingStats(Loads):
-    """Exact shares of the hash space. Each attribute has one value per node, by position.
+    """The share of the hash space that each node owns, as `stats()` returns it.
+
+    Each attribute except `is_exact` has one value for each node, in the order of `names`.
 
     Attributes:
-        names: names.
-        weights: weights, float64.
-        points: number of points, uint32.
-        arcs: number of owned hashes. Exact integers that sum to 2**64 (0 for an empty ring). Empty
-            if the algorithm does not assign hashes to single nodes; `share` is then an expectation.
-        share: arcs / 2**64, float64.
-        ideal: weight / total weight, float64: the fair share.
-        is_exact: False if `share` is an expectation.
+        names: the names of the nodes.
+        weights: the weights of the nodes.
+        points: the number of points of each node.
+        arcs: the exact number of hashes that each node owns. The numbers sum to 2**64, or to 0 for
+            an empty ring. The tuple is empty if the algorithm does not assign hashes to single
+            nodes, and `share` is then an expected value.
+        share: the fraction of all hashes that each node owns, which is arcs / 2**64.
+        ideal: the fair share of each node, which is its weight divided by the total weight.
+        is_exact: False if `share` is an expected value.
     """
 
     names: tuple[str, ...]

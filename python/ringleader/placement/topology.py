@@ -37,27 +37,36 @@ SPREADS = ("node", "zone", "dc", "even-zone", "even-dc")
 
 @dataclass(frozen=True, init=False)
 class Replicas:
-    """Number of replicas of a key, and how they are spread.
+    """A replica policy, which says how many replicas a key has and how they are spread.
 
         Replicas(3)                                             # three distinct nodes
         Replicas(3, spread="zone")                              # in three zones, if there are three
         Replicas(5, spread="even-zone")                         # 2, 2 and 1 in three zones
         Replicas({"eu": 2, "us": 2, "ap": 1}, spread="zone")    # in these datacenters
 
+    There are five ways to spread the replicas of a key:
+
+    - "node" puts the replicas on any distinct nodes.
+    - "zone" gives no zone a second replica until every zone has one. If `count` names datacenters,
+      the rule holds within each datacenter.
+    - "dc" gives no datacenter a second replica until every datacenter has one. It spreads the
+      remaining replicas over zones.
+    - "even-zone" and "even-dc" also spread the further replicas evenly. No zone or datacenter gets
+      a third replica until all have two, and so on, as long as they have enough nodes. For new
+      data, prefer these two to "zone" and "dc".
+
     Args:
-        count: number of all replicas, or a mapping of datacenters to numbers.
-        spread: "node": any distinct nodes. "zone": no zone has two replicas until every zone has
-            one; if `count` names datacenters, this holds in each of them. "dc": the same for
-            datacenters, then for zones. "even-zone" and "even-dc" go on like this: none has three
-            until all have two, and so on, as far as they have nodes. Prefer these for new data.
+        count: the total number of replicas, or a mapping of each datacenter to its number.
+        spread: one of the five names above.
 
     Attributes:
-        total: number of all replicas.
-        by_dc: number of replicas by datacenter, in the order given, or None.
-        spread: as given.
+        total: the total number of replicas.
+        by_dc: the number of replicas in each datacenter, in the order given. It is None if `count`
+            is a number.
+        spread: the argument `spread`.
 
     Raises:
-        PolicyError: less than 1 or too many replicas, an empty mapping, or an unknown spread.
+        PolicyError: a count is below 1 or too large, the mapping is empty, or `spread` is unknown.
         PolicyTypeError: an argument has the wrong type.
     """
 

@@ -124,9 +124,9 @@ class Client(Generic[T]):
         return f"<client of the replicated {self._schema.newest.name} at {addresses}>"
 
     def get(self, name: str = "", *, timeout: float | None = None) -> T:
-        """Return a handle of the object with this name, which has its commands and queries.
+        """Return a handle through which you call the commands and queries of the named object.
 
-        A client has no replica, so `local` asks the leader.
+        A client has no replica of its own, so even the `local` form of a query asks the leader.
 
         Args:
             timeout: the seconds that each call waits for a majority. The default is 10 s.

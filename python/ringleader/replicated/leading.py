@@ -32,7 +32,7 @@ class _Leadership(Generic[T]):
     def get(self, name: str = "", *, timeout: float | None = None) -> T:
         """Return a handle whose commands apply only while no later leader has begun its tasks.
 
-        Otherwise they raise `LeadershipLost`, and change nothing.
+        Once a later leader has begun, the commands raise `LeadershipLost` and change nothing.
 
         Raises:
             ArgumentError: the object is in another shard than that of `get()`.

@@ -78,19 +78,22 @@ def replicate(
 ) -> Member[T]:
     """Return a member of a cluster that replicates the objects of a class. `with` starts it.
 
-    With the class alone, the member is a temporary cluster of one.
+    If you pass only the class, the member forms a temporary cluster by itself.
 
     Args:
         cls: a dataclass whose methods are marked with `command` and `query`.
         me: this member's name in `members`.
-        members: the "host:port" of each member, by name. It is the same on all first members,
-            and a new cluster begins only once they have all started. Others are added with `join`.
+        members: the "host:port" of each member, by name. Give the same mapping to all members of a
+            new cluster. The cluster begins only once all of them have started. A member that is
+            added later uses `join`.
         directory: where this member keeps its log and snapshots.
-        secret: the output of `ringleader secret`, from which the members derive mutual TLS. Of two
-            secrets, the first signs and both are trusted. Without `secret` or `tls`, a member
-            listens only on loopback.
+        secret: the output of `ringleader secret`, from which the members derive their certificates
+            for mutual TLS. While you rotate the secret, pass a list of two. The member then signs
+            with the first and trusts both. Without `secret` or `tls`, a member listens only on
+            loopback.
         tls: the files of your own certificate authority, in place of `secret`.
-        config: a cluster file, in place of `members`, for datacenters, timing and limits.
+        config: the path of a cluster file, in place of `members`. The file can also set
+            datacenters, timing and limits.
         shards: the number of consensus groups over which the objects are spread by name.
         replicas: the number of members that hold each shard.
         consensus: "raft" or "paxos".
@@ -99,12 +102,16 @@ def replicate(
         client_ca: with `tls`, the authority that signs the certificates of those clients. It must
             not be the members' authority. With `secret`, clients use a token instead.
         http_port: the port for /status, /health, /ready and /metrics. By default there is none.
-        join: join a running cluster. `members` then names this member and an existing one.
-        replaces: the member whose replicas this one takes over when it joins.
-        refetch: discard this member's data and fetch it from the others, once for each label.
-        restore: a file of `Member.backup`, with which a new cluster begins. Stop the old one, and
-            give every member the same file. It acts only on an empty directory, and not if the
-            member joins or refetches, so it can stay in the program.
+        join: whether to join a running cluster. `members` then names this member and one member of
+            that cluster.
+        replaces: the name of a member whose replicas this member takes over when it joins.
+        refetch: a label of your choice. The member discards its own data and fetches the data from
+            the other members. It does so only once for each label, so a restart with the same label
+            discards nothing.
+        restore: a file that `Member.backup` wrote. A new cluster begins with the objects in this
+            file. Stop the old cluster first, and give every member the same file. The argument can
+            stay in the program, because it is ignored if the directory is not empty, or if the
+            member joins or refetches.
 
     Raises:
         SchemaError: the class cannot be replicated safely. The message names the field.
@@ -139,9 +146,10 @@ class Member(Generic[T]):
     `replicate` creates it, and `with` or `async with` starts and stops it. Any thread may use it.
     Each method that blocks has an asyncio form, as in `await member.wait.aio()`.
 
-    A `with` block that ends without an exception first lets members that are starting make their
-    first calls. In a new cluster it waits up to ten minutes for those that have never started, and
-    says so. `stop` waits for nobody.
+    When a `with` block ends without an exception, other members may still be starting, and they
+    need a majority for their first calls. This member therefore keeps running until they have made
+    those calls. In a new cluster, it also waits up to ten minutes for members that have never
+    started, and logs a warning that names them. If you call `stop`, it does not wait for others.
 
     Attributes:
         name: this member's name in the cluster.
@@ -177,14 +185,15 @@ class Member(Generic[T]):
     def start(self) -> Self:
         """Load this member's data, open its ports, and return it. `with` calls this.
 
-        It does not wait for the other members. The first calls do, and so does `wait_ready`.
+        This method does not wait for the other members. The first calls of commands and queries
+        wait for them, and so does `wait_ready`.
 
         Raises:
             MisuseError: the member was started before.
             IdentityError, StorageError: the directory is another member's, in use, or damaged.
             VersionError: the directory or the backup has objects of a class that this member lacks.
-            FormatError, SettingError: the backup is damaged, is not one of objects, or has another
-                number of shards. Nothing was written.
+            FormatError, SettingError: the file in `restore` is damaged, is not a backup of
+                replicated objects, or has another number of shards. Nothing was written.
             OSError: a port is not available.
         """
         if self._was_started:
@@ -208,8 +217,8 @@ class Member(Generic[T]):
     def stop(self) -> None:
         """Hand over leadership and stop this member, which stays in the cluster. `with` calls this.
 
-        Calls that are still pending after a moment fail, and watches end. A second call, or one in
-        a forked child, does nothing.
+        Pending calls get a moment to finish, and then fail. Watches end. Calling `stop` a second
+        time, or in a forked child, does nothing.
         """
         if self._is_forked or not self._was_started:
             return
@@ -338,14 +347,14 @@ class Member(Generic[T]):
     # --- objects --------------------------------------------------------------------------------
 
     def get(self, name: str = "", *, timeout: float | None = None) -> T:
-        """Return a handle of the object with this name, which has its commands and queries.
+        """Return a handle through which you call the commands and queries of the named object.
 
         Every name is an independent instance, which begins with the defaults of the class.
 
         Args:
-            timeout: the seconds that each call waits for a majority. The default is 10 s. But until
-                a member has first found a majority, calls without a timeout wait for up to ten
-                minutes after its start, so that the members can be started by hand.
+            timeout: the seconds that each call waits for a majority. The default is 10 s, except
+                while this member has never reached a majority. Calls then wait until ten minutes
+                after the member's start, so that you have time to start the others by hand.
         """
         self._check_started()
         return cast(T, Handle(self._calls, self._service.schema, name, timeout))
@@ -357,10 +366,13 @@ class Member(Generic[T]):
     def while_leader(self, task: Callable[[Any], Any]) -> None:
         """Run `task(lead)` each time that this member becomes the leader, and return at once.
 
-        A function runs in a new thread, and an `async def` function as a task of the calling event
-        loop. It should return when `lead.lost` is set. The task of an earlier leader may still be
-        running, so use `lead.get()` for commands, and `lead.generation` as a fencing token. A task
-        that raises is logged, and starts again after a second.
+        A plain function runs in a new thread. An `async def` function runs on the caller's event
+        loop. The task should return when `lead.lost` is set. If the task raises an exception, the
+        exception is logged, and the task starts again after a second.
+
+        The task of an earlier leader may still be running when a new task begins. Send commands
+        through `lead.get()`, which refuses the commands of such an old task. Give other services
+        `lead.generation` as a fencing token.
 
         Raises:
             MisuseError: `task` is an `async def` function, but no event loop runs in this thread.
@@ -395,7 +407,7 @@ class Member(Generic[T]):
         """Block until `ready` is true.
 
         Raises:
-            Unavailable: it was not within `timeout` seconds, or the member has stopped.
+            Unavailable: the member was not ready within `timeout` seconds, or it has stopped.
         """
         self._check_may_block("wait_ready")
         timeout_s, begun_s = checked_timeout(timeout), monotonic()
@@ -408,9 +420,10 @@ class Member(Generic[T]):
 
     @with_aio
     def wait(self, timeout: float | None = None) -> bool:
-        """Serve until the member is stopped or removed, and return whether it was, in time.
+        """Block until the member is stopped or removed, and return True.
 
-        Without a timeout, Ctrl-C stops the member, and this method returns.
+        If `timeout` seconds pass first, return False. Without a timeout, Ctrl-C stops the member,
+        and this method returns.
 
         Raises:
             RingleaderError: the member has failed, for example because it has the wrong class.
@@ -434,14 +447,15 @@ class Member(Generic[T]):
     def upgrade(self) -> None:
         """Convert all objects to the class that this member was started with.
 
-        Call it on one member, after all were restarted with the new class. Calls go on meanwhile,
-        and repeating it changes nothing. The old class can be deleted once
+        Restart all members with the new class, and then call this method on one of them. Commands
+        and queries go on meanwhile. A second upgrade changes nothing. Delete the old class once
         `status()["objects"]["needs_old_classes"]` is false.
 
         Raises:
             RefusedError: a member is down, or lacks the class. Nothing was changed.
-            RemoteError: a conversion raised. Its shard is unchanged, and the others are upgraded.
-                The conversion may then be corrected under the same version.
+            RemoteError: the conversion of an object raised an exception. The shard of that object
+                is unchanged, and the other shards are upgraded. You may correct the conversion
+                without giving the class a new version.
             OutcomeUnknown: a shard did not answer. Call this method again.
         """
         self._check_may_block("upgrade")
@@ -450,10 +464,11 @@ class Member(Generic[T]):
 
     @with_aio
     def accept(self) -> list[int]:
-        """Declare this member's state the valid one wherever it differs, and return those shards.
+        """Declare this member's state to be the valid one in each shard whose replicas disagree.
 
-        This is the remedy when no replica has the agreed checksum, or no checksum has a majority.
-        Members with another state then count as diverged, and must be refetched.
+        The method returns the numbers of those shards. Use it when no replica has the agreed
+        checksum, or when no checksum has a majority. Members with another state then count as
+        diverged. Restart them with `refetch`, which discards their state.
 
         Raises:
             OutcomeUnknown: a shard did not answer. Call this method again.
@@ -466,7 +481,8 @@ class Member(Generic[T]):
     def remove(self, name: str) -> None:
         """Move a member's replicas to the others, and return once it has left the cluster.
 
-        Its `wait()` then returns. It can pose as any member until the secret is rotated.
+        On the removed member, `wait()` then returns. The removed member still knows the secret, so
+        it can pose as any member until you rotate the secret.
 
         Raises:
             RefusedError: there is no such member, or the cluster cannot do without it.
@@ -483,14 +499,14 @@ class Member(Generic[T]):
 
         The file has every command that was acknowledged before this call, and calls go on
         meanwhile. Each shard is saved as of one moment, from a replica whose checksum a majority
-        has just confirmed. The file appears only when it is complete and durable. Only its owner
-        can read it, but it is not encrypted.
+        has just confirmed. The file appears only when it is complete and durable. The file is not
+        encrypted, and its permissions let only its owner read it.
 
         Args:
             timeout: the seconds for which a shard is retried. Copying may take longer.
 
         Raises:
-            OutputExists: the path exists, and a backup replaces nothing.
+            OutputExists: the path exists already. A backup never overwrites a file.
             Unavailable: a shard has no majority of replicas that run and agree.
             SnapshotRefused: a field holds a value that is not of its annotated type.
             OSError: the file cannot be written.
