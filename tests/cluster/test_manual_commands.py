@@ -41,6 +41,10 @@ PAGES_NOT_RUN = {
     "docs/operations.md": "it needs systemd and three machines: test_operations.py runs it",
     "docs/howto/grow.md": "it starts its own cluster: test_manual_trials.py runs it",
     "docs/howto/backup.md": "it starts its own cluster: test_manual_trials.py runs it",
+    **{
+        f"docs/howto/{page}.md": "it shows outputs, which cli/test_placement_pages.py compares"
+        for page in ("availability", "files", "move-data")
+    },
     "docs/howto/compiled.md": "it needs a compiler: capi/ and cli/test_ring_mapped.py run it",
     "docs/howto/router.md": "it needs model servers: compat/test_llm_router.py runs it",
     "docs/howto/addresses.md": "it needs more machines: test_copies.py has these commands",
