@@ -18,6 +18,7 @@ import click
 
 from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.cluster import backup
+from ringleader.cli.cluster.screens import counted
 from ringleader.errors import OutputExists, SettingError
 from ringleader.limits import CELL_GROUP
 
@@ -93,7 +94,8 @@ def fork(
         print_json(result | {"may_lack_writes": bool(doubtful), "kept": [*map(str, kept)]})
         return
     names = listed([node.name for node in config.nodes])
-    click.echo(f"{config.name} is a new cluster with {count:,} keys. {data_dir} has {names}.")
+    keys = counted(count, "key")
+    click.echo(f"{config.name} is a new cluster with {keys}. {data_dir} has {names}.")
     if doubtful:
         click.echo(
             "warning: the last writes may be missing: some shards had no majority of copies."
