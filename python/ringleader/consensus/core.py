@@ -6,7 +6,6 @@ decides who may lead, what to send, and when an entry is committed. D§n cites O
 "Consensus: Bridging Theory and Practice", 2014.
 
 The code is in this order:
-
     CoreBase.tick, step     time and messages
     1  roles                campaigning and stepping down
     2  replication          majorities, windows, blocks
