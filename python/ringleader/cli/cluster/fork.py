@@ -18,7 +18,6 @@ import click
 
 from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.cluster import backup
-from ringleader.cli.cluster.screens import counted
 from ringleader.errors import OutputExists, SettingError
 from ringleader.limits import CELL_GROUP
 
@@ -64,6 +63,7 @@ def fork(
 
     To copy a running cluster, use `ringleader backup` and `ringleader restore` instead.
     """
+    from ringleader.cli.cluster.screens import counted
     from ringleader.runtime.config.parse import load_config
     from ringleader.runtime.config.tables import listed
     from ringleader.runtime.datadir import identity
