@@ -53,6 +53,7 @@ PAGES_NOT_RUN = {
 #: Long runs are cut short.
 SHORTER = {
     r"^(ringleader simulate)( --seeds \d+)?": r"\1 --seeds 1",
+    r"^ringleader compare --nodes \d+": "ringleader compare --nodes 10",
     r"--seconds \d+": "--requests 50",
 }
 PAGES = ["README.md", *sorted(p.relative_to(ROOT).as_posix() for p in ROOT.glob("docs/**/*.md"))]
