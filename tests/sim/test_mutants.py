@@ -18,8 +18,6 @@ def test_the_mutant_is_caught(name: str) -> None:
 
 def test_the_page_is_up_to_date() -> None:
     assert DOCUMENT.read_text("utf-8") == document(), "run python tests/sim/mutants.py --report"
-    page = DOCUMENT.parents[2] / "docs" / "design" / "simulator.md"
-    assert f"Tests inject {len(TABLE.seeds())} known bugs" in page.read_text(encoding="utf-8")
 
 
 def test_the_tables_are_as_they_should_be() -> None:

@@ -11,19 +11,9 @@ from numpy.typing import NDArray
 from ringleader._reference.mix import bucket_salt, in_range, mix
 from ringleader._reference.placer import rehash_replicas
 from ringleader._reference.ring import hash_function
-
-
-def simd_supported() -> int:
-    return 0
-
-
-def simd() -> int:
-    return 0
-
-
-def simd_force(level: int) -> None:
-    if level != 0:
-        raise ValueError(f"SIMD level {level} is not supported here")
+from ringleader._reference.scalar import simd as simd
+from ringleader._reference.scalar import simd_force as simd_force
+from ringleader._reference.scalar import simd_supported as simd_supported
 
 
 def checked_live(removed: NDArray[np.uint32], positions: NDArray[np.uint32]) -> list[int]:

@@ -11,7 +11,8 @@ from numpy.typing import NDArray
 
 from ringleader import forks
 from ringleader._reference.keys import Column, key_bytes
-from ringleader._reference.ring import Table, simd, simd_force, simd_supported
+from ringleader._reference.ring import Table
+from ringleader._reference.scalar import simd, simd_force, simd_supported
 from ringleader.errors import MisuseError, NodeNotFound, NodeTypeError
 
 __all__ = [

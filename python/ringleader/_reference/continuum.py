@@ -8,20 +8,10 @@ from collections.abc import Iterable
 from typing import Any, final
 
 from ringleader import limits
+from ringleader._reference.scalar import simd as simd
+from ringleader._reference.scalar import simd_force as simd_force
+from ringleader._reference.scalar import simd_supported as simd_supported
 from ringleader.errors import LimitError
-
-
-def simd_supported() -> int:
-    return 0
-
-
-def simd() -> int:
-    return 0
-
-
-def simd_force(level: int) -> None:
-    if level != 0:
-        raise ValueError(f"SIMD level {level} is not supported here")
 
 
 def check_count(count: int) -> None:

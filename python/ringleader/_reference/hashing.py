@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from ringleader._reference.keys import key_bytes
+from ringleader._reference.scalar import simd as simd
+from ringleader._reference.scalar import simd_supported as simd_supported
 from ringleader.errors import BuildError, OutputError, SettingError, SettingTypeError
 
 if TYPE_CHECKING:
@@ -578,14 +580,6 @@ def crc32c_column(column: Column, value: int, out: NDArray[np.uint32], lo: int, 
 
 
 # --- instructions ---------------------------------------------------------------------------------
-
-
-def simd_supported() -> int:
-    return 0
-
-
-def simd() -> int:
-    return 0
 
 
 def simd_force(level: int) -> None:

@@ -10,19 +10,9 @@ from numpy.typing import NDArray
 
 from ringleader._reference.placer import MASK, rehash_replicas
 from ringleader._reference.ring import hash_function
-
-
-def simd_supported() -> int:
-    return 0
-
-
-def simd() -> int:
-    return 0
-
-
-def simd_force(level: int) -> None:
-    if level != 0:
-        raise ValueError(f"SIMD level {level} is not supported here")
+from ringleader._reference.scalar import simd as simd
+from ringleader._reference.scalar import simd_force as simd_force
+from ringleader._reference.scalar import simd_supported as simd_supported
 
 
 def bucket(value: int, bucket_count: int) -> int:

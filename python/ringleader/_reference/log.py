@@ -15,6 +15,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringleader._reference.hashing import crc32c
+from ringleader._reference.scalar import simd as simd
+from ringleader._reference.scalar import simd_force as simd_force
+from ringleader._reference.scalar import simd_supported as simd_supported
 from ringleader.errors import (
     BlockError,
     FormatTypeError,
@@ -47,19 +50,6 @@ HAS_CONTROL = 1
 FRONT, CRC, BACK = struct.Struct("<4sHHQI"), struct.Struct("<I"), struct.Struct("<Q")
 
 Entry = tuple[int, bytes]
-
-
-def simd_supported() -> int:
-    return 0
-
-
-def simd() -> int:
-    return 0
-
-
-def simd_force(level: int) -> None:
-    if level != 0:
-        raise ValueError(f"SIMD level {level} is not supported here")
 
 
 # --- argument checks --------------------------------------------------------------------------

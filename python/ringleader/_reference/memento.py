@@ -13,19 +13,9 @@ from ringleader._reference.jump import bucket as jump_bucket
 from ringleader._reference.mix import bucket_salt, in_range, mix
 from ringleader._reference.placer import rehash_replicas
 from ringleader._reference.ring import hash_function
-
-
-def simd_supported() -> int:
-    return 0
-
-
-def simd() -> int:
-    return 0
-
-
-def simd_force(level: int) -> None:
-    if level != 0:
-        raise ValueError(f"SIMD level {level} is not supported here")
+from ringleader._reference.scalar import simd as simd
+from ringleader._reference.scalar import simd_force as simd_force
+from ringleader._reference.scalar import simd_supported as simd_supported
 
 
 @final

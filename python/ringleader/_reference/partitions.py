@@ -16,25 +16,15 @@ from numpy.typing import NDArray
 
 from ringleader._reference.placer import MASK
 from ringleader._reference.ring import hash_function
+from ringleader._reference.scalar import simd as simd
+from ringleader._reference.scalar import simd_force as simd_force
+from ringleader._reference.scalar import simd_supported as simd_supported
 
 LEVELS = 4
 ROWS_MAX, POWER_MAX = 32, 24
 ABSENT, HOLE = 2**32 - 2, 2**32 - 1
 NO_POSITION = 2**32 - 1
 CHECKS = 16
-
-
-def simd_supported() -> int:
-    return 0
-
-
-def simd() -> int:
-    return 0
-
-
-def simd_force(level: int) -> None:
-    if level != 0:
-        raise ValueError(f"SIMD level {level} is not supported here")
 
 
 def _power_of(parts: int) -> int:

@@ -15,24 +15,14 @@ from numpy.typing import NDArray
 
 from ringleader._reference.keys import Column, key_bytes
 from ringleader._reference.lookups import Method
+from ringleader._reference.scalar import simd as simd
+from ringleader._reference.scalar import simd_force as simd_force
+from ringleader._reference.scalar import simd_supported as simd_supported
 from ringleader.errors import EmptyRingError, SettingTypeError, TooFewNodes, _only_these
 
 #: The numbers of csrc/placer.h.
 REHASHES_MAX = 1024
 MASK = (1 << 64) - 1
-
-
-def simd_supported() -> int:
-    return 0
-
-
-def simd() -> int:
-    return 0
-
-
-def simd_force(level: int) -> None:
-    if level != 0:
-        raise ValueError(f"SIMD level {level} is not supported here")
 
 
 class State(Protocol):

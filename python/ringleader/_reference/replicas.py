@@ -15,22 +15,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringleader._reference.keys import Column, key_bytes
+from ringleader._reference.scalar import simd as simd
+from ringleader._reference.scalar import simd_force as simd_force
+from ringleader._reference.scalar import simd_supported as simd_supported
 
 NO_GROUP = 2**32 - 1
 REPLICAS_MAX = 255
-
-
-def simd_supported() -> int:
-    return 0
-
-
-def simd() -> int:
-    return 0
-
-
-def simd_force(level: int) -> None:
-    if level != 0:
-        raise ValueError(f"SIMD level {level} is not supported here")
 
 
 def unsatisfied() -> ValueError:

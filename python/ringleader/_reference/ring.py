@@ -15,22 +15,12 @@ from numpy.typing import NDArray
 
 from ringleader._reference import hashing
 from ringleader._reference.keys import Column, key_bytes
+from ringleader._reference.scalar import simd as simd
+from ringleader._reference.scalar import simd_force as simd_force
+from ringleader._reference.scalar import simd_supported as simd_supported
 from ringleader.errors import EmptyRingError, SettingTypeError, TooFewNodes, _only_these
 
 CIRCLE = 1 << 64
-
-
-def simd_supported() -> int:
-    return 0
-
-
-def simd() -> int:
-    return 0
-
-
-def simd_force(level: int) -> None:
-    if level != 0:
-        raise ValueError(f"SIMD level {level} is not supported here")
 
 
 def hash_function(kind: int, seed: int, seed_hi: int) -> Callable[[bytes], int]:

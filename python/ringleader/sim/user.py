@@ -238,12 +238,11 @@ class Findings:
         total = self.total
         if not total.runs and self.failed is not None and self.failed.failure is not None:
             return f"seed {self.failed.settings.seed}: {self.failed.failure.text}"
-        runs = "1 run" if total.runs == 1 else f"{total.runs:,} runs"
         lines = [
-            f"{runs}, {total.virtual_us / 1e6:,.0f} s of virtual time, "
-            f"{total.coverage['writes answered']:,} commands answered, "
-            f"{total.coverage['crashes']:,} crashes, "
-            f"{total.coverage['snapshots installed']:,} snapshots installed"
+            f"{_counted(total.runs, 'run', 'runs')}, {total.virtual_us / 1e6:,.0f} s of virtual time, "
+            f"{_counted(total.coverage['writes answered'], 'command', 'commands')} answered, "
+            f"{_counted(total.coverage['crashes'], 'crash', 'crashes')}, "
+            f"{_counted(total.coverage['snapshots installed'], 'snapshot', 'snapshots')} installed"
         ]
         if self.unchecked:
             lines.append(f"not checked for hash() and the order of sets: {self.unchecked}")
@@ -255,10 +254,15 @@ class Findings:
         lines.append(f"seed {self.failed.settings.seed}: {failure.text}")
         if self.smallest is not self.failed:
             before = len(self.failed.settings.decisions())
-            lines.append(f"of {before} faults, {len(decisions)} are needed:")
+            needed = _counted(len(decisions), "is needed", "are needed")
+            lines.append(f"of {_counted(before, 'fault', 'faults')}, {needed}:")
         lines += [f"  {decision}" for decision in decisions]
         lines += ["the last events:", *failure.story[-SHOWN_EVENTS:]]
         return "\n".join(lines)
+
+
+def _counted(count: int, one: str, many: str) -> str:
+    return f"{count:,} {one if count == 1 else many}"
 
 
 def simulate(

@@ -142,7 +142,7 @@ COLUMNS: tuple[tuple[str, Any], ...] = (
 
 
 def ratio(share: float, ideal: float) -> str:
-    """Format a share of moved keys as a multiple of the necessary minimum, `ideal`."""
+    """Format a share of moved keys as a multiple of one node's fair share, `ideal`."""
     return f"{share / ideal:.2f}x"
 
 
@@ -194,7 +194,8 @@ def _print(rows: Sequence[Measured]) -> None:
         out.print()
     out.print(
         "peak/mean: the fullest node's share (~: counted with 10 million keys; others: exact). "
-        "moved: keys that move when a node is added or removed, as a multiple of the minimum. "
+        "moved: keys that move when a node is added or removed, as a multiple of that node's "
+        "fair share (below 1: the node holds less than its share). "
         "strays: keys that move between two nodes that stay.  ns: nanoseconds per key.",
         style="dim",
     )

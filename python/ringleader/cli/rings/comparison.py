@@ -65,7 +65,8 @@ class Measured:
             chance makes it look larger.
         added, removed: share of the keys that move when a node is added or removed, averaged over
             `CHANGES` nodes.
-        added_ideal, removed_ideal: the minimum of these shares.
+        added_ideal, removed_ideal: the fair share of the added or removed node. Fewer keys can
+            move, if that node holds less than its fair share.
         strays: the largest share of keys that moved between two nodes that stayed.
         bulk_ns, scalar_ns: time per key, for a column of uint64 and for single str keys.
         build_seconds: from names to the first lookup.

@@ -30,12 +30,12 @@ PANELS: tuple[tuple[str, Callable[[Measured], float], str], ...] = (
     (
         "Movement when a node is added",
         lambda row: row.added / row.added_ideal,
-        "multiple of the minimum",
+        "multiple of the fair share",
     ),
     (
         "Movement when a node is removed",
         lambda row: row.removed / row.removed_ideal,
-        "multiple of the minimum",
+        "multiple of the fair share",
     ),
     ("A column of keys", lambda row: row.bulk_ns, "ns per key"),
     ("One key", lambda row: row.scalar_ns, "ns"),
