@@ -14,7 +14,7 @@ from ringleader.limits import BLOCK_BYTES_MAX, TIMER_TICKS_MAX
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class CoreConfig:
-    """Settings of one node. All nodes of a group should use the same.
+    """The settings of one node. All nodes of a group should use the same settings.
 
     A tick is the time between two calls of the core's `tick()`. Section numbers refer to the Raft
     paper or to Ongaro's dissertation.
@@ -112,7 +112,8 @@ class CoreConfig:
 
     @property
     def lease_ticks(self) -> int:
-        """Length of a lease, in leader ticks since the acknowledged round was sent.
+        """How many ticks a leader's lease lasts, counted from when it sent the messages that a
+        quorum acknowledged.
 
         A follower protects its leader for `election_ticks` ticks after it answers. The first tick
         may be cut short, so this lasts at least (election_ticks - 1) * T / (1 + drift). When the

@@ -675,7 +675,7 @@ class CoreBase:
         self._forget_memberships(self._base)
 
     def copying(self, node: NodeId) -> tuple[int, int] | None:
-        """Leader: (bytes received, all bytes) of the snapshot that it sends to `node`, if any."""
+        """Return (bytes received, total) of the snapshot being sent to `node`, or None."""
         return self.progress[node].copying() if node in self.progress else None
 
     def _unneeded(self, index: int) -> int:
@@ -820,7 +820,7 @@ class CoreBase:
         del self._reads[:answered]
 
     def renew_lease(self, asked: dict[NodeId, int]) -> None:
-        """Leader: count heartbeats sent at these ticks and answered; see `consensus.quiescence`."""
+        """Extend the lease. `asked` maps nodes to the send tick of a heartbeat they answered."""
         self._lease_from = max(self._lease_from, self._quorum_round(asked))
 
     def set_priorities(self, priorities: Mapping[NodeId, int]) -> None:

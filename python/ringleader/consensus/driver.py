@@ -99,7 +99,7 @@ class Storage(Protocol):
 
     @property
     def takes_snapshots(self) -> bool:
-        """Whether a snapshot would be saved at once, and not queue behind other groups'."""
+        """Whether a snapshot would be saved at once, without waiting for other groups."""
         ...
 
     def save_snapshot(self, snapshot: Snapshot, keep_from: int, done: Callable[[], None]) -> None:
@@ -252,7 +252,7 @@ class Driver:
         self.wake()
 
     def defers(self, call: Callable[[], None]) -> bool:
-        """Whether an entry is half applied. Then do not read the machine: `call` follows later."""
+        """If an entry is half applied, return True and run `call` once the machine can be read."""
         if self._steps is not None and call not in self._after_steps:
             self._after_steps.append(call)
         return self._steps is not None
@@ -260,7 +260,7 @@ class Driver:
     # --- input -------------------------------------------------------------------------------
 
     def wake(self) -> None:
-        """End the group's rest, if it rests. Every request and message does so first."""
+        """Wake the group if it is quiesced (its timers are stopped). Any input does this too."""
         if self.on_wake is not None:
             call, self.on_wake = self.on_wake, None
             call()
@@ -350,14 +350,14 @@ class Driver:
         return self.failed is None and core.has_lease and core.last_applied >= core.commit
 
     def change_config(self, change: ConfChange) -> int:
-        """See `Raft.change_config`."""
+        """Propose a membership change, and return its log index; see `Raft.change_config`."""
         self.wake()
         index = self.core.change_config(change)
         self.pump()
         return index
 
     def transfer(self, to: NodeId) -> None:
-        """See `Raft.transfer`."""
+        """Transfer leadership to the node `to`; see `Raft.transfer`."""
         self.wake()
         self.core.transfer(to)
         self.pump()

@@ -91,7 +91,7 @@ class Founding:
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Founding:
-        """The inverse of `to_bytes`.
+        """Decode the bytes that `to_bytes` returned.
 
         Raises:
             FormatError: the bytes are damaged or of a newer version.

@@ -51,7 +51,8 @@ class Transport(Protocol):
 
 
 class StateMachine(Protocol):
-    """Deterministic: the same commands in the same order give the same state and results."""
+    """The application that a group replicates. It must be deterministic: the same commands in the
+    same order must give the same state and results."""
 
     def apply(self, entries: Entries) -> Sequence[Any]:
         """Apply the commands and return one result for each. Iterate with `for index, command in

@@ -92,7 +92,7 @@ def _read_ids(data: bytes, at: int, count: int) -> tuple[list[NodeId], int]:
 
 
 class Membership:
-    """One configuration: an immutable value.
+    """The members of a group and their roles, also called a configuration. It is immutable.
 
     Invariants: no learner is in `voters`, though it may be in `outgoing`. Every witness is a voter
     of either half. At least one voter is not a witness.
@@ -194,8 +194,12 @@ class Membership:
     # --- on disk and on the wire -------------------------------------------------------------
 
     def to_bytes(self) -> bytes:
-        """Version, flags, four counts (u16), the ids: 0 and a u64, or 1, a length and UTF-8; with
-        flag 2, a count and the retired ids."""
+        """Encode the membership as bytes, which `from_bytes` decodes.
+
+        The bytes hold a version, flags, four counts (u16) and the node ids. An int id is 0 and a
+        u64. A str id is 1, a length and UTF-8. If flag 2 is set, a count and the retired ids
+        follow.
+        """
         lists = (self.voters, self.outgoing, self.learners, self.witnesses)
         flags = (_AUTO_LEAVE if self.auto_leave else 0) | (_RETIRED if self.retired else 0)
         parts = [_HEADER.pack(_VERSION, flags, *map(len, lists))]
@@ -207,7 +211,7 @@ class Membership:
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Membership:
-        """The inverse of `to_bytes`.
+        """Decode the bytes that `to_bytes` returned.
 
         Raises:
             FormatError: the bytes are damaged or of a newer version.
@@ -314,7 +318,7 @@ class Membership:
         return after
 
     def left(self) -> Membership:
-        """The configuration after a joint one.
+        """Return the configuration that results from leaving this joint one.
 
         Raises:
             MembershipError: this one is not joint.

@@ -85,7 +85,8 @@ class ReadRequest(Message):
 
 
 class ReadReply(Message):
-    """The read may be served once `index` is applied. Index 0 means refused: ask again."""
+    """Answers a `ReadRequest`: the read may be served once `index` is applied. Index 0 means that
+    the request was refused, and must be sent again."""
 
     __slots__ = ("context", "index")
     FIELDS = ("sender", "to", "term", "context", "index")
@@ -104,7 +105,7 @@ class ReadReply(Message):
 
 
 class Propose(Message):
-    """`ticket` is the sender's own number for these payloads."""
+    """Forwards proposed commands to the leader. The reply repeats the sender's `ticket`."""
 
     __slots__ = ("payloads", "ticket")
     FIELDS = ("sender", "to", "term", "ticket", "payloads")
@@ -120,7 +121,8 @@ class Propose(Message):
 
 
 class ProposeReply(Message):
-    """The payloads of `ticket` were appended from `index` in `term`. Index 0 means refused."""
+    """Answers the `Propose` with this `ticket`: its commands were appended from `index` on, in
+    `term`. Index 0 means that they were refused."""
 
     __slots__ = ("index", "ticket")
     FIELDS = ("sender", "to", "term", "ticket", "index")

@@ -383,7 +383,7 @@ class QuorumSystem(_Frozen):
 
 @final
 class Majority(QuorumSystem):
-    """More than half of the voters, for replication and elections alike.
+    """The quorum system in which more than half of the voters commit an entry or elect a leader.
 
     Attributes:
         quorum: the size of a majority.
@@ -415,7 +415,7 @@ class Majority(QuorumSystem):
         return _kernel.committed_map(self.voters, match, self.quorum)
 
     def committed_of(self, values: list[int]) -> int:
-        """`committed` for a caller that keeps one index for each voter, in any order.
+        """Return the committed index, given each voter's last stored index in any order.
 
         Raises:
             SettingError: the numbers of values and voters differ.
@@ -451,7 +451,7 @@ class Majority(QuorumSystem):
 
 @final
 class Flexible(QuorumSystem):
-    """Separate replication and election quorums: for example small to commit, large to elect.
+    """A quorum system with different quorums for committing entries and for electing a leader.
 
         Flexible([1, 2, 3, 4, 5], replication=2, election=4)
         Flexible.by_datacenter({"a": [1, 2, 3], "b": [4, 5, 6], "c": [7, 8, 9]},
@@ -688,7 +688,7 @@ def committed_groups(
     quorum: int | None = None,
     out: NDArray[np.uint64] | None = None,
 ) -> NDArray[np.uint64]:
-    """The committed index of each of many groups.
+    """Compute the committed index of many groups in one call.
 
     Args:
         match: uint64, [groups, voters]: the last index that each voter of each group has.
@@ -721,7 +721,7 @@ def committed_joint_groups(
     outgoing_quorum: int | None = None,
     out: NDArray[np.uint64] | None = None,
 ) -> NDArray[np.uint64]:
-    """The committed index of each of many groups in joint consensus.
+    """Compute the committed index of many groups that are in joint consensus, in one call.
 
     Args:
         incoming: uint64, [groups, voters]: the last index that each incoming voter has.
@@ -752,7 +752,7 @@ def vote_groups(
     quorum: int | None = None,
     out: NDArray[np.int8] | None = None,
 ) -> NDArray[np.int8]:
-    """Tally the election of each of many groups.
+    """Count the votes in the elections of many groups, in one call.
 
     Args:
         ballots: int8, [groups, voters]: positive for granted, negative for refused, else 0.

@@ -27,7 +27,7 @@ _IS_COMPILED = not __file__.endswith(".py")
 
 
 class HardState:
-    """The "persistent state" of figure 2, as an immutable value.
+    """The term, vote and commit index that a node keeps on disk. It is immutable.
 
     `commit` is a hint: a node may restart from an older one, and learns the rest from its leader.
     """
@@ -112,7 +112,7 @@ class Received:
 
 
 class Snapshot:
-    """The state after entry `index` of `term`, and the membership in force there.
+    """The state machine's state after entry `index` of `term`, with the membership at that entry.
 
     `checksum` is the CRC32C of the source's bytes. With index, term and length it identifies the
     snapshot, so another sender can resume a transfer without mixing two snapshots.
@@ -177,7 +177,8 @@ class ReadState:
 
 
 class Placed:
-    """Index and term of a forwarded proposal's first entry. Index 0 means refused."""
+    """Tells where the leader appended a forwarded proposal: the index and term of its first entry.
+    Index 0 means that the proposal was refused."""
 
     __slots__ = ("index", "term", "ticket")
 
@@ -191,7 +192,7 @@ class Placed:
 
 
 class Ready:
-    """One batch of work. The module docstring gives the order.
+    """A batch of work that a core gives its caller: what to persist, send and apply, in that order.
 
     number          sequence number, from 1.
     hard_state      to persist, or None when it has not changed.

@@ -20,7 +20,8 @@ from ringleader.placement.values import checked_int
 
 
 class AnchorHash(BucketLocator):
-    """AnchorHash: perfectly even, with minimal movement, for up to `capacity` nodes.
+    """Spreads keys evenly over at most `capacity` nodes, and moves as few keys as possible when the
+    nodes change.
 
         >>> anchor = AnchorHash(["cache-1", "cache-2", "cache-3"], capacity=10)
         >>> anchor["user:42"]

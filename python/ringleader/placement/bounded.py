@@ -272,7 +272,8 @@ def _checked_out(out: Any, count: int) -> NDArray[np.uint32]:
 
 
 class BoundedLoads(kernels.bounded.LoadsBase):
-    """Counters for work in flight: `acquire(key)` picks a node, `release(node)` when it is done.
+    """Assigns requests to nodes so that no node is overloaded. `acquire(key)` picks a node. Call
+    `release(node)` when the request is done.
 
         loads = BoundedLoads(ring, c=1.25)
         node = loads.acquire(request.path)
@@ -318,7 +319,7 @@ class BoundedLoads(kernels.bounded.LoadsBase):
 
     @property
     def c(self) -> Fraction:
-        """The bound, as an exact multiple of the fair share."""
+        """The largest load that a node may have, as a multiple of its fair share."""
         return self._c
 
     @property

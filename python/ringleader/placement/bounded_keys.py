@@ -89,7 +89,8 @@ class _Place:
 
 
 class BoundedKeys:
-    """Keys held by nodes under a bound: for sessions, shards or tasks that stay until released.
+    """Assigns long-lived keys, such as sessions or tasks, to nodes so that no node holds too many.
+    A key is held until you release it.
 
         workers = BoundedKeys(ring, c=1.1)
         workers.acquire("task:1")           # 'worker-7'
@@ -197,7 +198,7 @@ class BoundedKeys:
 
     @property
     def c(self) -> Fraction:
-        """The bound, as an exact multiple of the fair share."""
+        """The largest load that a node may have, as a multiple of its fair share."""
         return self._c
 
     def __getitem__(self, key: Key) -> str:
@@ -238,7 +239,7 @@ class BoundedKeys:
             }
 
     def diverted(self) -> list[Key]:
-        """The keys that are not with their owner."""
+        """The keys that are held by another node than the one that the locator chooses."""
         with self._lock:
             self._sync()
             return [held.key for place in self._places.values() for held in place.guests.values()]

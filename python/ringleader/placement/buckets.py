@@ -141,12 +141,12 @@ class BucketLocator(CopyMixin, SampledLocator):
 
     @property
     def hash(self) -> str:
-        """Name of the hash of keys."""
+        """The name of the hash function for keys."""
         return self._settings[0]
 
     @property
     def seed(self) -> int:
-        """The hash's seed."""
+        """The seed of the hash function."""
         return self._settings[1]
 
     @property
@@ -156,7 +156,8 @@ class BucketLocator(CopyMixin, SampledLocator):
 
     @property
     def removed(self) -> tuple[int, ...]:
-        """Buckets without a node, in the order of their removal. The next node gets the last."""
+        """The buckets that have no node, in the order of their removal. The next node that is added
+        gets the last of them."""
         return tuple(self._now.removed.tolist())
 
     def bucket(self, name: str) -> int | None:
@@ -292,7 +293,7 @@ class BucketLocator(CopyMixin, SampledLocator):
     # --- copies and bytes -----------------------------------------------------------------------
 
     def copy(self: Self) -> Self:
-        """Make a copy. Later changes of one do not affect the other. O(1)."""
+        """Return an independent copy, in O(1) time."""
         clone = type(self).__new__(type(self))
         clone._settings = self._settings
         clone._changing = forks.Lock()

@@ -54,7 +54,7 @@ def murmur_hash_2(data: bytes) -> int:
 
 
 class EnvoyRing(ListedRing):
-    """The hosts that Envoy chooses with `lb_policy: RING_HASH`.
+    """Maps each key to the host that Envoy chooses with `lb_policy: RING_HASH`.
 
     Args:
         nodes: names, `Node` objects, or a mapping of names to weights, in the order of the
@@ -109,19 +109,19 @@ class EnvoyRing(ListedRing):
 
     @property
     def minimum_ring_size(self) -> int:
-        """Smallest number of points."""
+        """The smallest number of points that the ring may have."""
         size: int = self._settings[0]
         return size
 
     @property
     def maximum_ring_size(self) -> int:
-        """Largest number of points."""
+        """The largest number of points that the ring may have."""
         size: int = self._settings[1]
         return size
 
     @property
     def hash_function(self) -> str:
-        """Hash function of the points."""
+        """The hash function that places the points on the ring."""
         name: str = self._settings[2]
         return name
 

@@ -248,12 +248,12 @@ class JumpHash(CopyMixin, PlacerLocator):
 
     @property
     def hash(self) -> str:
-        """Name of the hash of keys."""
+        """The name of the hash function for keys."""
         return self._hash
 
     @property
     def seed(self) -> int:
-        """The hash's seed."""
+        """The seed of the hash function."""
         return self._seed
 
     @property
@@ -272,7 +272,7 @@ class JumpHash(CopyMixin, PlacerLocator):
         return isinstance(name, str) and self._buckets.position(name) is not None
 
     def node(self, name: str) -> Node:
-        """The node of this name.
+        """Return the node that has this name.
 
         Raises:
             NodeNotFound: no node has this name.
@@ -542,7 +542,7 @@ class JumpHash(CopyMixin, PlacerLocator):
     # --- copies and bytes -----------------------------------------------------------------------
 
     def copy(self: Self) -> Self:
-        """Make a copy. Later changes of one do not affect the other. O(1)."""
+        """Return an independent copy, in O(1) time."""
         clone = type(self).__new__(type(self))
         clone._hash, clone._seed = self._hash, self._seed
         clone._changing = forks.Lock()

@@ -78,7 +78,7 @@ def _twemproxy_name(name: str) -> str:
 
 
 class KetamaRing(ListedRing):
-    """The servers that memcached clients with ketama choose.
+    """Maps each key to the server that a memcached client with ketama hashing chooses.
 
     Args:
         nodes: names, `Node` objects, or a mapping of names to weights, in the order of the other
@@ -141,7 +141,7 @@ class KetamaRing(ListedRing):
 
     @property
     def flavor(self) -> str:
-        """The client whose ring this is."""
+        """The name of the memcached client whose ring this one reproduces."""
         flavor: str = self._settings[0]
         return flavor
 

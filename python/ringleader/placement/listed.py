@@ -207,7 +207,7 @@ class ListedRing(PointRing):
     # --- copies and bytes -----------------------------------------------------------------------
 
     def copy(self: Self) -> Self:
-        """Copy the ring. Later changes of one do not affect the other. O(1)."""
+        """Return an independent copy of the ring, in O(1) time."""
         clone = type(self).__new__(type(self))
         clone._int_key = self._int_key
         clone._changing = forks.Lock()

@@ -88,7 +88,7 @@ def shares_of(nodes: Iterable[Node]) -> NDArray[np.float64]:
 
 
 class Maglev(MemberPlacer):
-    """Maglev hashing: a table of slots, each with a node. The fastest lookups.
+    """Maglev hashing: a key's hash selects a slot of a table, and the slot names the node.
 
         >>> Maglev(["cache-1", "cache-2", "cache-3"])["user:42"]
         'cache-1'
@@ -214,7 +214,7 @@ class Maglev(MemberPlacer):
 
     @property
     def table_size(self) -> int:
-        """Number of slots, a prime."""
+        """The number of slots in the table, which is a prime."""
         return self._options[0]
 
     @property

@@ -122,7 +122,7 @@ class MappedRing(Snapshot):
         return self._path
 
     def latest(self) -> MappedRing:
-        """This snapshot if `path` is still the same file, and otherwise one of the new file.
+        """Open the file at `path` if it was replaced, and otherwise return this snapshot.
 
         While the file stays the same, a call costs one `stat`.
 

@@ -64,12 +64,12 @@ class MemberPlacer(CopyMixin, PlacerLocator):
 
     @property
     def hash(self) -> str:
-        """Name of the hash of keys and nodes."""
+        """The name of the hash function for keys and nodes."""
         return self._hash
 
     @property
     def seed(self) -> int:
-        """The hash's seed."""
+        """The seed of the hash function."""
         return self._seed
 
     def __eq__(self, other: object) -> bool:
@@ -156,7 +156,7 @@ class MemberPlacer(CopyMixin, PlacerLocator):
     # --- copies ---------------------------------------------------------------------------------
 
     def copy(self: Self) -> Self:
-        """Make a copy. Later changes of one do not affect the other. O(1)."""
+        """Return an independent copy, in O(1) time."""
         clone = type(self).__new__(type(self))
         clone._hash, clone._seed, clone._options = self._hash, self._seed, self._options
         clone._changing = forks.Lock()

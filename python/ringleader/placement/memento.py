@@ -19,7 +19,8 @@ from ringleader.placement.node import Node
 
 
 class MementoHash(BucketLocator):
-    """MementoHash: perfectly even, with minimal movement, for any number of nodes.
+    """Spreads keys evenly over any number of nodes, and moves as few keys as possible when the
+    nodes change.
 
         >>> memento = MementoHash(["cache-1", "cache-2", "cache-3"])
         >>> memento["user:42"]

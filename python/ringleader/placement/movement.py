@@ -240,7 +240,7 @@ def diff(
 
 
 class Movement:
-    """The ranges that move between two locators.
+    """The ranges of hashes that change nodes when one locator replaces another.
 
     A movement is a table with the columns `starts`, `ends`, `sources` and `targets`. Row i says
     that the hashes x with starts[i] < x <= ends[i] are copied from node `sources[i]` to node

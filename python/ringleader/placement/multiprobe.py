@@ -140,12 +140,12 @@ class MultiProbe(MemberPlacer):
 
     @property
     def probes(self) -> int:
-        """Lookups per key."""
+        """How many places on the ring are tried for each key."""
         return self._options[0]
 
     @property
     def points(self) -> int:
-        """Points of a node with weight 1."""
+        """The number of points that a node of weight 1 has on the ring."""
         return self._options[1]
 
     def stats(self) -> RingStats:

@@ -40,7 +40,7 @@ def host_and_port(server: str) -> tuple[str, str]:
 
 
 class NginxRing(ListedRing):
-    """The servers that nginx chooses with `hash $key consistent`.
+    """Maps each key to the server that nginx chooses with `hash $key consistent`.
 
     Args:
         nodes: names, `Node` objects, or a mapping of names to weights, in the order of the upstream

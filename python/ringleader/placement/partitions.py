@@ -191,17 +191,17 @@ class Partitions(CopyMixin, PlacerLocator):
 
     @property
     def replicas(self) -> float:
-        """Replicas of a partition, as staged."""
+        """The number of replicas of each partition that the next rebalance will use."""
         return self._staged.replicas
 
     @property
     def overload(self) -> float:
-        """How far a node may exceed its share, as staged."""
+        """How far a node may exceed its fair share in the next rebalance."""
         return self._staged.overload
 
     @property
     def min_move_seconds(self) -> int:
-        """Seconds between two moves of a partition."""
+        """The minimum time between two moves of the same partition, in seconds."""
         return self._staged.min_move_seconds
 
     @property
@@ -211,7 +211,7 @@ class Partitions(CopyMixin, PlacerLocator):
 
     @property
     def seed(self) -> int:
-        """The hash's seed."""
+        """The seed of the hash function."""
         return self._settings[1]
 
     @property
@@ -250,7 +250,7 @@ class Partitions(CopyMixin, PlacerLocator):
 
     @property
     def balance(self) -> float:
-        """Percent by which the worst node is off its share by weight.
+        """The largest deviation of a node from its fair share by weight, in percent.
 
         Infinite while a node of weight 0 holds partitions.
         """
@@ -437,7 +437,7 @@ class Partitions(CopyMixin, PlacerLocator):
     # --- changes: staged ------------------------------------------------------------------------
 
     def add_node(self, node: str | Node, weight: float = 1.0) -> None:
-        """Stage a node.
+        """Add a node at the next rebalance.
 
         Args:
             node: a name, or a `Node`, which carries its own weight.
@@ -489,7 +489,7 @@ class Partitions(CopyMixin, PlacerLocator):
             self._staged = staged
 
     def set_weight(self, name: str, weight: float) -> None:
-        """Stage another weight for a node; 0 drains it.
+        """Change a node's weight at the next rebalance. Weight 0 drains the node.
 
         Raises:
             NodeNotFound: there is no node of this name.
@@ -533,7 +533,7 @@ class Partitions(CopyMixin, PlacerLocator):
             self._staged = replace(self._staged, replicas=checked)
 
     def set_overload(self, overload: float) -> None:
-        """Stage another overload.
+        """Set the `overload` that the next rebalance will use.
 
         Raises:
             SettingError, SettingTypeError: as the class.
@@ -689,7 +689,7 @@ class Partitions(CopyMixin, PlacerLocator):
     # --- copies and bytes -----------------------------------------------------------------------
 
     def copy(self: Self) -> Self:
-        """Make a copy. Later changes of one do not affect the other. O(1)."""
+        """Return an independent copy, in O(1) time."""
         clone = type(self).__new__(type(self))
         with self._changing:
             clone._kernel_hash = self._kernel_hash

@@ -22,7 +22,8 @@ _EXACT_ROWS = 2**20
 
 @dataclass(frozen=True)
 class Space:
-    """The numbers that a locator divides into ranges. Locators are comparable if these are equal.
+    """The set of numbers that a locator maps keys to and divides into ranges. The ranges of two
+    locators can be compared only if their spaces are equal.
 
     Attributes:
         name: "hash" for hashes, or for example "redis-slots".

@@ -238,27 +238,27 @@ class Rendezvous(CopyMixin, SampledLocator):
 
     @property
     def hash(self) -> str:
-        """Name of the hash of keys and names."""
+        """The name of the hash function for keys and nodes."""
         return self._settings.hash
 
     @property
     def seed(self) -> int:
-        """The hash's seed."""
+        """The seed of the hash function."""
         return self._settings.seed
 
     @property
     def skeleton(self) -> bool:
-        """Whether a group is chosen before the node."""
+        """Whether the nodes form a tree of groups, so that a lookup picks a group before a node."""
         return self._settings.fanout != 0
 
     @property
     def fanout(self) -> int:
-        """Groups per group of the skeleton; 0 without a skeleton."""
+        """The number of subgroups of each group in the skeleton, or 0 without a skeleton."""
         return self._settings.fanout
 
     @property
     def clusters(self) -> int:
-        """Number of groups with nodes; 1 without a skeleton."""
+        """The number of the skeleton's groups that hold nodes, or 1 without a skeleton."""
         return self._settings.clusters
 
     def __eq__(self, other: object) -> bool:
@@ -352,7 +352,7 @@ class Rendezvous(CopyMixin, SampledLocator):
     # --- copies and bytes -----------------------------------------------------------------------
 
     def copy(self: Self) -> Self:
-        """Make a copy. Later changes of one do not affect the other. O(1)."""
+        """Return an independent copy, in O(1) time."""
         clone = type(self).__new__(type(self))
         clone._int_key = self._int_key
         clone._settings = self._settings

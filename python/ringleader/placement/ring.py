@@ -204,7 +204,7 @@ class HashRing(PointRing):
 
     @property
     def seed(self) -> int:
-        """The hash's seed."""
+        """The seed of the hash function."""
         return self._settings[2]
 
     @property

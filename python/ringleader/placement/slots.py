@@ -147,7 +147,7 @@ class RedisSlots(CopyMixin, PlacerLocator):
         *,
         int_keys: str | None = None,
     ) -> Self:
-        """The table of a running cluster.
+        """Build the slot table from a running Redis Cluster's description of itself.
 
         Args:
             reply: the reply to `CLUSTER SHARDS`, `CLUSTER SLOTS` or `CLUSTER NODES`, as redis-py
@@ -404,7 +404,7 @@ class RedisSlots(CopyMixin, PlacerLocator):
     # --- copies and bytes -----------------------------------------------------------------------
 
     def copy(self: Self) -> Self:
-        """Make a copy. Later changes of one do not affect the other. O(1)."""
+        """Return an independent copy, in O(1) time."""
         clone = type(self).__new__(type(self))
         clone._choose(self._int_key)
         clone._changing = forks.Lock()
@@ -427,7 +427,7 @@ class RedisSlots(CopyMixin, PlacerLocator):
 
     @classmethod
     def from_bytes(cls: type[Self], data: bytes | bytearray | memoryview) -> Self:
-        """The table that `to_bytes` saved.
+        """Load a table that `to_bytes` saved.
 
         Raises:
             FormatError: the bytes are truncated, altered, or not a saved table of slots.

@@ -80,7 +80,7 @@ class Snapshot(kernels.snapshot.SnapshotBase):
         return f"<{type(self).__name__} of {len(self)} nodes>"
 
     def copy(self) -> Snapshot:
-        """Another object for the same state, in O(1).
+        """Return a new object that shares this snapshot's state, in O(1) time.
 
         On free-threaded Python, threads with a copy each never count references to one object.
         """

@@ -260,7 +260,8 @@ class TokenRing(PointRing):
     def lookup_tokens(
         self, tokens: Iterable[int | str], n: int | Replicas = 1
     ) -> NDArray[np.uint32]:
-        """`get_nodes_by_token` for many tokens: positions, shape (len(tokens), replicas)."""
+        """Look up the replicas of many tokens, as `get_nodes_by_token` does for one. Return their
+        positions in `nodes`, with shape (len(tokens), replicas)."""
         given: Any = np.asanyarray(tokens) if hasattr(tokens, "__array__") else tokens
         if isinstance(given, (str, bytes)) or not np.iterable(given):
             raise TokenTypeError(f"tokens must be a list of ints, not {type(tokens).__name__}")
@@ -283,7 +284,7 @@ class TokenRing(PointRing):
 
     @property
     def vnodes(self) -> int:
-        """Generated tokens of a node of weight 1."""
+        """The number of tokens that are generated for a node of weight 1."""
         return self._vnodes
 
     @property
@@ -416,7 +417,7 @@ class TokenRing(PointRing):
     # --- copies and bytes -----------------------------------------------------------------------
 
     def copy(self: Self) -> Self:
-        """Make a copy. Later changes of one do not affect the other. O(1)."""
+        """Return an independent copy, in O(1) time."""
         clone = type(self).__new__(type(self))
         clone._changing = forks.Lock()
         with self._changing:
@@ -446,7 +447,7 @@ class TokenRing(PointRing):
         *,
         points_max: int = limits.POINTS_MAX,
     ) -> Self:
-        """The ring that `to_bytes` saved; see `HashRing.from_bytes`.
+        """Load a ring that `to_bytes` saved; see `HashRing.from_bytes`.
 
         Raises:
             FormatError: the bytes are truncated, altered, or not a saved token ring.

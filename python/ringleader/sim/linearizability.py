@@ -105,8 +105,8 @@ class Operation:
 
 
 class Model(ABC):
-    """The sequential specification of one key, against which a history is checked. States must be
-    hashable."""
+    """Describes how one key behaves when calls run one at a time. A history is checked against it.
+    Its states must be hashable."""
 
     #: The state before the first call.
     initial: Any = None
@@ -206,8 +206,8 @@ class RegisterModel(Model):
     def becoming(
         self, operations: Sequence[Operation]
     ) -> tuple[Callable[[Any, Any], bool], Callable[[Operation], Any]] | None:
-        """If all writes are appends, return the functions with which the search drops a value that
-        is not a prefix of what a later read saw. Otherwise return None."""
+        """Return functions that speed up the check if all writes are appends, and otherwise None.
+        With them, the search drops a value that is not a prefix of what a later read saw."""
         if {op.call[0] for op in operations} - {"get"} != {"append"}:
             return None
         return _is_prefix, _observed_state

@@ -239,7 +239,8 @@ class Findings:
         if not total.runs and self.failed is not None and self.failed.failure is not None:
             return f"seed {self.failed.settings.seed}: {self.failed.failure.text}"
         lines = [
-            f"{_counted(total.runs, 'run', 'runs')}, {total.virtual_us / 1e6:,.0f} s of virtual time, "
+            f"{_counted(total.runs, 'run', 'runs')}, "
+            f"{total.virtual_us / 1e6:,.0f} s of virtual time, "
             f"{_counted(total.coverage['writes answered'], 'command', 'commands')} answered, "
             f"{_counted(total.coverage['crashes'], 'crash', 'crashes')}, "
             f"{_counted(total.coverage['snapshots installed'], 'snapshot', 'snapshots')} installed"

@@ -148,7 +148,7 @@ _Job = tuple[_File | None, Done, int]
 
 
 class Directory:
-    """A directory as a `storage.files.Disk`.
+    """A `storage.files.Disk` that keeps its files in a directory of the file system.
 
     Call `poll()` whenever `fileno()` is readable, or call `wait()`. Otherwise no write is ever
     reported as durable.

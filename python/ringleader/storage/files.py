@@ -41,7 +41,7 @@ class Reader(Protocol):
         ...
 
     def read(self, offset: int, count: int) -> bytes:
-        """`count` bytes from `offset` on, fewer only at the end.
+        """Return `count` bytes from `offset` on, or fewer if the file ends first.
 
         Raises:
             StorageError: the disk cannot read them.
@@ -53,7 +53,7 @@ class Disk(Protocol):
     """One directory of append-only files. Access to a missing file raises `StorageError`."""
 
     def names(self) -> list[str]:
-        """All files, in ascending order."""
+        """Return the names of all files, in ascending order."""
         ...
 
     def create(self, name: str) -> None:

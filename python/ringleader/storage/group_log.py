@@ -78,7 +78,7 @@ class _Item:
 
 
 class GroupLog:
-    """One group's part of a `Wal`: its `consensus.driver.Storage`."""
+    """The `consensus.driver.Storage` of one of the groups that share a `Wal`."""
 
     def __init__(self, wal: _Wal, number: int) -> None:
         self.wal = wal
@@ -125,11 +125,11 @@ class GroupLog:
 
     @property
     def stored_position(self) -> tuple[int, int, int]:
-        """See `consensus.interface.check_recovered`."""
+        """The stored term, and the term and index of the last stored entry."""
         return self._hard_state.term, self._last_term, self._last_index
 
     def load(self) -> Recovered:
-        """The recovered state of this group. Call it once, before any write."""
+        """Return the state that was recovered for this group. Call it once, before any write."""
         self.wal._check_usable()
         if self._given or self._pending:
             raise MisuseError("load() was called already: to restart, create a new log object")
@@ -162,7 +162,8 @@ class GroupLog:
     def save_pieces(
         self, snapshot: Snapshot, pull: Pull | None, keep_from: int, done: Callable[[], None]
     ) -> None:
-        """See `consensus.pacing`. Without `pull`, the bytes are those of `snapshot.source`."""
+        """Save a snapshot whose bytes come in pieces from `pull` (see `consensus.pacing`), or from
+        `snapshot.source` if `pull` is None."""
         if not 0 < keep_from <= snapshot.index + 1:
             raise MisuseError(
                 f"keep_from {keep_from}: not in 1 ... snapshot index {snapshot.index} + 1"
@@ -179,7 +180,7 @@ class GroupLog:
         return self._snapshot_file
 
     def mark(self) -> None:
-        """See `Wal.mark`."""
+        """Record in the log that all writes so far are durable; see `Wal.mark`."""
         self.wal.mark()
 
     @property

@@ -38,7 +38,7 @@ class MemoryStorage:
 
     @property
     def stored_position(self) -> tuple[int, int, int]:
-        """See `consensus.interface.check_recovered`."""
+        """The stored term, and the term and index of the last stored entry."""
         return self._hard_state.term, self._log.last_term, self._log.last
 
     def load(self) -> Recovered:

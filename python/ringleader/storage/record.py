@@ -59,7 +59,7 @@ _KINDS = frozenset(range(SEGMENT, DROP + 1))
 
 
 class LogIdentity:
-    """The owner of a log. Immutable.
+    """Names the cluster, the node and the group that a log belongs to. It is immutable.
 
     Args:
         cluster: the cluster's name, without NUL.
@@ -106,7 +106,7 @@ class LogIdentity:
 
     @classmethod
     def from_bytes(cls, data: bytes) -> LogIdentity:
-        """The inverse of `to_bytes`.
+        """Decode the bytes that `to_bytes` returned.
 
         Raises:
             FormatError: `data` is not a valid identity.

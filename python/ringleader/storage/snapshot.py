@@ -130,7 +130,7 @@ class SnapshotFile:
         self._sums = struct.unpack(f"<{pages}I", sums)
 
     def read(self, offset: int, count: int) -> bytes:
-        """`count` bytes from `offset` on, fewer only at the end.
+        """Return `count` bytes from `offset` on, or fewer if the snapshot ends first.
 
         Raises:
             LogDamagedError: they are damaged.

@@ -48,7 +48,7 @@ __all__ = ["GroupLog", "GroupStorage", "Wal"]
 
 
 class Wal:
-    """The log that all groups of a node share, in a directory of its own.
+    """The write-ahead log that all groups of a node share. It needs a directory of its own.
 
     Args:
         disk: holds the log's files, and nothing else.
@@ -88,7 +88,7 @@ class Wal:
         self.failed: StorageError | None = None
         self.on_failure = on_failure
         self.on_pressure = on_pressure
-        #: Durable batches and bytes of records since the start.
+        #: The numbers of batches and of bytes made durable since the start.
         self.batch_count = 0
         self.written_bytes = 0
         self._shared = shared
@@ -140,8 +140,8 @@ class Wal:
     # --- public interface --------------------------------------------------------------------
 
     def load(self) -> None:
-        """Recover the log (`ringleader.storage.recovery`). On return, all recovered data is
-        durable, and the first records of a new segment say so.
+        """Recover the log from the disk, and start a new segment. On return, all recovered data is
+        durable. See `ringleader.storage.recovery`.
 
         Raises:
             StorageError: the log has another identity or a newer format, or the disk fails.
@@ -173,7 +173,8 @@ class Wal:
         return sorted(self._groups)
 
     def group(self, number: int) -> GroupLog:
-        """A group's storage, the same object until it is dropped. It is empty if the group is new.
+        """Return the storage of a group, which is empty if the group is new. Every call returns the
+        same object until the group is dropped.
 
         Raises:
             LimitError: the number is not in 0 ... `limits.WAL_GROUP_MAX`.

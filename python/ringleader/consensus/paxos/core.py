@@ -128,7 +128,7 @@ Value = tuple[int, bool, bytes]
 
 
 class MultiPaxos(RepairingCore):
-    """One node of one group: proposer, acceptor and learner.
+    """The Multi-Paxos algorithm for one node of one group, as proposer, acceptor and learner.
 
     Args:
         id: this node's name, a positive int or a non-empty str.
@@ -1353,7 +1353,7 @@ class MultiPaxos(RepairingCore):
         return self._change_pending()
 
     def write_off(self, node: NodeId) -> None:
-        """Do without `node` where it is one of two voters. Read `consensus.survivor` first."""
+        """Drop `node` from quorums of two voters. Read the rule in `consensus.survivor` first."""
         self.config = without(self.config, node)
         self.quorum = Nobody()  # so that the quorums are computed again
         self._use_memberships()

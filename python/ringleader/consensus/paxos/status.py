@@ -19,8 +19,8 @@ class PeerStatus(CorePeerStatus):
 
 @dataclass(frozen=True, slots=True)
 class Status(CoreStatus):
-    """One node. `peers` and `chosen_beyond` (slots chosen after a gap) are empty except on the
-    leader. `ballot` is `term` formatted as round.proposer."""
+    """A report of one Multi-Paxos node's state. `peers` and `chosen_beyond` (slots chosen after a
+    gap) are empty except on the leader. `ballot` is `term` formatted as round.proposer."""
 
     ballot: str
     pending_membership: Membership | None

@@ -124,7 +124,7 @@ REMOVED_NODE_TIMEOUTS = 16
 
 
 class Raft(RepairingCore):
-    """One node of one group.
+    """The Raft algorithm for one node of one group. It does no I/O and reads no clock.
 
     Args:
         id: this node's name, a positive int or a non-empty str.
@@ -1044,7 +1044,7 @@ class Raft(RepairingCore):
         return bool(self.membership_index > self.commit or self.membership.joint)
 
     def write_off(self, node: NodeId) -> None:
-        """Do without `node` where it is one of two voters. Read `consensus.survivor` first."""
+        """Drop `node` from quorums of two voters. Read the rule in `consensus.survivor` first."""
         self.config = without(self.config, node)
         self._use_membership(self.membership_index, self.membership)
         if self.role_number == LEADER:

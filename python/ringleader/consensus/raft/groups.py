@@ -349,7 +349,7 @@ class _Peer:
 
 
 class RaftGroups:
-    """The groups of one node.
+    """Runs many Raft groups on one node, and batches their messages to each other node.
 
     Args:
         node_id: this node, in all of its groups.
@@ -713,7 +713,7 @@ class RaftGroups:
     # --- input -------------------------------------------------------------------------------
 
     def propose(self, group: int, payloads: Sequence[bytes]) -> int:
-        """See `Raft.propose`.
+        """Propose commands to one group; see `Raft.propose`.
 
         Raises:
             GroupNotFound: there is no such group.
@@ -726,7 +726,7 @@ class RaftGroups:
             self._touch(slot)
 
     def read_index(self, group: int, context: bytes) -> None:
-        """See `Raft.read_index`.
+        """Request a linearizable read in one group; see `Raft.read_index`.
 
         Raises:
             GroupNotFound: there is no such group.

@@ -47,8 +47,9 @@ __all__ = [
 
 
 class RequestVote(Message):
-    """`last_index` and `last_term` describe the candidate's last entry. `transfer` means that the
-    leader asked for this election, so leader stickiness does not apply (§4.2.3)."""
+    """Asks for a vote. `last_index` and `last_term` describe the candidate's last entry. `transfer`
+    means that the leader asked for this election, so a node may vote although it still hears the
+    leader (§4.2.3)."""
 
     __slots__ = ("last_index", "last_term", "pre", "transfer")
     FIELDS = ("sender", "to", "term", "last_index", "last_term", "pre", "transfer")
@@ -96,7 +97,8 @@ class VoteReply(Message):
 
 
 class AppendEntries(Message):
-    """`block` follows the entry (`prev_index`, `prev_term`). It is None in a heartbeat."""
+    """Carries entries from the leader to a follower. `block` follows the entry (`prev_index`,
+    `prev_term`). It is None in a heartbeat."""
 
     __slots__ = ("block", "commit", "prev_index", "prev_term", "round")
     FIELDS = ("sender", "to", "term", "prev_index", "prev_term", "commit", "round", "block")
@@ -176,7 +178,8 @@ class AppendReply(Message):
 
 
 class InstallSnapshot(SnapshotChunk):
-    """`index` and `index_term` are lastIncludedIndex and lastIncludedTerm."""
+    """Carries a part of the leader's snapshot to a follower. `index` and `index_term` identify the
+    last entry that the snapshot covers."""
 
     __slots__ = ("index_term", "round")
     FIELDS = (

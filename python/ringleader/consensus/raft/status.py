@@ -22,7 +22,7 @@ class PeerStatus(CorePeerStatus):
 
 @dataclass(frozen=True, slots=True)
 class Status(CoreStatus):
-    """One node. `peers` is empty except on the leader."""
+    """A report of one Raft node's state. `peers` is empty except on the leader."""
 
     vote: NodeId | None
     membership_index: int

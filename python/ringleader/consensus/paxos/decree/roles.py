@@ -167,7 +167,7 @@ def checked_message(message: object) -> None:
 
 
 class Acceptor:
-    """§2.2, phases 1(b) and 2(b).
+    """The role that promises ballots and accepts proposals (§2.2, phases 1(b) and 2(b)).
 
     Args:
         id: an acceptor of `group`.
@@ -321,7 +321,7 @@ class Acceptor:
 
 
 class Learner:
-    """§2.3: learns that a proposal "has been accepted by a majority of acceptors".
+    """The role that finds out which value a quorum of acceptors has accepted (§2.3).
 
     A learner has no durable state. After a restart or a late start, call `ask()`. If the answers
     are inconclusive, "it can have a proposer issue a proposal" (§2.3).
@@ -464,7 +464,8 @@ class Learner:
 
 
 class Proposer:
-    """§2.2, phases 1(a) and 2(a). Runs until it learns the chosen value, its own or another.
+    """The role that proposes a value (§2.2, phases 1(a) and 2(a)). It runs until it learns the
+    chosen value, which may be another proposer's.
 
     Dueling proposers could preempt each other forever (§2.4). So a refused proposer backs off for a
     random time of up to `backoff_ticks`, doubling with each refusal. Eventually one proposer has
