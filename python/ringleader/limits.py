@@ -461,6 +461,8 @@ CLIENT_DRAIN_SECONDS: Final = 10
 # --- the node -------------------------------------------------------------------------------
 #: Shards of a cluster: each is a range of Redis' 16384 slots, and a consensus group.
 SHARDS_MAX: Final = 4096
+#: The number of Redis databases. Each but database 0 is one consensus group.
+DATABASES: Final = 16
 #: Bytes of a key.
 STORE_KEY_BYTES_MAX: Final = 2**16
 #: Bytes of a value or of a field of a hash, also after APPEND or SETRANGE. Redis allows 512 MiB;

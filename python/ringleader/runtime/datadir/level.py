@@ -34,6 +34,8 @@ FIRST: Final = 1
 NEWEST: Final = 5
 #: From this level on, a cluster has a map (`runtime.membership`).
 MAPPED: Final = 4
+#: From this level on, the map may have databases, and places the lock service by datacenter.
+DATABASES: Final = 5
 
 
 class Level:

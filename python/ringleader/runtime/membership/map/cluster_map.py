@@ -13,7 +13,7 @@ never whether it is safe.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from enum import IntEnum
 from typing import Annotated, Final, Literal, TypeVar
 
@@ -104,8 +104,8 @@ class Policy(Struct, frozen=True, omit_defaults=True):
     Attributes:
         replicas: the number of replicas of each shard, in total or by datacenter.
         leaders: the datacenters that should hold leaders, most preferred first.
-        cell_replicas: the number of replicas of the lock service. 0 means five, or fewer in a small
-            cluster.
+        cell_replicas: the number of replicas of the lock service, in total or by datacenter. 0
+            means five, or fewer in a small cluster, unless `cell_follows` applies.
         rate: the most bytes per second that one node sends for moves.
         moves: the most concurrent moves to one node, and the most from one node.
         repair_after_s: how long a node must be down before its replicas are rebuilt on other nodes.
@@ -113,17 +113,54 @@ class Policy(Struct, frozen=True, omit_defaults=True):
         moved: which Redis clients get -MOVED redirects. "auto" means cluster clients.
         paused: moves and splits are suspended.
         shards: shards are split until there are this many. 0 means that no split is wanted.
+        cell_leaders: the datacenters that should lead the lock service. None follows `leaders`.
+        cell_follows: a lock service without `cell_replicas` stays in the datacenters that
+            `replicas` names. Only a request sets this, so an upgrade never moves the lock service.
     """
 
     replicas: int | dict[str, int] = 3
     leaders: tuple[str, ...] = ()
-    cell_replicas: Count = 0
+    cell_replicas: Count | dict[str, int] = 0
     rate: Annotated[int, Meta(ge=1)] = 32_000_000
     moves: Annotated[int, Meta(ge=1)] = 2
     repair_after_s: Count = 1800
     moved: Literal["auto", "always", "never"] = "auto"
     paused: bool = False
     shards: Count = 0
+    cell_leaders: tuple[str, ...] | None = None
+    cell_follows: bool = False
+
+
+class DatabasePolicy(Struct, frozen=True, omit_defaults=True):
+    """The settings that the operator chooses for one database.
+
+    Attributes:
+        replicas, leaders: as in `Policy`. None follows the cluster's policy.
+        memory_bytes: the most memory that the database's keys may take. 0 means no limit.
+    """
+
+    replicas: int | dict[str, int] | None = None
+    leaders: tuple[str, ...] | None = None
+    memory_bytes: Count = 0
+
+
+class Database(Struct, frozen=True, omit_defaults=True):
+    """Marks a shard without slots as one of the Redis databases from 1 on.
+
+    Attributes:
+        number: the number that clients give to `SELECT`.
+        is_open: the group has got its first replicas, and takes commands. This is never cleared.
+        boots: until the database is open, the boot id of each node's process that may start its
+            replica empty.
+        first_replica_id: replicas with lower ids belong to a start that failed, and have never
+            served a command.
+    """
+
+    number: Count
+    policy: DatabasePolicy = DatabasePolicy()
+    is_open: bool = False
+    boots: dict[str, int] = {}
+    first_replica_id: Count = 1
 
 
 class NodeDescriptor(Struct, frozen=True, omit_defaults=True):
@@ -254,6 +291,7 @@ class GroupDescriptor(Struct, frozen=True, omit_defaults=True):
         parent: the shard that this one is being split from, until a majority of this shard's
             replicas run.
         is_next: this shard will be split next, and its replicas are preparing for that.
+        database: the database that this shard holds, or None for the shards of database 0.
     """
 
     number: Count
@@ -268,6 +306,12 @@ class GroupDescriptor(Struct, frozen=True, omit_defaults=True):
     pending_deletes: tuple[ReplicaDescriptor, ...] = msgspec.field(name="debts", default=())
     parent: Count | None = None
     is_next: bool = False
+    database: Database | None = None
+
+    @property
+    def title(self) -> str:
+        """Return the group's name for operators, such as "shard 3" or "database 2"."""
+        return title(self.number, self.database.number if self.database else 0)
 
     @property
     def slots(self) -> range:
@@ -340,11 +384,61 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
 
     @property
     def shards(self) -> list[GroupDescriptor]:
-        """Return the shards in the order of their numbers.
+        """Return the shards, including those that hold a database, in the order of their numbers.
 
         After a split, that is not the order of their slots.
         """
         return [self.groups[number] for number in sorted(self.groups) if number < MAP_GROUP]
+
+    @property
+    def slot_shards(self) -> list[GroupDescriptor]:
+        """Return the shards of database 0, which share the hash slots, in the order of `shards`."""
+        return [shard for shard in self.shards if shard.database is None]
+
+    @property
+    def databases(self) -> dict[int, GroupDescriptor]:
+        """Return the groups of the databases from 1 on, by database number and in that order."""
+        found = {it.database.number: it for it in self.groups.values() if it.database}
+        return {number: found[number] for number in sorted(found)}
+
+    def title(self, number: int) -> str:
+        """Return the name of a group for operators, even if the map does not have the group."""
+        return self.groups[number].title if number in self.groups else title(number)
+
+    def replicas_of(self, number: int) -> int | dict[str, int]:
+        """Return how many replicas a group should have, in total or by datacenter.
+
+        0 means that the planner chooses the number, as it always does for the map group.
+        """
+        policy = self.policy
+        if number == CELL_GROUP and not policy.cell_replicas and policy.cell_follows:
+            # Fewer than three replicas, or an even number, would make the lock service weaker.
+            count = total_replicas(policy.replicas)
+            is_sound = isinstance(policy.replicas, dict) and count >= 3 and count % 2
+            return policy.replicas if is_sound else 0
+        if number >= MAP_GROUP:
+            return policy.cell_replicas if number == CELL_GROUP else 0
+        database = self.groups[number].database
+        return (database and database.policy.replicas) or policy.replicas
+
+    def leaders_of(self, number: int) -> tuple[str, ...]:
+        """Return the datacenters that should lead a group, most preferred first."""
+        own = self.policy.cell_leaders if number == CELL_GROUP else None
+        if number < MAP_GROUP and (database := self.groups[number].database):
+            own = database.policy.leaders
+        return self.policy.leaders if own is None else own
+
+    def datacenters_of(self, number: int) -> Collection[str] | None:
+        """Return the only datacenters that may get a replica of a group, or None if all may."""
+        replicas = self.replicas_of(number)
+        if number == CELL_GROUP and not replicas and self.policy.cell_follows:
+            replicas = self.policy.replicas
+        return None if isinstance(replicas, int) else replicas.keys()
+
+    def allows(self, number: int, node: str) -> bool:
+        """Return whether a group's policy allows a replica in the datacenter of this node."""
+        dcs = self.datacenters_of(number)
+        return dcs is None or self.nodes[node].dc in dcs
 
     @property
     def splitting(self) -> tuple[int, ...]:
@@ -487,8 +581,13 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
 EMPTY: Final = ClusterMap(MapHeader(""))
 
 
-def title(number: int) -> str:
-    """Return the name of a group for operators, such as "shard 3" or "the lock service"."""
+def title(number: int, database: int = 0) -> str:
+    """Return the name of a group for operators, such as "shard 3" or "the lock service".
+
+    `database` is the number of the database that the group holds. `ClusterMap.title` looks it up.
+    """
+    if database:
+        return f"database {database}"
     return {MAP_GROUP: "the map", CELL_GROUP: "the lock service"}.get(number, f"shard {number}")
 
 

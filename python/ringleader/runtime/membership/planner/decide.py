@@ -26,6 +26,7 @@ from ringleader.runtime.membership.map.cluster_map import (
     PORTS,
     AdminJob,
     ClusterMap,
+    DatabasePolicy,
     GroupDescriptor,
     Invitation,
     NodeDescriptor,
@@ -36,6 +37,7 @@ from ringleader.runtime.membership.map.cluster_map import (
 from ringleader.runtime.membership.planner import (
     admin_key,
     capacity_check,
+    databases,
     goal,
     jobs,
     move_order,
@@ -174,6 +176,13 @@ class _Draft:
                 yield from self._set_node(request)
             case requests.SetPolicy():
                 yield from self._set_policy(request)
+            case requests.OpenDatabase():
+                if request.number not in self.map.databases:
+                    self.map = databases.with_new_database(
+                        self.map, request.number, DatabasePolicy(), self.observed
+                    )
+            case requests.SetDatabase():
+                yield from self._set_database(request)
             case requests.Drain():
                 self._drain(request)
             case requests.Remove():
@@ -311,7 +320,7 @@ class _Draft:
             yield from self._transfer_replicas(self.map.nodes[replaces], node)
             return
         yield from self._balance(self._job("add", f"add {node.name}", node.name))
-        replicas, shards = self.map.policy.replicas, len(self.map.shards)
+        replicas, shards = self.map.policy.replicas, len(self.map.slot_shards)
         nodes = len(goal.eligible_nodes(self.map))
         if isinstance(replicas, dict) and node.dc not in replicas:
             self.notes.append(
@@ -497,7 +506,7 @@ class _Draft:
         """Change cluster-wide settings, such as the replica count, and plan the resulting moves."""
         validate.check_policy(self.map, request)
         old = self.map.policy
-        self._set(**_given(request))
+        self._set(**_given(request, "reset"))
         new = self.map.policy
         by_dc = new.replicas if isinstance(new.replicas, dict) else new.leaders
         idle = [dc for dc in new.leaders if dc not in by_dc]
@@ -525,11 +534,24 @@ class _Draft:
                 self.map, goals, job if summary else None, self.observed
             )
 
+    def _set_database(self, request: requests.SetDatabase) -> Steps[None]:
+        """Create a database or change its policy, and plan the resulting moves."""
+        policy = databases.requested_policy(self.map, request)
+        group = self.map.databases.get(request.number)
+        if group is None or group.database is None:
+            self.map = databases.with_new_database(self.map, request.number, policy, self.observed)
+            return
+        group = replace(group, database=replace(group.database, policy=policy))
+        self.map = map = self.map.with_groups(group)
+        names = goal.database_goal(map, group, self.observed, goal.planned_load(map, group.number))
+        job = self._job("set", f"set {group.title}")
+        self.map = yield from jobs.assign_goals(map, {group.number: names}, job, self.observed)
+
     def _split(self, shards: int) -> None:
         """Start an admin job that splits shards until there are `shards` of them."""
         if not self.observed.can_split:
             raise AdminRequestRefused("the service of this cluster cannot split its shards")
-        current = len(self.map.shards)
+        current = len(self.map.slot_shards)
         if shards < current:
             raise AdminRequestRefused(
                 f"there are {current} shards already, and shards cannot be merged"
@@ -557,7 +579,7 @@ class _Draft:
             self.notes.append(
                 "after the split, a MULTI or MSETNX may fail if its keys have no common {tag}"
             )
-            widths = [len(shard.slots) for shard in self.map.shards]
+            widths = [len(shard.slots) for shard in self.map.slot_shards]
             # All shards are equal when each is as narrow as the narrowest is now, and after each
             # doubling of that count.
             even = sum(1 << round(math.log2(width / min(widths))) for width in widths)

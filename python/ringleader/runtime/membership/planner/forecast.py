@@ -11,7 +11,12 @@ from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, GroupDescriptor
 from ringleader.runtime.membership.planner import goal, move_order
 from ringleader.runtime.membership.planner.goal import Observations
-from ringleader.runtime.membership.planner.requests import ChangePlan, FaultTolerance, PlannedMove
+from ringleader.runtime.membership.planner.requests import (
+    ChangePlan,
+    FaultTolerance,
+    GroupTolerance,
+    PlannedMove,
+)
 
 #: How long the move of an empty shard takes.
 MOVE_SECONDS: Final = 1.5
@@ -40,14 +45,15 @@ def forecast(old: ClusterMap, new: ClusterMap, observed: Observations) -> Steps[
     for at, (number, group) in enumerate(sorted(new.groups.items())):
         pairs = move_order.remaining_moves(new, group)
         longest = max(longest, len(pairs))
+        database = group.database.number if group.database else 0
         for source, target in pairs:
             size = observed.sizes.get(number, 0) if target else 0
-            moves.append(PlannedMove(number, source, target, size))
+            moves.append(PlannedMove(number, source, target, size, database))
             # The leader sends the copy, whichever node gives up its replica.
             order = sorted(group.nodes, key=lambda name: (name in observed.down, name == source))
             sent[order[0]] += size
             turns.update(side for side in (("from", source), ("to", target)) if side[1])
-        if number < MAP_GROUP:
+        if number < MAP_GROUP and number in old.groups:
             leads += goal.planned_nodes(group)[0] != old.groups[number].replicas[0].node
         yield from yield_point(at, 16)
     policy = new.policy
@@ -80,16 +86,26 @@ def fault_tolerance(map: ClusterMap, sets: Sequence[tuple[str, ...]]) -> Steps[F
     """
     found = set()
     for at, names in enumerate(dict.fromkeys(sets)):
-        zones = [(map.nodes[name].dc, map.nodes[name].zone) for name in names]
-        found.add(
-            (
-                _tolerated_losses(names),
-                _tolerated_losses(zones),
-                _tolerated_losses([dc for dc, _ in zones]),
-            )
-        )
+        each = tolerance_on(map, names)
+        found.add((each.nodes, each.zones, each.dcs))
         yield from yield_point(at)
     return FaultTolerance(*(min(column) for column in zip(*found, strict=True)))
+
+
+def tolerance_on(map: ClusterMap, names: Sequence[str]) -> GroupTolerance:
+    """Return which losses a group survives if its replicas are on these nodes."""
+    return group_tolerance([(map.nodes[name].dc, map.nodes[name].zone) for name in names])
+
+
+def group_tolerance(places: Sequence[tuple[str, str]]) -> GroupTolerance:
+    """Return which losses a group survives, given the datacenter and the zone of each replica."""
+    dcs = [dc for dc, _ in places]
+    return GroupTolerance(
+        _tolerated_losses(range(len(places))),
+        _tolerated_losses(places),
+        _tolerated_losses(dcs),
+        tuple(dc for dc in sorted(set(dcs)) if 2 * dcs.count(dc) >= len(dcs)),
+    )
 
 
 def _tolerated_losses(places: Sequence[Hashable]) -> int:

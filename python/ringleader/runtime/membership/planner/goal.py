@@ -22,6 +22,7 @@ from ringleader.runtime.membership.map.cluster_map import (
     GroupDescriptor,
     NodeDescriptor,
 )
+from ringleader.runtime.membership.planner import spread
 from ringleader.runtime.membership.planner.balance import ordered, placed
 from ringleader.runtime.membership.planner.capacity import (
     Capacity,
@@ -147,7 +148,7 @@ def balanced_goals(map: ClusterMap, observed: Observations) -> Steps[Goals]:
 
     The cluster must have enough eligible nodes for its policy, which `shortage` tells.
     """
-    shards, policy = map.shards, map.policy
+    shards, policy = map.slot_shards, map.policy
     held = [nodes_after_move(shard) for shard in shards]
     yield None
     nodes = eligible_nodes(map)
@@ -161,7 +162,8 @@ def balanced_goals(map: ClusterMap, observed: Observations) -> Steps[Goals]:
     sets = yield from placed(nodes, planned, policy.replicas)
     if sets != planned != held:
         sets = yield from placed(nodes, held, policy.replicas)
-    goals = dict(enumerate((yield from ordered(map.nodes, sets, policy.leaders))))
+    sets = yield from ordered(map.nodes, sets, policy.leaders)
+    goals = {shard.number: names for shard, names in zip(shards, sets, strict=True)}
     for group in service_groups(map):
         goals[group.number] = service_goal(map, group, observed)
     return (yield from with_replacements(map, goals, observed))
@@ -169,8 +171,26 @@ def balanced_goals(map: ClusterMap, observed: Observations) -> Steps[Goals]:
 
 def leader_balanced_goals(map: ClusterMap) -> Steps[Goals]:
     """Reorder the planned nodes of each shard so that leaders are balanced. No replica moves."""
-    sets = [planned_nodes(shard) for shard in map.shards]
-    return dict(enumerate((yield from ordered(map.nodes, sets, map.policy.leaders))))
+    shards = map.slot_shards
+    sets = yield from ordered(map.nodes, [planned_nodes(it) for it in shards], map.policy.leaders)
+    return {shard.number: names for shard, names in zip(shards, sets, strict=True)}
+
+
+def planned_load(map: ClusterMap, but: int | None = None) -> spread.Load:
+    """Count the planned replicas and leaders of all groups, except for the group `but`."""
+    return spread.Load(planned_nodes(it) for it in map.groups.values() if it.number != but)
+
+
+def database_goal(
+    map: ClusterMap, group: GroupDescriptor, observed: Observations, load: spread.Load
+) -> tuple[str, ...]:
+    """Choose the nodes for a database, preferred leaders first."""
+    replicas, leaders = map.replicas_of(group.number), map.leaders_of(group.number)
+    held = planned_nodes(group)
+    nodes = spread.chosen(
+        eligible_nodes(map), replicas, leaders, load, held=held, avoided=observed.down
+    )
+    return spread.leader_first(nodes, leaders, load, held=held)
 
 
 def service_groups(map: ClusterMap) -> list[GroupDescriptor]:
@@ -244,7 +264,7 @@ def with_replacements(map: ClusterMap, goals: Goals, observed: Observations) -> 
     held, dead = (yield from current_usage(observed.capacity, map)), out.intersection(observed.down)
     for at, (number, names) in enumerate(goals.items()):
         group = map.groups[number]
-        by_dc = number < MAP_GROUP and not isinstance(map.policy.replicas, int)
+        by_dc = not isinstance(map.replicas_of(number), int)
         is_short = not group.move and not dead.isdisjoint(group.nodes)
         for name in names:
             is_target = name not in group.nodes

@@ -126,7 +126,7 @@ def _end_finished_jobs(map: ClusterMap, observed: Observations) -> Steps[Cluster
     leaving = map.leaving
     for job in jobs.running(map):
         if job.kind == "split":
-            if len(map.shards) < map.policy.shards or map.splitting:
+            if len(map.slot_shards) < map.policy.shards or map.splitting:
                 continue
             # A new shard starts with the leader of the shard that it was split off. With more
             # shards, the leaders can be spread more evenly.

@@ -94,15 +94,41 @@ class SetPolicy(_AdminRequest, frozen=True, tag="SetPolicy"):
     """An admin request to change cluster-wide settings, such as the number of replicas of a shard.
 
     Each field sets the `Policy` field of the same name. None leaves that field as it is.
+    `reset` may name "cell_leaders", which then follows `leaders` again.
     """
 
     replicas: int | dict[str, int] | None = None
     leaders: tuple[str, ...] | None = None
-    cell_replicas: int | None = None
+    cell_replicas: int | dict[str, int] | None = None
     rate: int | None = None
     moves: int | None = None
     repair_after_s: int | None = None
     moved: str | None = None
+    cell_leaders: tuple[str, ...] | None = None
+    reset: tuple[str, ...] = ()
+
+
+class OpenDatabase(_AdminRequest, frozen=True, tag="OpenDatabase"):
+    """A request to create a database at its first use. It changes nothing if the database exists.
+
+    Any member may send it, without the admin key.
+    """
+
+    number: int
+
+
+class SetDatabase(_AdminRequest, frozen=True, tag="SetDatabase"):
+    """An admin request to change the policy of a database, which is created if it does not exist.
+
+    Each field sets the `DatabasePolicy` field of the same name. None leaves that field as it is.
+    `reset` names the fields that return to their defaults, and so follow the cluster again.
+    """
+
+    number: int
+    replicas: int | dict[str, int] | None = None
+    leaders: tuple[str, ...] | None = None
+    memory_bytes: int | None = None
+    reset: tuple[str, ...] = ()
 
 
 class Drain(_AdminRequest, frozen=True, tag="Drain"):
@@ -175,7 +201,7 @@ class RotateKey(_AdminRequest, frozen=True, tag="RotateKey"):
 
 AdminRequest = (
     Add | Join | Describe | SetNode | SetPolicy | Drain | Remove | Replace
-    | Rebalance | Pause | Resume | Cancel | Split | RotateKey
+    | Rebalance | Pause | Resume | Cancel | Split | RotateKey | OpenDatabase | SetDatabase
 )  # fmt: skip
 
 
@@ -195,16 +221,18 @@ class AdminEnvelope(Struct, frozen=True):
     rotations: int | None = None
 
 
-class PlannedMove(Struct, frozen=True, gc=False):
+class PlannedMove(Struct, frozen=True, gc=False, omit_defaults=True):
     """One planned move of a group's replica from the node `source` to the node `target`.
 
     An empty source adds a replica, and an empty target drops one. `bytes` is the size of the copy.
+    `database` is the number of the database that the group holds, or 0.
     """
 
     group: int
     source: str
     target: str
     bytes: int
+    database: int = 0
 
 
 class FaultTolerance(Struct, frozen=True):
@@ -216,6 +244,35 @@ class FaultTolerance(Struct, frozen=True):
     nodes: int = 0
     zones: int = 0
     dcs: int = 0
+
+
+class GroupTolerance(Struct, frozen=True):
+    """The losses that one consensus group survives.
+
+    Attributes:
+        nodes, zones, dcs: how many of each may fail, for the worst choice of failures.
+        fatal_dcs: the datacenters whose loss alone stops the group.
+    """
+
+    nodes: int = 0
+    zones: int = 0
+    dcs: int = 0
+    fatal_dcs: tuple[str, ...] = ()
+
+
+class PlannedPlacement(Struct, frozen=True):
+    """Where a request places a database or the lock service, and which losses it then survives.
+
+    Attributes:
+        title: the name for operators, such as "database 2".
+        nodes: the planned nodes, the preferred leader first.
+        before: what the group survives where it is planned now, or None if the request creates it.
+    """
+
+    title: str
+    nodes: tuple[str, ...]
+    before: GroupTolerance | None
+    after: GroupTolerance
 
 
 class ChangePlan(Struct, frozen=True):
@@ -231,6 +288,8 @@ class ChangePlan(Struct, frozen=True):
         seconds: the estimated duration, if each node sends `rate` bytes per second.
         before, after: the failures that the cluster survives now, and after the moves.
         notes: warnings and advice for the operator.
+        placements: the databases, and the lock service, whose policy the request changes.
+        warnings: what the operator should know before a change of policy is applied.
     """
 
     changes: bool = False
@@ -244,6 +303,8 @@ class ChangePlan(Struct, frozen=True):
     before: FaultTolerance = FaultTolerance()
     after: FaultTolerance = FaultTolerance()
     notes: tuple[str, ...] = ()
+    placements: tuple[PlannedPlacement, ...] = ()
+    warnings: tuple[str, ...] = ()
 
 
 class AdminReply(Struct, frozen=True):

@@ -85,7 +85,7 @@ def advance(map: ClusterMap, reports: Mapping[str, SplitReport]) -> ClusterMap:
 
 def remaining(map: ClusterMap) -> int:
     """Return the number of shard splits that have not ended yet, including the one under way."""
-    return max(0, map.policy.shards - len(map.shards)) + bool(map.splitting)
+    return max(0, map.policy.shards - len(map.slot_shards)) + bool(map.splitting)
 
 
 def wait_reason(map: ClusterMap, reports: Mapping[str, SplitReport]) -> str:
@@ -149,7 +149,7 @@ def _candidates(map: ClusterMap) -> list[GroupDescriptor]:
 
     They are those with the most hash slots, or one slot fewer.
     """
-    shards = map.shards
+    shards = map.slot_shards
     if len(shards) >= map.policy.shards:
         return []
     widest = max(len(shard.slots) for shard in shards)

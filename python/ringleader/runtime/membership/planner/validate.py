@@ -261,7 +261,8 @@ def check_majorities(old: ClusterMap, new: ClusterMap, observed: Observations) -
     ):
         check_restarted(observed)
     for at, (number, group) in enumerate(new.groups.items() if observed.down else ()):
-        if group.goal and set(group.goal) != set(goal.planned_nodes(old.groups[number])):
+        before = goal.planned_nodes(old.groups[number]) if number in old.groups else ()
+        if group.goal and set(group.goal) != set(before):
             for nodes, verb in ((group.nodes, "has"), (group.goal, "would have")):
                 if not goal.has_quorum(new, nodes, observed):
                     down = sorted(name for name in nodes if name in observed.down)

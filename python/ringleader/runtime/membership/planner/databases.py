@@ -1,0 +1,48 @@
+"""Creates databases in the cluster map, and changes their policies."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from ringleader.runtime.membership.map.cluster_map import (
+    ClusterMap,
+    Database,
+    DatabasePolicy,
+    GroupDescriptor,
+    ReplicaDescriptor,
+)
+from ringleader.runtime.membership.planner import goal, validate
+from ringleader.runtime.membership.planner.goal import Observations
+from ringleader.runtime.membership.planner.requests import SetDatabase
+
+
+def requested_policy(map: ClusterMap, request: SetDatabase) -> DatabasePolicy:
+    """Return the policy that a database has after a request."""
+    group = map.databases.get(request.number)
+    policy = group.database.policy if group and group.database else DatabasePolicy()
+    given = {key: getattr(request, key) for key in DatabasePolicy.__struct_fields__}
+    changes = {key: value for key, value in given.items() if value is not None}
+    return replace(policy, **changes, **{k: getattr(DatabasePolicy(), k) for k in request.reset})
+
+
+def with_new_database(
+    map: ClusterMap, number: int, policy: DatabasePolicy, observed: Observations
+) -> ClusterMap:
+    """Return the cluster map with a new database, whose replicas are all initial members."""
+    group = GroupDescriptor(len(map.shards), (), database=Database(number, policy))
+    draft = map.with_groups(group)
+    validate.check_enough_nodes(draft)
+    names = placement(draft, group.number, observed)
+    if not names:
+        raise validate.AdminRequestRefused(f"{group.title} would have no majority")
+    replicas = tuple(ReplicaDescriptor(name, at) for at, name in enumerate(names, 1))
+    return map.with_groups(replace(group, replicas=replicas, next_replica_id=len(names) + 1))
+
+
+def placement(map: ClusterMap, number: int, observed: Observations) -> tuple[str, ...]:
+    """Choose the nodes on which the group of an empty database begins, preferred leaders first.
+
+    Return () if its policy cannot be met with a majority of nodes that are up.
+    """
+    names = goal.database_goal(map, map.groups[number], observed, goal.planned_load(map, number))
+    return names if observed.has_majority(names) else ()
