@@ -48,7 +48,7 @@ def test_tables_for_people(run: Run) -> None:
         "1 min 59 s",
         "2 nodes or 1 datacenter",
         "agrees",
-        "0.4 with 1 failed, 0.1 with 2 failed",
+        "40% with 1 down, 10% with 2 down",
         "(yours)",
         "5 placements compared: none is better for writes.",
     ):

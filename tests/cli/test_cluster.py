@@ -253,10 +253,9 @@ def test_up_prints_a_line_that_takes_a_lock(start: Callable[..., Any], base_port
     """With real nodes, and a window that is narrower than the line."""
     env = {**os.environ, "PYTHONPATH": str(Path(local.__file__).parents[2]), "COLUMNS": "60"}
     process = start("-m", "ringleader", "up", "--dir", "c", "--base-port", str(base_port), env=env)
-    (line,) = (each for each in greeting(process) if "KazooClient" in each)
-    assert f"127.0.0.1:{base_port + 300}" in line
-    out, error = start("-i").communicate(line.encode(), timeout=60)
-    assert out.strip() == b"True", error
+    (line,) = (each for each in greeting(process) if "ringleader lock" in each)
+    out, error = start("-m", *line.split(), env=env).communicate(timeout=60)
+    assert out.strip() == b"working", error
     process.terminate()
     assert process.wait(60) == 0
 
@@ -269,7 +268,7 @@ def test_the_directory_of_an_earlier_up_gets_no_lock_service(
     (tmp_path / "cluster.toml").write_text(earlier, encoding="utf-8")
     env = {**os.environ, "PYTHONPATH": f"{FAKE}:{Path(local.__file__).parents[2]}"}
     process = start("-m", "ringleader", "up", "--dir", ".", env=env)
-    assert "kazoo" not in "".join(greeting(process))
+    assert "ringleader lock" not in "".join(greeting(process))
     result = run("status", "--dir", ".", "--check", "--json", "--timeout", "60")
     assert (result.exit_code, json.loads(result.stdout)["locks"]) == (0, None)
     assert (tmp_path / "cluster.toml").read_text("utf-8") == earlier

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import shlex
 import ssl
+import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
@@ -13,7 +16,7 @@ from kazoo.exceptions import AuthFailedError, NoAuthError
 from kazoo.security import CREATOR_ALL_ACL, make_acl, make_digest_acl
 from support.certificates import Authority
 
-from ringleader.cli.cluster.up import kazoo_line
+from ringleader.cli.cluster.up import lock_command
 from ringleader.runtime.config.parse import load_config
 
 
@@ -103,14 +106,9 @@ def test_only_tls_and_only_the_own_authority(cell: CellCluster) -> None:
         assert b"imok" not in rest(plain)
 
 
-def test_the_line_of_up_knows_both(cell: CellCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("getpass.getpass", lambda: "common")
-    line = kazoo_line(load_config(cell.config), f"127.0.0.1:{cell.nodes['eu-1'].locks_port}")
+def test_the_line_of_up_knows_both(cell: CellCluster) -> None:
+    line = lock_command(load_config(cell.config))
     assert "common" not in line
-    names: dict[str, Any] = {}
-    try:
-        exec(line, names)
-        assert len(client(cell).get_children("/job")) == 1
-    finally:
-        names["zk"].stop()
-        names["zk"].close()
+    command = [sys.executable, "-m", *shlex.split(line)]
+    done = subprocess.run(command, capture_output=True, timeout=60, check=False)
+    assert (done.returncode, done.stdout) == (0, b"working\n"), done.stderr

@@ -236,8 +236,8 @@ async def _run(out: Console, cluster: LocalCluster, start: StartAttempt, as_json
     out.print(f"In a browser: {page_address(first['host'], first['http_port'])}", soft_wrap=True)
     if seen["locks"]:
         # Not indented, and not in the live view, which would cut it: it has to survive pasting.
-        out.print("\nTo take a lock, paste this into Python (pip install kazoo):")
-        out.print(kazoo_line(config, seen["locks"]["hosts"]), end="\n\n", soft_wrap=True)
+        out.print("\nTo run a command under a lock, paste this into another terminal:")
+        out.print(lock_command(config), end="\n\n", soft_wrap=True)
     await _watch(out, cluster, start, seen)
     return 0
 
@@ -247,15 +247,9 @@ def page_address(host: str, http_port: int) -> str:
     return f"http://[{host}]:{http_port}/" if ":" in host else f"http://{host}:{http_port}/"
 
 
-def kazoo_line(config: ClusterConfig, hosts: str) -> str:
-    """Return one line of Python that connects to the cluster's lock service and takes a lock."""
-    imports, args = "from kazoo.client import KazooClient", repr(hosts)
-    if config.password:
-        imports += "; from getpass import getpass"
-        args += ", auth_data=[('digest', 'default:' + getpass())]"
-    if config.tls.clients:
-        args += f", use_ssl=True, ca={config.tls.ca or config.tls.cert!r}"
-    return f"{imports}; zk = KazooClient({args}); zk.start(); zk.Lock('/job').acquire()"
+def lock_command(config: ClusterConfig) -> str:
+    """Return a shell command that runs a program under a lock of the cluster's lock service."""
+    return f"ringleader lock --config {shlex.quote(str(config.path))} /jobs/report -- echo working"
 
 
 async def _watch(

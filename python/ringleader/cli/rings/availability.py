@@ -377,12 +377,13 @@ def _show(
     if total > 1:
         most = total // 2 + 1
         chances = ", ".join(
-            f"{avoids(total, most, failed):.3g} with {failed} failed"
+            f"{100 * avoids(total, most, failed):.3g}% with {failed} down"
             for failed in range(1, total - most + 1)
         )
         out.print(
-            f"A majority picked at random, blindly, avoids the failed replicas: {chances or '0'}; "
-            f"it is all live {model.blind(most).percent} of the time"
+            f"A client that picks {most} of the {total} replicas at random, and tries no others, "
+            f"succeeds {model.blind(most).percent} of the time."
+            + (f" While replicas are down, its chance is {chances}." if chances else "")
         )
     if not top:
         return
