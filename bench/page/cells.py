@@ -44,7 +44,8 @@ def verdict(row: Comparison, other: Entry) -> str:
     """Return the outcome against another contestant, with the least and the most of the rounds."""
     ratio = row.ratio(other)
     if ratio.outcome == "tie":
-        shown, text = ratio, f"tied at {factor(ratio.median)}" if ratio.most < inf else "tied"
+        shown = ratio
+        text = f"not clearly different: {factor(ratio.median)}" if ratio.most < inf else "tied"
     else:
         shown, text = ratio if ratio.outcome == "lead" else ratio.inverse(), size(row, ratio)
     if ratio.rounds == 1:

@@ -39,9 +39,13 @@ def comparison() -> str:
     """The figures of the algorithms on a thousand nodes that do not depend on the machine."""
     columns = {name: dict(COLUMNS)[name] for name in ("peak/mean", "moved +1", "strays", "memory")}
     return table(
-        ("", *columns),
+        ("name in the command", "algorithm", *columns),
         (
-            (ALGORITHMS[row.algorithm].summary, *(cell(row) for cell in columns.values()))
+            (
+                f"`{row.algorithm}`",
+                ALGORITHMS[row.algorithm].summary,
+                *(cell(row) for cell in columns.values()),
+            )
             for row in measured()
             if row.nodes == 1000
         ),

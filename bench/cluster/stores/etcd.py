@@ -31,7 +31,9 @@ class Etcd(Members):
 
     def __init__(self, network: Wan | None = None, election_ms: int = ELECTION_MS) -> None:
         super().__init__()
-        self.name = "etcd" if election_ms == ELECTION_MS else f"etcd, {election_ms} ms"
+        self.name = (
+            "etcd" if election_ms == ELECTION_MS else f"etcd, timeout set to {election_ms} ms"
+        )
         self.network, self.election_ms = network, election_ms
         # etcd needs five heartbeats within one election timeout.
         self.heartbeat_ms = min(HEARTBEAT_MS, election_ms // 5)

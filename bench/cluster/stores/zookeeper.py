@@ -57,7 +57,9 @@ class ZooKeeper(Members):
         super().__init__()
         self._works, self._warmed_s = works, 0.0
         self.tick_ms = timeout_ms // SYNC_TICKS
-        self.name = "ZooKeeper" if self.tick_ms == TICK_MS else f"ZooKeeper, {timeout_ms} ms"
+        self.name = (
+            "ZooKeeper" if self.tick_ms == TICK_MS else f"ZooKeeper, timeout set to {timeout_ms} ms"
+        )
 
     def missing(self) -> str | None:
         if not servers.ZOOKEEPER_JAR.exists():

@@ -146,7 +146,7 @@ ALGORITHMS: dict[str, Algorithm] = {
         ),
         _plain(
             "balanced-16",
-            "the same with 16",
+            "HashRing, balanced, 16 points",
             _of("HashRing", placement="balanced", vnodes=16),
         ),
         _plain("ketama", "KetamaRing, as libketama", _of("KetamaRing", int_keys="bytes")),
