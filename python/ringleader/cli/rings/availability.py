@@ -383,8 +383,9 @@ def _show(
         out.print(
             f"A client that picks {most} of the {total} replicas at random, and tries no others, "
             f"succeeds {model.blind(most).percent} of the time."
-            + (f" While replicas are down, its chance is {chances}." if chances else "")
         )
+        if chances:
+            out.print(f"That client's chance is {chances}.")
     if not top:
         return
     out.print()
