@@ -463,6 +463,8 @@ CLIENT_DRAIN_SECONDS: Final = 10
 SHARDS_MAX: Final = 4096
 #: The number of Redis databases. Each but database 0 is one consensus group.
 DATABASES: Final = 16
+#: Time for which a command waits until the database that it is the first to use is open.
+DATABASE_OPEN_SECONDS: Final = 15.0
 #: Bytes of a key.
 STORE_KEY_BYTES_MAX: Final = 2**16
 #: Bytes of a value or of a field of a hash, also after APPEND or SETRANGE. Redis allows 512 MiB;

@@ -181,7 +181,7 @@ class AgentHost:
             return False
         if self._checked_map is not map:
             self._checked_map = map
-            is_moving = any(group.move or group.goal for group in map.groups.values())
+            is_moving = any(it.move or it.goal or it.is_opening for it in map.groups.values())
             self._plans_change = bool(is_moving or map.splitting or map.policy.shards)
         is_whole = all(name == self.name or self.is_up(name) for name in map.nodes)
         return is_whole and not (self._plans_change or self._admission.refetch.shards)
@@ -258,7 +258,8 @@ class AgentHost:
             return
         replicas, is_saved = self.agent.replicas, True
         for number, group in map.groups.items():
-            if group.nodes == (self.name,) and number != MAP_GROUP and not group.move:
+            is_fixed = not (group.move or group.is_opening)
+            if group.nodes == (self.name,) and number != MAP_GROUP and is_fixed:
                 if number not in replicas.held:
                     self._start_empty(group)
                 is_saved &= number in replicas.drivers

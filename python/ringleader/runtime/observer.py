@@ -191,7 +191,7 @@ class NodeObserver:
 
     def status(self) -> LocalNodeStatus:
         """Return the node's status fields on memory, disk, event-loop stalls and certificate."""
-        leaders = filter(None, map(self.router.known_leader, range(self.router.shard_count)))
+        leaders = filter(None, map(self.router.known_leader, self.router.slot_shards))
         status = LocalNodeStatus(
             cut_off=not any(it == self.peers.name or self.peers.connected(it) for it in leaders),
             refuses_writes=self.router.is_full or bool(self.router.disk_full_errors),

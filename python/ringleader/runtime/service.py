@@ -42,6 +42,7 @@ from ringleader.limits import POLL_PERIOD_S
 from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.base.pacer import LoopPacer
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
+from ringleader.runtime.databases import DatabaseOpener
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups.factory import PiggybackTransport, ShardTransport
@@ -73,6 +74,7 @@ class ServiceContext(Protocol):
         config: the settings in effect. Each new cluster map replaces this object.
         level: the cluster's feature level, which decides the formats that may be stored and sent.
         contexts: the TLS contexts of this node's ports.
+        databases: has a database created at its first use, and waits until it is open.
         router: executes a command on the leader of its shard, here or on another node.
         shards: this node's running replicas of shards, ordered by number. The list stays current.
         pacer: limits the time that state machines take in one iteration of the event loop.
@@ -90,6 +92,7 @@ class ServiceContext(Protocol):
     level: Level
     contexts: TlsContexts
     peers: Peers
+    databases: DatabaseOpener
     router: Router
     shards: list[Replica]
     wal: Wal

@@ -42,6 +42,9 @@ class ShardLayout:
         replicas: the names of its nodes, preferred leaders first.
         priorities: the priority of each node as leader; higher is better.
         generation: rises with each split.
+        database: the Redis database that it holds. Only the shards of database 0 have slots.
+        is_open: whether it takes commands, which a new database does not do at once.
+        memory_bytes: the memory limit of its database, or 0 if there is none.
     """
 
     number: int
@@ -49,6 +52,9 @@ class ShardLayout:
     replicas: tuple[str, ...]
     priorities: Mapping[str, int]
     generation: int = 0
+    database: int = 0
+    is_open: bool = True
+    memory_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +62,7 @@ class Layout:
     """The placement of all shards on nodes, with a table from hash slots to shards.
 
     Attributes:
-        shards: by number.
+        shards: by number, including those that hold a database from 1 on.
         shard_of_slot: the number of the shard of each of the 16384 slots.
     """
 
@@ -109,6 +115,16 @@ class Layout:
         for shard in sorted(shards, key=lambda each: each.slots.start):
             table += [shard.number] * len(shard.slots)
         return cls(tuple(shards), table)
+
+    @property
+    def slot_shards(self) -> tuple[ShardLayout, ...]:
+        """The shards of database 0, which share the hash slots, in the order of their numbers."""
+        return tuple(shard for shard in self.shards if not shard.database)
+
+    @property
+    def databases(self) -> dict[int, ShardLayout]:
+        """The shard of each database from 1 on, by database number."""
+        return {shard.database: shard for shard in self.shards if shard.database}
 
     def of(self, node: str) -> tuple[ShardLayout, ...]:
         """Return the shards that have a replica on this node."""

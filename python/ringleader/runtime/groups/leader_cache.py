@@ -40,7 +40,6 @@ class LeaderCache:
     Attributes:
         name: this node's name.
         nodes_of_shard: the nodes of each shard's replicas, with the preferred leader first.
-        shard_count: the number of shards that commands are routed to.
         local_replicas: this node's replica of each shard, or None.
 
     This list and `nodes_of_shard` are only changed in place, because `SplitRouting` and
@@ -52,10 +51,12 @@ class LeaderCache:
     ) -> None:
         self.name = name
         self.nodes_of_shard = [tuple(names) for names in nodes_of_shard]
-        self.shard_count = len(self.nodes_of_shard)
-        self.local_replicas: list[Replica | None] = [None] * self.shard_count
+        self.local_replicas: list[Replica | None] = [None] * len(self.nodes_of_shard)
         self.peers = peers
         self._has_map = False
+        #: The shards of databases that are not open. Their terms may begin again, so they make no
+        #: claims.
+        self._unopened: set[int] = set()
         #: The shards whose local replica is new, or was behind the latest claim when that arrived.
         self._unaware: set[int] = set()
         #: The term and node of the latest claim to lead each shard.
@@ -135,13 +136,13 @@ class LeaderCache:
         """Return the number and term of each shard that this node leads, to announce to peers."""
         led = [replica for replica in self.local_replicas if replica is not None and replica.leads]
         self._unaware.difference_update(replica.number for replica in led)
-        return [(replica.number, replica.term) for replica in led]
+        return [(it.number, it.term) for it in led if it.number not in self._unopened]
 
     def learn_claims(self, peer: str, claims: Sequence[tuple[int, int]]) -> None:
         """Record the shards that a peer claims to lead, given as pairs of number and term."""
         self._led[peer] = frozenset(number for number, _ in claims)
         for number, term in claims:
-            if not 0 <= number < self.shard_count:
+            if not 0 <= number < len(self.nodes_of_shard):
                 continue
             if not self._has_map and peer not in self.nodes_of_shard[number]:  # a map may be stale
                 continue

@@ -24,7 +24,7 @@ epoch. A node that routes by another generation refuses it. `splits.py` changes 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, Literal, TypeAlias
 
@@ -271,6 +271,7 @@ class Router(LeaderCache):
             and pipelines as one request. By default they do not.
 
     Attributes:
+        shard_count, slot_shards, shard_of_database: see `CommandRouter`.
         uncertain: the number of commands that were answered with UNCERTAIN.
         forwarded: the number of commands that were sent to other nodes.
         pipelined_count: the number of unanswered commands that were forwarded in pipelines.
@@ -289,10 +290,13 @@ class Router(LeaderCache):
         level: Level | None = None,
     ) -> None:
         super().__init__(name, nodes_of_shard, peers)
-        self._splits = SplitRouting(shard_of_slot, self.shard_count, self.local_replicas)
-        # `_splits` changes these two lists in place, so a command reads them directly.
+        self._splits = SplitRouting(shard_of_slot, len(nodes_of_shard), self.local_replicas)
+        # `_splits` changes these three lists in place, so a command reads them directly.
         self.shard_of_slot = self._splits.shard_of_slot
+        self.slot_shards = self._splits.slot_shards
         self._generations = self._splits.generations
+        self.shard_count = len(self.slot_shards)
+        self.shard_of_database: dict[int, int] = {}
         self.commands = commands
         self.clock = clock
         self.timeout_s = timeout_s
@@ -329,17 +333,20 @@ class Router(LeaderCache):
         nodes_of_shard: Sequence[Sequence[str]],
         shard_of_slot: Sequence[int],
         generations: Sequence[int],
+        shard_of_database: Mapping[int, int] | None = None,
     ) -> None:
         """Route by a newer cluster map, which may have more shards than the previous one.
 
         `nodes_of_shard` and `generations` are indexed by shard. A generation counts a shard's
         splits. The new table of hash slots takes effect once the split shards have no commands in
-        flight.
+        flight. `shard_of_database` has the open databases.
         """
         self._has_map = True
         self.nodes_of_shard[:] = [tuple(names) for names in nodes_of_shard]
         self.local_replicas += [None] * (len(nodes_of_shard) - len(self.local_replicas))
-        self._splits.begin(shard_of_slot, generations)
+        self.shard_of_database.update(shard_of_database or {})
+        opened = self.shard_of_database.values()
+        self._unopened = self._splits.begin(shard_of_slot, generations, opened)
         for number in self._splits.draining:
             self._parked.setdefault(number, [])
         if self._splits.draining:
@@ -366,7 +373,7 @@ class Router(LeaderCache):
         if not is_drained or not splits.draining.isdisjoint(forwarded):
             return
         children_of = splits.switch()
-        self.shard_count = len(self._generations)
+        self.shard_count = len(self.slot_shards)
         for number, children in children_of.items():
             for pending in self._unpark(number):
                 self._park_parts(pending, children)
@@ -730,10 +737,10 @@ class Router(LeaderCache):
         stalled_ms = max(self._tick_gap_s, self.clock.now_s() - self._ticked_s) * 1000
         if stalled_ms < _SLEEP_MS_MAX:
             stalled_ms = 0.0
-        pack = self.relay.pack
+        pack, count = self.relay.pack, len(self.local_replicas)
         for request in requests:
             number, epoch = request.shard, request.epoch
-            replica = self.local_replicas[number] if 0 <= number < self.shard_count else None
+            replica = self.local_replicas[number] if 0 <= number < count else None
             args = request.args
             command: Any = self.commands.find(args[0]) if args else None
             writes = None if command else pipelines.unpack_commands(args, self.commands.find)

@@ -3,11 +3,14 @@
 The commands of a connection must keep their order across a split. So a split shard first *drains*:
 the router parks its new commands until all earlier ones are answered or refused. Then the slot
 table changes, and each parked command is divided among the shards that now own its keys.
+
+A shard that holds a database from 1 on has no slots and is never split. It is routed as soon as its
+database is open, even while other shards drain.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from itertools import takewhile
 from typing import final
 
@@ -25,8 +28,9 @@ class SplitRouting:
 
     Attributes:
         shard_of_slot: the shard of each of the 16384 hash slots. The list is only changed in place.
-        generations: for each shard in `shard_of_slot`, a counter that rises with each split. The
-            list is only changed in place.
+        slot_shards: the shards in `shard_of_slot`, in rising order. A split adds to its end.
+        generations: for each shard, a counter that rises with each split, or -1 if the shard is not
+            routed yet. The list is only changed in place.
         draining: the shards that are split in the next table, but not yet in the table in use. They
             take no new commands.
     """
@@ -38,24 +42,43 @@ class SplitRouting:
         local_replicas: Sequence[Replica | None],
     ) -> None:
         self.shard_of_slot = list(shard_of_slot)
-        self.generations = [0] * shard_count
+        self.slot_shards = sorted(set(shard_of_slot))
+        self.generations = [-1] * shard_count
+        for number in self.slot_shards:
+            self.generations[number] = 0
         self.draining: set[int] = set()
         self._local_replicas = local_replicas
         self._next: tuple[Sequence[int], Sequence[int]] = (), ()
 
-    def begin(self, shard_of_slot: Sequence[int], generations: Sequence[int]) -> None:
+    def begin(
+        self, shard_of_slot: Sequence[int], generations: Sequence[int], opened: Collection[int]
+    ) -> set[int]:
         """Prepare to route by a new table from hash slots to shards, in which shards are split.
 
         The shards whose generation (split counter) differs are marked as draining: they take no new
-        commands until the table is switched.
+        commands until the table is switched. `opened` has the shards of the open databases, which
+        take commands at once. Return the shards of the databases that are not open.
         """
-        self._next = shard_of_slot, generations
-        self.draining = {at for at, old in enumerate(self.generations) if generations[at] != old}
+        routed = self.generations
+        routed += [-1] * (len(generations) - len(routed))
+        for number in opened:
+            routed[number] = 0
+            if (replica := self._local_replicas[number]) is not None:
+                replica.generation = 0
+        # Both shards of a split have a generation above 0.
+        unopened = {at for at, old in enumerate(routed) if old < 0 and not generations[at]}
+        self._next = (
+            shard_of_slot,
+            [-1 if at in unopened else it for at, it in enumerate(generations)],
+        )
+        self.draining = {at for at in self.slot_shards if generations[at] != routed[at]}
+        return unopened
 
     def generation_of(self, number: int) -> int:
         """Return a shard's generation (split counter) in the routing table that is in use.
 
-        The result is -1 if the shard takes no commands now, because it is being split.
+        The result is -1 if the shard takes no commands now, because it is being split or its
+        database is not open.
         """
         is_routed = number < len(self.generations) and number not in self.draining
         return self.generations[number] if is_routed else -1
@@ -75,23 +98,25 @@ class SplitRouting:
         Return, for each split shard, the shards that now hold its slots, including itself.
         """
         numbers, self.draining = sorted(self.draining), set()
-        old_count = len(self.generations)
+        old_count = len(self.slot_shards)
         self.shard_of_slot[:], self.generations[:] = self._next
+        self.slot_shards[:] = sorted(set(self.shard_of_slot))
         for replica, generation in zip(self._local_replicas, self.generations, strict=False):
             if replica is not None:
                 replica.generation = generation
         return {number: self.children(number, old_count) for number in numbers}
 
     def children(self, number: int, old_count: int) -> list[int]:
-        """Return the number of a shard, and those of the shards split off it since the cluster had
+        """Return the number of a shard, and those of the shards split off it since database 0 had
         `old_count` shards.
 
         A split gives the upper half of a shard's hash slots to a new shard, with the next free
-        number. So the wanted shards are those with a number of at least `old_count` whose slot
-        ranges lie directly above that of shard `number`.
+        number. So the wanted shards are those after the first `old_count` whose slot ranges lie
+        directly above that of shard `number`.
         """
+        new = set(self.slot_shards[old_count:])
         following = dict.fromkeys(self.shard_of_slot[self.shard_of_slot.index(number) :])
-        return list(takewhile(lambda each: each == number or each >= old_count, following))
+        return list(takewhile(lambda each: each == number or each in new, following))
 
     def divide(
         self,

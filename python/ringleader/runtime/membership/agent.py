@@ -30,7 +30,6 @@ from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
     ClusterMap,
     ReplicaDescriptor,
-    title,
 )
 from ringleader.runtime.membership.map.editor import map_of
 from ringleader.runtime.membership.map.interfaces import AgentEnvironment, AgentState
@@ -223,13 +222,15 @@ class Agent:
                 if self.splitter:
                     self.splitter.step()
                 self.gossip.on_peer_epoch(node, message.epoch, self.host.now_s())
-            case messages.MoveOrder() if self.map:
-                self.executor.execute_order(node, message, self.map)
             case messages.MoveOrderReply() if self.coordinator:
                 size = self.liveness.sizes.get(message.group, 0)
                 self.coordinator.progress.record(message, size, self.host.now_s())
             case messages.CreateReplica():
                 self.replicas.create(message)
+            case messages.MoveOrder() | messages.RemovalQuery() if self._is_opening(message.group):
+                pass  # the local replica may belong to a start that was given up
+            case messages.MoveOrder() if self.map:
+                self.executor.execute_order(node, message, self.map)
             case messages.RemovalQuery():
                 self.executor.confirm_removal(node, message)
             case messages.ReplicaLost() if message.group == MAP_GROUP:
@@ -254,6 +255,11 @@ class Agent:
                 self.admin_relay.serve(node, message, self.coordinator)
             case messages.AdminAnswer():
                 self.admin_relay.on_answer(message)
+
+    def _is_opening(self, number: int) -> bool:
+        """Return whether a group holds a database that is not open, as far as this node knows."""
+        group = self.map.groups.get(number) if self.map else None
+        return group is not None and group.is_opening
 
     def _follow_map_group(self) -> None:
         """Adopt the cluster map that the local replica of its consensus group has applied.
@@ -290,7 +296,7 @@ class Agent:
             new = map.groups[group.number]
             if map.epoch > since and new.replicas != group.replicas:
                 source, target = (each.node if each else "" for each in (move.source, move.target))
-                self.host.log("moved", group=title(group.number), source=source, target=target)
+                self.host.log("moved", group=group.title, source=source, target=target)
 
     def _use(self, map: ClusterMap) -> None:
         """Pass a newer cluster map to the node, and to its trackers of peers and replicas."""

@@ -10,7 +10,7 @@ from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.routing import Backups, Topology
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
-from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
+from ringleader.runtime.membership.moves.local_replicas import LocalReplicas, skip_lease_wait
 from ringleader.runtime.membership.splitter import Reports
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.service import Service, ServiceContext, is_shard
@@ -21,7 +21,7 @@ from ringleader.services.store.machine.keys import sweeping
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.server import ClientSettings, RedisServer
-from ringleader.services.store.split_log import SplitLog, skip_lease_wait
+from ringleader.services.store.split_log import SplitLog
 from ringleader.services.store.splitter import StoreSplitter
 
 

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
-from ringleader.consensus.driver import Driver, Recovered
+from ringleader.consensus.driver import Recovered
 from ringleader.consensus.log import Log
 from ringleader.consensus.membership import Membership
 from ringleader.consensus.pacing import Pacer, Take
@@ -164,14 +164,3 @@ class SplitLog:
         assert self._done is not None
         self._snapshot.source = self.store.saved_as = self._storage.open_snapshot()
         self._done()
-
-
-def skip_lease_wait(driver: Driver) -> None:
-    """Let the replica of a new shard vote at once.
-
-    After a start, a replica waits until the leases that it may have granted have expired. The
-    replica of a new shard has granted none.
-    """
-    core: Any = driver.core
-    core.deadline += core.config.election_ticks
-    driver.tick(core.config.election_ticks)

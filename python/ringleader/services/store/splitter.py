@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
 from ringleader.consensus.driver import Outcome
-from ringleader.errors import MembershipError, ProposalRefused
 from ringleader.runtime.membership.map.cluster_map import EMPTY, ClusterMap, GroupDescriptor
 from ringleader.runtime.membership.moves.leader import leads
-from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
+from ringleader.runtime.membership.moves.local_replicas import LocalReplicas, campaign
 from ringleader.runtime.membership.planner import split
 from ringleader.runtime.membership.splitter import Reports
 from ringleader.services.store.machine import split_entries
@@ -252,7 +250,4 @@ class StoreSplitter:
             and 2 * split.child_statuses(child, self._reports()).count(True) > len(child.replicas)
         ):
             self._campaigned = child.number
-            with contextlib.suppress(MembershipError, ProposalRefused):
-                driver.wake()  # the clock of a quiesced core stands still
-                driver.core.campaign()
-                driver.pump()
+            campaign(driver)

@@ -160,7 +160,7 @@ class Database(Struct, frozen=True, omit_defaults=True):
     policy: DatabasePolicy = DatabasePolicy()
     is_open: bool = False
     boots: dict[str, int] = {}
-    first_replica_id: Count = 1
+    first_replica_id: Count = 0
 
 
 class NodeDescriptor(Struct, frozen=True, omit_defaults=True):
@@ -312,6 +312,11 @@ class GroupDescriptor(Struct, frozen=True, omit_defaults=True):
     def title(self) -> str:
         """Return the group's name for operators, such as "shard 3" or "database 2"."""
         return title(self.number, self.database.number if self.database else 0)
+
+    @property
+    def is_opening(self) -> bool:
+        """Return whether the group holds a database that is not open yet, and so may not move."""
+        return self.database is not None and not self.database.is_open
 
     @property
     def slots(self) -> range:

@@ -60,7 +60,7 @@ def effective(
     return replace(
         config,
         nodes=tuple(_node(it, in_file.get(it.name), config.is_local) for it in map.nodes.values()),
-        shards=len(shards),
+        shards=sum(not shard.database for shard in shards),
         replicas=map.policy.replicas,
         leaders=map.policy.leaders,
         locks=config.locks or (Locks() if cell else None),
@@ -72,7 +72,12 @@ def effective(
 
 def layout_of(group: GroupDescriptor) -> ShardLayout:
     """Convert a group of the cluster map to the `ShardLayout` that the rest of the node uses."""
-    return _spec(group.number, group.slots, group.nodes, group.generation)
+    spec = _spec(group.number, group.slots, group.nodes, group.generation)
+    if (it := group.database) is None:
+        return spec
+    return replace(
+        spec, database=it.number, is_open=it.is_open, memory_bytes=it.policy.memory_bytes
+    )
 
 
 @lru_cache(maxsize=2 * SHARDS_MAX)  # few groups differ from one map to the next
@@ -145,7 +150,7 @@ def config_at_start(
 def differs_from_file(config: ClusterConfig, map: ClusterMap) -> bool:
     """Return whether nodes or replicas have changed since the bootstrap from this cluster file."""
     has_others = map.nodes.keys() != {node.name for node in config.nodes}
-    has_moved = any(group.next_replica_id > 1 for group in map.groups.values())
+    has_moved = any(it.next_replica_id > 1 and not it.database for it in map.groups.values())
     return not config.is_local and (has_others or has_moved)
 
 

@@ -27,7 +27,6 @@ from ringleader.runtime.membership.map.cluster_map import (
     Move,
     MoveStep,
     ReplicaDescriptor,
-    title,
 )
 from ringleader.runtime.membership.map.editor import MapEditor, map_of
 from ringleader.runtime.membership.map.interfaces import AgentEnvironment
@@ -42,7 +41,14 @@ from ringleader.runtime.membership.moves.messages import (
     WriteOff,
 )
 from ringleader.runtime.membership.moves.progress import STUCK_S, MoveProgress
-from ringleader.runtime.membership.planner import admin_key, goal, move_order, reconcile, split
+from ringleader.runtime.membership.planner import (
+    admin_key,
+    goal,
+    move_order,
+    opening,
+    reconcile,
+    split,
+)
 from ringleader.runtime.membership.planner.capacity import ProjectedUsage, current_usage
 
 RECONCILE_PERIOD_S: Final = 1.0
@@ -198,6 +204,8 @@ class Coordinator:
                 ):
                     map = map.without_pending_delete(number, ReplicaDescriptor(node, replica_id))
         map = split.advance(map, reports)
+        able = {name: it for name, it in reports.items() if not (it.state and it.state.disk_hangs)}
+        map = opening.advance(map, able, self.observed)
         if map is old and old.epoch == self._reconciled_epoch and now_s < self._reconcile_due_s:
             return old
         self._reconcile_due_s, self._reconciled_epoch = now_s + RECONCILE_PERIOD_S, old.epoch
@@ -215,11 +223,8 @@ class Coordinator:
             yield None
             # A group with a lost replica replaces that one before any other move.
             observed = self.observed(map)
-            waiting = [
-                map.groups[n]
-                for n in {*observed.damaged_groups, *self.postponed}
-                if n in map.groups
-            ]
+            blocked = {*observed.damaged_groups, *self.postponed}
+            waiting = [it for n, it in map.groups.items() if n in blocked or it.is_opening]
             free = map.with_groups(*(replace(group, goal=()) for group in waiting))
             load = yield from current_usage(observed.capacity, map)
             yield from self._log_lack_of_room(map, load)
@@ -283,7 +288,7 @@ class Coordinator:
             return map.with_move_undone(number) if seen and seen.step == MoveStep.DELETE else map
         if seen and seen.copies > COPIES_MAX:
             self.postponed[number] = now_s + POSTPONE_S
-            self.host.log("a move is put off: writes outrun its copy", group=title(number))
+            self.host.log("a move is put off: writes outrun its copy", group=group.title)
             return map.with_undo_requested(number)
         if seen and seen.step == MoveStep.SWAP and seen.why and now_s - track.moved_s > 2 * STUCK_S:
             return map.with_undo_requested(number)  # the move would block the group's repair

@@ -12,16 +12,22 @@
 5. A shard that was split off may start empty, without such a request, beside the replica of its
    parent. Only this disk can have run it. So a node that misses a split merely lags, and has not
    lost a replica.
+6. A replica of a new database starts empty if the map names this run of the process. If the
+   coordinator gives up that start, the replica has served no command, and the map alone has it
+   deleted. `planner.opening` has the steps.
 """
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Sequence
 from functools import partial
+from typing import Any
 
 from msgspec.structs import replace
 
 from ringleader.consensus.driver import Driver
+from ringleader.errors import MembershipError, ProposalRefused
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
     ClusterMap,
@@ -44,6 +50,27 @@ def placed(group: GroupDescriptor) -> list[ReplicaDescriptor]:
     """Return a group's current replicas, followed by the new one that a move is adding, if any."""
     target = group.move.target if group.move else None
     return [*group.replicas, target] if target else [*group.replicas]
+
+
+def skip_lease_wait(driver: Driver) -> None:
+    """Let the replica of a new shard vote at once.
+
+    After a start, a replica waits until the leases that it may have granted have expired. The
+    replica of a new shard has granted none.
+    """
+    core: Any = driver.core
+    core.deadline += core.config.election_ticks
+    driver.tick(core.config.election_ticks)
+
+
+def campaign(driver: Driver) -> None:
+    """Start an election in a new shard without waiting for the timeout, unless it has a leader."""
+    core: Any = driver.core
+    if driver.failed is None:
+        with contextlib.suppress(MembershipError, ProposalRefused):
+            driver.wake()  # the clock of a quiesced core stands still
+            core.campaign()
+            driver.pump()
 
 
 class LocalReplicas:
@@ -87,11 +114,14 @@ class LocalReplicas:
                 self._begin(number)
 
     def use(self, map: ClusterMap) -> None:
-        """Save a newer cluster map, and start the new shards of any split that this node missed."""
+        """Save a newer cluster map, and start the replicas of new databases and missed splits."""
         old, self._map = self._map, map
         if old and len(map.groups) > len(old.groups):
             self._note_children(old, map)
         self._begin_children()
+        self._follow_databases()
+        if old:
+            self._elect_first_leaders(old, map)
         self._save(self._on_change)
 
     def hold(
@@ -188,9 +218,9 @@ class LocalReplicas:
         }
 
     def moving(self) -> dict[int, int]:
-        """Return the id of the replica that runs here, for each group that is moving a replica."""
-        moves = self._map.moves() if self._map else ()
-        numbers = [group.number for group, _ in moves if group.number in self.drivers]
+        """Return the id of the replica that runs here, for each group that moves or is opening."""
+        groups = self._map.groups.items() if self._map else ()
+        numbers = [n for n, it in groups if (it.move or it.is_opening) and n in self.drivers]
         return {number: self.held[number].replica_id for number in numbers}
 
     def deleted(self) -> list[tuple[int, int]]:
@@ -221,8 +251,8 @@ class LocalReplicas:
 
     def _expected_ids(self, group: GroupDescriptor) -> list[int]:
         """Return the ids of a group's replicas that should have started on this node."""
-        if group.parent is not None:
-            return []  # the split in progress will create the replica
+        if group.parent is not None or group.is_opening:
+            return []  # the replica is still to be created
         replicas = (
             placed(group) if group.move and group.move.step > MoveStep.MAKE else group.replicas
         )
@@ -252,6 +282,38 @@ class LocalReplicas:
                         self.held[number] = LocalReplica(each.replica_id)
                         self._after_save.append(partial(self._begin, number))
 
+    def _follow_databases(self) -> None:
+        """Start the first replicas of new databases, and delete those of a start that failed."""
+        for group in self._map.databases.values() if self._map else ():
+            number, database = group.number, group.database
+            assert database is not None
+            held, own = self.held.get(number), group.on(self.host.name)
+            if held is None:
+                if own and database.boots.get(self.host.name) == self._boot:
+                    members = tuple(each.member for each in group.replicas)
+                    self.held[number] = new = LocalReplica(own.replica_id, members)
+                    self._after_save.append(partial(self._begin_database, number, new))
+            elif held.replica_id < database.first_replica_id and not held.is_discarded:
+                if driver := self.drivers.pop(number, None):
+                    driver.close()  # the database may be open by now, so commands may arrive
+                self.held[number] = replace(held, is_discarded=True)
+                self._after_save.append(partial(self._drop, number))
+
+    def _begin_database(self, number: int, held: LocalReplica) -> None:
+        """Start the first replica of a new database, unless its start was given up meanwhile."""
+        if self.held.get(number) is held:
+            self._begin(number)
+            skip_lease_wait(self.drivers[number])
+
+    def _elect_first_leaders(self, old: ClusterMap, new: ClusterMap) -> None:
+        """Start an election in each database that has just opened, if this node should lead it."""
+        for number, group in old.groups.items():
+            boots = group.database.boots if group.database else {}
+            if boots and number in self.drivers and not new.groups[number].is_opening:
+                started = [each.node for each in new.preferred(number) if each.node in boots]
+                if started[:1] == [self.host.name]:
+                    campaign(self.drivers[number])
+
     def _is_unplaced(self, number: int) -> bool:
         """Return whether this node keeps a group's replica that the cluster map does not list."""
         group = self._map.groups.get(number) if self._map else None
@@ -275,6 +337,7 @@ class LocalReplicas:
         def dropped() -> None:
             del self.held[number]
             self._begin_children()
+            self._follow_databases()
             self._save(self._on_change)
 
         self.drivers.pop(number, None)

@@ -81,7 +81,8 @@ class NodeReport(_Message, frozen=True, tag="Report"):
         term: the term of the map group if the sender leads it, or else 0.
         leads: the size in bytes of each group that the sender leads.
         bytes: the total size of the sender's replicas.
-        moving: the replica id that runs on the sender, for each group with a move.
+        moving: the replica id that runs on the sender, for each group with a move and each
+            database that is not open yet.
         lost: the replica id that the sender should have but lacks, by group.
         deleted: the group and replica id of each former replica that the sender has deleted.
         born: for the new shard of a split, whether it runs on the sender (True) or cannot start

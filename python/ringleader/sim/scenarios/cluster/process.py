@@ -24,11 +24,12 @@ from ringleader.runtime.membership.agent import PERIOD_S, Agent
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, MoveStep
 from ringleader.runtime.membership.map.interfaces import AgentState
 from ringleader.runtime.membership.moves import messages
+from ringleader.runtime.membership.moves.local_replicas import skip_lease_wait
 from ringleader.runtime.membership.moves.throttle import SnapshotThrottle
 from ringleader.runtime.monitor.state import NodeState
 from ringleader.services.store.machine import commands
 from ringleader.services.store.machine.store import Store
-from ringleader.services.store.split_log import SplitLog, skip_lease_wait
+from ringleader.services.store.split_log import SplitLog
 from ringleader.services.store.splitter import StoreSplitter
 from ringleader.sim.paced import SimPacer
 from ringleader.sim.processes import EPOCH_MS
