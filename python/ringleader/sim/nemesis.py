@@ -65,6 +65,8 @@ def schedule(seed: int, faults: Faults, until_us: int) -> list[Decision]:
         ("snapshot", membership.snapshot_every_us, none),
         ("lose", faults.loss.disk_every_us, faults.loss.disk_us),
         ("rollback", faults.rollback.every_us, faults.rollback.age_us),
+        ("use", faults.databases.use_every_us, none),
+        ("policy", faults.databases.policy_every_us, none),
     )
     drawn: list[tuple[int, int, str, int]] = []
     for order, (kind, every_us, lasts_us) in enumerate(kinds):
@@ -372,6 +374,12 @@ class Nemesis:
             node.ticker.late_us = decision.lasts_us
 
     # --- operator actions --------------------------------------------------------------------
+
+    def _use(self, decision: Decision, random: Random) -> None:
+        """Do nothing, because only a whole cluster has databases to use."""
+
+    def _policy(self, decision: Decision, random: Random) -> None:
+        """Do nothing, because only a whole cluster has policies to change."""
 
     def _snapshot(self, decision: Decision, random: Random) -> None:
         """Ask one random node to take a snapshot."""

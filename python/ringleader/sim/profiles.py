@@ -310,6 +310,21 @@ class Pipelines:
 
 
 @dataclass(frozen=True)
+class Databases:
+    """How a simulated cluster uses the databases from 1 on.
+
+    The fault set `all` does not include this, and all other scenarios ignore it.
+
+    Attributes:
+        use_every_us: the mean time between two uses of a database from several nodes at once.
+        policy_every_us: the mean time between two changes of a policy.
+    """
+
+    use_every_us: int = 0
+    policy_every_us: int = 0
+
+
+@dataclass(frozen=True)
 class Faults:
     """A named set of faults to inject in a run, with the settings of each kind."""
 
@@ -324,6 +339,7 @@ class Faults:
     pieces: Pieces = Pieces()
     rollback: RollbackFaults = RollbackFaults()
     pipelines: Pipelines = Pipelines()
+    databases: Databases = Databases()
 
     @property
     def parts(self) -> Iterator[str]:
@@ -405,6 +421,7 @@ FAULTS: dict[str, Faults] = {
         Faults("pieces", pieces=Pieces(paced=True)),
         Faults("rollback", rollback=RollbackFaults(1 * SECOND, (10 * MS, 2 * SECOND))),
         Faults("pipelines", pipelines=Pipelines(together_rate=0.6)),
+        Faults("databases", databases=Databases(3 * SECOND, 2 * SECOND)),
     )
 }
 

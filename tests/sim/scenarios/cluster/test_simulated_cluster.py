@@ -162,9 +162,9 @@ def test_a_false_history_is_found(lie: str, number: int) -> None:
     values, calls = ending.values(cluster.site), cluster.clients.calls
     write = next(call for call in calls if call.word and call.is_ok)
     if lie == "lost":
-        del values[write.key]
+        del values[0, write.key]
     elif lie == "twice":
-        values[write.key] += write.word
+        values[0, write.key] += write.word
     elif lie == "no":
         write.reply = BUSY
     else:

@@ -6,6 +6,7 @@
     process: a running node, with the real agent, router, replicas, stores, cores and log
     clients: their commands, and the check of their history
     operator: random admin requests, new machines, and remedies for lost disks
+    databases: first uses of databases, and changes of their policies
     faults: the faults of `sim.nemesis`, and faults aimed at one step of a move
     rollback: the fault that restores a node's disk from an older image
     copies: copies of data directories that start at other addresses

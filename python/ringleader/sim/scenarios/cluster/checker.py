@@ -22,7 +22,6 @@ from ringleader.runtime.membership.map.cluster_map import (
     GroupDescriptor,
     Move,
     MoveStep,
-    title,
 )
 from ringleader.sim.checker import STORY_EVENTS
 from ringleader.sim.clock import Clock
@@ -40,6 +39,8 @@ INVARIANTS: Final = {
     "only if every group keeps a majority of such replicas",
     9: "the current admin key was in no map that a removed node belonged to",
     10: "a replica is taken to have lost entries only if its disk was put back",
+    11: "a database has one group, which alone executes its commands, and gets no new replica in a "
+    "datacenter that its policy excludes",
     12: "after healing, the goal is reached, nothing is left over, and every client is answered",
     13: "the history is linearizable, and a connection's commands take effect in order",
     14: "nothing raises",
@@ -70,6 +71,7 @@ class GroupRecord:
         replica_ids: the replica ids that the group has used.
         rolled_back: the members that lost entries when their disk was rolled back.
         confirmed_out: the replicas whose removal a leader has confirmed.
+        abandoned: the members of a database's earlier beginnings, which never opened.
         steps: the steps that the current replica move has reached.
     """
 
@@ -87,6 +89,7 @@ class GroupRecord:
     written_off: set[NodeId] = field(default_factory=set)
     rolled_back: set[NodeId] = field(default_factory=set)
     confirmed_out: set[NodeId] = field(default_factory=set)
+    abandoned: set[NodeId] = field(default_factory=set)
     steps: set[MoveStep] = field(default_factory=set)
 
 
@@ -94,6 +97,11 @@ def crowding(map: ClusterMap, names: Iterable[str]) -> int:
     """Return how many of these nodes share their zone with an earlier one in the list."""
     zones = [(map.nodes[name].dc, map.nodes[name].zone) for name in names]
     return len(zones) - len(set(zones))
+
+
+def replicas_due(map: ClusterMap, shard: GroupDescriptor) -> int | dict[str, int]:
+    """Return the setting `replicas` that holds for a shard or a database."""
+    return (shard.database and shard.database.policy.replicas) or map.policy.replicas
 
 
 def with_room(map: ClusterMap, names: tuple[str, ...]) -> list[str]:
@@ -197,8 +205,11 @@ class ClusterChecker:
         for name in sorted(old.nodes.keys() - new.nodes.keys()):
             if any(name in each.nodes and each.head.key == new.head.key for each in self._maps):
                 self.violate(9, f"{name} is removed at epoch {new.epoch}, and has the admin key")
+        self._check_databases(old)
         for number, group in new.groups.items():
             record = self.groups.setdefault(number, GroupRecord())
+            if group.database and self._begins(old.groups.get(number), group):
+                continue
             if number not in old.groups:
                 record.first_epoch = new.epoch
                 record.replica_ids.update(each.replica_id for each in group.replicas)
@@ -210,6 +221,55 @@ class ClusterChecker:
         for id, job in new.jobs.items():
             if job.state != "running" and old.jobs.get(id) != job:
                 self.coverage[f"jobs {job.state}: {job.kind}"] += 1
+
+    def _check_databases(self, old: ClusterMap) -> None:
+        """Check that each database has one group, and that an open one keeps that group."""
+        found = [it.database.number for it in self.map.groups.values() if it.database]
+        if len(found) > len(set(found)):
+            self.violate(11, f"two groups have the same database among {found}")
+        for number, group in old.groups.items():
+            before, now = group.database, self.map.groups[number].database
+            if (before and before.number) != (now and now.number):
+                self.violate(11, f"{GroupText(group)} becomes {self.map.title(number)}")
+            if before is None or now is None:
+                continue
+            if before.is_open and (
+                not now.is_open or now.first_replica_id != before.first_replica_id
+            ):
+                self.violate(11, f"{GroupText(group)} was open, and begins again")
+            if now.is_open != before.is_open:
+                self.coverage["databases opened"] += 1
+            if now.policy != before.policy:
+                self.coverage["database policies changed"] += 1
+            elif replicas_due(old, group) != replicas_due(self.map, group):
+                self.coverage["database policies changed with the cluster's"] += 1
+
+    def _begins(self, old: GroupDescriptor | None, new: GroupDescriptor) -> bool:
+        """Return whether a database gets its initial members, perhaps not for the first time. If
+        so, check them, and forget the terms and commits of its earlier members."""
+        assert new.database is not None
+        if old and old.database and old.database.first_replica_id == new.database.first_replica_id:
+            return False
+        before = self.groups[new.number]
+        ids = {each.replica_id for each in new.replicas}
+        if ids & before.replica_ids:
+            self.violate(5, f"{GroupText(new)}: some of these ids were used before")
+        self.groups[new.number] = GroupRecord(
+            first_epoch=self.map.epoch,
+            replica_ids=before.replica_ids | ids,
+            abandoned=before.abandoned | {each.member for each in (old.replicas if old else ())},
+        )
+        self.note("epoch", self.map.epoch, GroupText(new))
+        self.coverage["databases begun again" if old else "databases created"] += 1
+        for name in new.nodes:
+            self._check_allowed(new, name)
+        return True
+
+    def _check_allowed(self, group: GroupDescriptor, name: str) -> None:
+        """Check that a database's policy allows a new replica on the node `name`."""
+        due = replicas_due(self.map, group)
+        if isinstance(due, dict) and not due.get(dc := self.map.nodes[name].dc):
+            self.violate(11, f"{GroupText(group)}: {name} is in {dc}, but replicas is {due}")
 
     def _changed(self, old: GroupDescriptor, new: GroupDescriptor) -> None:
         """Check a change of one consensus group in the cluster map: of its members, of the nodes
@@ -260,6 +320,9 @@ class ClusterChecker:
             if move.target.replica_id in record.replica_ids:
                 self.violate(5, f"{GroupText(group)}: id {move.target.replica_id} was used before")
             record.replica_ids.add(move.target.replica_id)
+            if group.database:
+                self.coverage["moves of databases"] += 1
+                self._check_allowed(group, move.target.node)
             after = [each.node for each in (*group.replicas, move.target) if each != move.source]
             if crowding(map, after) > max(crowding(map, group.nodes), crowding(map, group.goal)):
                 self.violate(2, f"{GroupText(group)}: the move crowds a zone")
@@ -288,25 +351,46 @@ class ClusterChecker:
         """Record that a replica starts. Check that it has not lost its disk since it became a
         member, and that its group has not given it up as lost and gone on without its vote."""
         record, id = self.groups.setdefault(number, GroupRecord()), core.id
+        if id in record.abandoned:
+            return
         if id in record.entered and record.disks.get(id, disk) != disk:
-            self.violate(5, f"{id} of {title(number)} begins again on an empty disk")
+            self.violate(5, f"{id} of {self.map.title(number)} begins again on an empty disk")
         node = self.map.nodes.get(node_of(id))
         if id in record.written_off and node and not node.is_gone:
-            self.violate(5, f"{id} of {title(number)} was written off, and begins")
+            self.violate(5, f"{id} of {self.map.title(number)} was written off, and begins")
         record.cores[id], record.disks[id] = core, disk
 
-    def after(self, number: int, core: Any) -> None:
-        """Record and check a replica's leadership, commits and membership after an event."""
+    def after(self, drivers: dict[int, Any]) -> None:
+        """Check the replicas of a node after an event. Most events change nothing that matters."""
+        groups = self.groups
+        for number, driver in drivers.items():
+            core, record = driver.core, groups[number]
+            if core.id in record.abandoned:
+                if len(driver.machine.data):
+                    self.violate(
+                        11, f"{core.id} has keys of {self.map.title(number)}, and is abandoned"
+                    )
+            elif (
+                core.commit > record.commit
+                or (core.role_number == LEADER and record.leaders.get(core.term) != core.id)
+                or core.losses
+                or core.config.quorum is not Majority
+            ):
+                self._check_replica(number, core)
+
+    def _check_replica(self, number: int, core: Any) -> None:
+        """Record and check a replica's leadership, commits and membership."""
         record = self.groups[number]
         if core.role_number == LEADER and record.leaders.get(core.term) != core.id:
             if (other := record.leaders.setdefault(core.term, core.id)) != core.id:
-                self.violate(6, f"{other} and {core.id} lead {title(number)} in one term")
-            self.note(core.id, "leads", title(number))
+                self.violate(6, f"{other} and {core.id} lead {self.map.title(number)} in one term")
+            self.note(core.id, "leads", self.map.title(number))
             self.coverage["elections"] += 1
             self.on_leader(number, node_of(core.id))
         if core.losses and (intact := core.losses.keys() - record.rolled_back):
             self.violate(
-                10, f"{core.id} finds that {sorted(intact)} lost entries of {title(number)}"
+                10,
+                f"{core.id} finds that {sorted(intact)} lost entries of {self.map.title(number)}",
             )
         if core.config.quorum is not Majority:
             record.written_off |= written_off(core.config)
@@ -320,13 +404,16 @@ class ClusterChecker:
                     record.since = next(at for at, it in core.memberships if it is now) - 1
                 is_new, record.membership = now != record.membership, now
                 if is_new:
-                    self.note(title(number), "commits", now)
+                    self.note(self.map.title(number), "commits", now)
                     record.entered = dict.fromkeys(now.members, before) | record.entered
                     self._check_members(number)
 
     def proposed(self, number: int, core: Any, old: Membership, change: ConfChange) -> None:
         """Check a leader's proposed membership change: new voters must be live and caught up."""
-        record, said = self.groups[number], f"{core.id} proposes {change} in {title(number)}"
+        record, said = (
+            self.groups[number],
+            f"{core.id} proposes {change} in {self.map.title(number)}",
+        )
         self.note(said)
         if change.learners:
             self.reach(number, MoveStep.LEARN)
@@ -351,12 +438,12 @@ class ClusterChecker:
     def dropped(self, number: int, id: NodeId) -> None:
         """Check that a replica is deleted only after a leader has confirmed its removal."""
         record = self.groups[number]
-        self.note(id, "drops", title(number))
+        self.note(id, "drops", self.map.title(number))
         self.coverage["replicas dropped"] += 1
         if id in record.membership.members:
-            self.violate(4, f"{id} drops {title(number)}, which has {record.membership}")
-        if id not in record.confirmed_out:
-            self.violate(4, f"{id} drops {title(number)} without a leader's confirmation")
+            self.violate(4, f"{id} drops {self.map.title(number)}, which has {record.membership}")
+        if id not in record.confirmed_out and id not in record.abandoned:
+            self.violate(4, f"{id} drops {self.map.title(number)} without a leader's confirmation")
 
 
 @dataclass(slots=True)
@@ -368,7 +455,7 @@ class GroupText:
 
     def __str__(self) -> str:
         group = self.group
-        words = [f"{title(group.number)} on", *(each.member for each in group.replicas)]
+        words = [f"{group.title} on", *(each.member for each in group.replicas)]
         if group.goal:
             words += ["goal", *group.goal]
         if move := group.move:

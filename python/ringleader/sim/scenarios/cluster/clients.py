@@ -7,6 +7,7 @@ and in which order, and the check knows the outcome of every write.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import partial
 from random import Random
 from typing import Any, Final
 
@@ -21,6 +22,10 @@ from ringleader.sim.scenarios.cluster.computer import Computer, Site
 
 #: One key in each sixteenth of the slots, so that both halves of a split have keys.
 KEYS: Final = sorted({slot_of(key := b"k%d" % (7 * at)) >> 10: key for at in range(99)}.values())
+#: The keys of the other databases. All databases have them, so a misrouted command is noticed.
+DATABASE_KEYS: Final = KEYS[:2]
+#: The share of the commands that go to the other databases, once some are in use.
+DATABASE_RATE: Final = 0.6
 #: The choices for a client's longest pause, drawn once per run. With the last one, shards quiesce.
 THINK_US: Final = (600_000, 1_200_000, 6_000_000)
 POLL_US: Final = 100_000
@@ -30,20 +35,24 @@ POLL_US: Final = 100_000
 class ClientCall:
     """One command of a simulated client and its reply: an APPEND of `word`, or a GET without one.
 
-    `after` is the command that was sent just before this one on the same connection.
+    `after` is the command that was sent just before this one on the same connection. While the
+    command waits for its database to open, `followers` has all that wait on that connection.
     """
 
     checker: ClusterChecker
     client: int
+    database: int
     key: bytes
     word: bytes
     after: ClientCall | None
     invoked_us: int
     returned_us: int | None = None
     reply: Any = UNCERTAIN
+    followers: list[list[ClientCall]] | None = None
 
     def __str__(self) -> str:
         what = f"APPEND {self.key!r} {self.word!r}" if self.word else f"GET {self.key!r}"
+        what += f" in database {self.database}" if self.database else ""
         return f"{what} of client {self.client} at {self.invoked_us / 1e6:.6f} s ({self.reply!r})"
 
     @property
@@ -67,6 +76,9 @@ class AppendClients:
     """The simulated clients of a run, which send APPEND and GET and check the replies.
 
     Each client pipelines a few commands, and waits until they are answered or its node stops.
+
+    Attributes:
+        databases: the databases from 1 on that the clients use.
     """
 
     def __init__(self, site: Site, count: int) -> None:
@@ -75,6 +87,7 @@ class AppendClients:
         self.think_us = self.random.choice(THINK_US)
         self.together_rate = site.faults.pipelines.together_rate
         self.calls: list[ClientCall] = []
+        self.databases: list[int] = []
         self.is_stopped = False
         #: By client: its node, that node's boot number, its connection, and its last commands.
         self._open: dict[int, tuple[Computer, int, Origin, list[ClientCall]]] = {}
@@ -102,14 +115,19 @@ class AppendClients:
         node = self._open[client][0] if stays else random.choice(running)
         count = random.choice((1, 2, 4, 8) if self.together_rate else (1, 1, 2, 4))
         writes = [random.random() < 0.6 for _ in range(count)]
-        self.send(client, node, random.choice(KEYS), writes)
+        is_other = self.databases and random.random() < DATABASE_RATE
+        database = random.choice(self.databases) if is_other else 0
+        self.send(client, node, database, random.choice(keys_of(database)), writes)
         self.site.clock.after(random.randrange(self.think_us), self._act, client)
 
-    def burst(self, node: Computer, random: Random) -> None:
-        """Send eight pipelined writes of a random key to a node, from a new client."""
-        self.send(-len(self.calls) - 1, node, random.choice(KEYS), [True] * 8)
+    def burst(self, node: Computer, random: Random, database: int = 0, count: int = 8) -> None:
+        """Send pipelined writes of a random key to a node, from a new client."""
+        key = random.choice(keys_of(database))
+        self.send(-len(self.calls) - 1, node, database, key, [True] * count)
 
-    def send(self, client: int, node: Computer, key: bytes, writes: list[bool]) -> list[ClientCall]:
+    def send(
+        self, client: int, node: Computer, database: int, key: bytes, writes: list[bool]
+    ) -> list[ClientCall]:
         """Pipeline commands for one key, up to 30 ms apart, and return them.
 
         Each True in `writes` is an APPEND, and each False is a GET. With the fault set
@@ -123,9 +141,8 @@ class AppendClients:
         for at, is_write in enumerate(writes):
             word = b"%d " % len(self.calls) if is_write else b""
             before = calls[-1] if calls else None
-            calls.append(
-                ClientCall(site.checker, client, key, word, before, site.clock.now_us + delay_us)
-            )
+            at_us = site.clock.now_us + delay_us
+            calls.append(ClientCall(site.checker, client, database, key, word, before, at_us))
             self.calls.append(calls[-1])
             together.append(calls[-1])
             may_join = self.together_rate and writes[at : at + 2] == [True, True]
@@ -138,9 +155,39 @@ class AppendClients:
         return calls
 
     def _execute(self, node: Computer, origin: Origin, calls: list[ClientCall]) -> None:
-        """Hand one command, or several writes of one key, to a node's router, as a session does."""
+        """Execute one command, or several writes of one key, as a session does.
+
+        If their database is not open, they wait for that, and so do their connection's later ones.
+        """
+        database, router = calls[0].database, node.process.router
+        before = calls[0].after
+        if not database:
+            self._route(node, origin, calls, router.shard_of_slot[slot_of(calls[0].key)])
+        elif before and before.followers is not None:
+            before.followers.append(calls)
+            calls[-1].followers = before.followers
+        elif database in router.shard_of_database:
+            self._route(node, origin, calls, router.shard_of_database[database])
+        else:
+            waiting = calls[-1].followers = [calls]
+            node.process.databases.open(database, partial(self._opened, node, origin, waiting))
+
+    def _opened(
+        self, node: Computer, origin: Origin, waiting: list[list[ClientCall]], why: str
+    ) -> None:
+        """Route the commands that waited for their database, or refuse them with the reason."""
+        self.site.checker.coverage[f"waits for a database: {'failed' if why else 'done'}"] += 1
+        for calls in waiting:
+            calls[-1].followers = None
+            if not why:
+                number = node.process.router.shard_of_database[calls[0].database]
+                self._route(node, origin, calls, number)
+            for call in calls if why else ():
+                call.resolve(ReplyError(f"TRYAGAIN {why}"))
+
+    def _route(self, node: Computer, origin: Origin, calls: list[ClientCall], number: int) -> None:
+        """Hand commands for the shard `number` to a node's router."""
         router = node.process.router
-        number = router.shard_of_slot[slot_of(calls[0].key)]
         if len(calls) > 1:
             forwarded = router.forwarded
             if router.begin_writes(origin, [call.args for call in calls], number, calls):
@@ -152,14 +199,14 @@ class AppendClients:
             if reply is not PENDING:
                 call.resolve(reply)
 
-    def check(self, values: dict[bytes, bytes]) -> None:
+    def check(self, values: dict[tuple[int, bytes], bytes]) -> None:
         """Check the history of all commands against the keys' final values, and for
         linearizability.
         """
         checker, history = self.site.checker, []
         for call in self.calls:
             if call.word:
-                value = b" " + values.get(call.key, b"")
+                value = b" " + values.get((call.database, call.key), b"")
                 times = value.split().count(call.word.strip())
                 if times not in ((0, 1) if call.reply is UNCERTAIN else (call.is_ok,)):
                     checker.violate(15, f"{call} took effect {times} times")
@@ -181,6 +228,8 @@ class AppendClients:
             ):
                 checker.violate(13, f"{call} overtakes {before}")
         checker.coverage["operations checked"] += len(history)
+        if count := sum(call.is_ok for call in self.calls if call.database):
+            checker.coverage["operations checked in databases"] += count
         verdict = check(history, RegisterModel())
         if not verdict.ok:
             checker.violate(13, str(verdict))
@@ -197,7 +246,13 @@ class AppendClients:
         """Convert a client's command to an `Operation` for the linearizability checker. A command
         that failed may have taken effect at any time until now."""
         returned_us = call.returned_us if call.is_ok else self.site.clock.now_us
-        return Operation(call.client, call.key, what, result, call.invoked_us, returned_us)
+        key = call.database, call.key
+        return Operation(call.client, key, what, result, call.invoked_us, returned_us)
+
+
+def keys_of(database: int) -> list[bytes]:
+    """Return the keys that clients use in a database."""
+    return DATABASE_KEYS if database else KEYS
 
 
 def _end(call: ClientCall) -> int:

@@ -22,6 +22,9 @@ from ringleader.storage.files import Done
 #: The length of a tick in every profile. A move takes seconds anyway, and ticks are much of a run's
 #: cost.
 TICK_US: Final = 50_000
+#: Runs with databases have more groups, so their ticks are twice as long if an election timeout
+#: still lasts for this many.
+ELECTION_TICKS_MIN: Final = 10
 
 
 class Site:
@@ -48,21 +51,25 @@ class Site:
         self.make_process = make_process
         self.family = family(consensus)
         self.clock = Clock()
+        self.has_databases = "databases" in faults.parts
+        is_coarse = self.has_databases and profile.election_ticks >= 2 * ELECTION_TICKS_MIN
+        self.tick_us = 2 * TICK_US if is_coarse else TICK_US
         self.election_us = profile.election_ticks * TICK_US
+        election_ticks = self.election_us // self.tick_us
         self.checker = ClusterChecker(self.clock, self.election_us)
         self.network = Network(self.clock, Random(f"{seed}:network"), profile, faults.network)
         self.nodes: dict[str, Computer] = {}
         self.draft = EMPTY
         self.is_healed = False
-        self.is_calm = {*faults.parts} <= {"membership", "pipelines"}
+        self.is_calm = {*faults.parts} <= {"membership", "pipelines", "databases"}
         random = Random(f"{seed}:site")
         drawn: Any = self.family.draw_config(profile, faults, random)
         # These settings are like a real node's, but small enough that a few keys need several
         # snapshot chunks and log segments.
         self.config = type(drawn)(
-            election_ticks=profile.election_ticks,
+            election_ticks=election_ticks,
             heartbeat_ticks=3,
-            priority_ticks=2 * profile.election_ticks,
+            priority_ticks=2 * election_ticks,
             lease=True,
             eager_commit=False,
             snapshot_chunk_bytes=random.choice((64, 256, 2**18)),
@@ -175,7 +182,7 @@ class Computer:
 
     def connect(self) -> None:
         """Start to deliver clock ticks and network frames to the process."""
-        self.ticker = Ticker(self.clock, TICK_US, partial(self.run, self.process.tick))
+        self.ticker = Ticker(self.clock, self.site.tick_us, partial(self.run, self.process.tick))
         self.site.network.attach(self.id, partial(self.run, self.process.receive))
 
     def crash(self, down_us: int) -> None:

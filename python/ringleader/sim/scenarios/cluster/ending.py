@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Iterator
 
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, GroupDescriptor, title
-from ringleader.sim.scenarios.cluster.checker import GroupText, with_room
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, GroupDescriptor
+from ringleader.sim.scenarios.cluster.checker import GroupText, replicas_due, with_room
 from ringleader.sim.scenarios.cluster.computer import Computer, Site
 
 
@@ -20,6 +20,8 @@ def unfinished(site: Site) -> Iterator[str]:
     for group in map.groups.values():
         if group.move or group.goal or group.pending_deletes or group.parent is not None:
             yield f"the map still has {GroupText(group)}"
+        if group.is_opening:
+            yield f"{GroupText(group)} does not open"
     for job in map.jobs.values():
         if job.state == "running":
             yield f"job {job.id} ({job.title}) still runs"
@@ -58,10 +60,12 @@ def unsettled(site: Site) -> Iterator[str]:
 
 def _unequal(site: Site, group: GroupDescriptor) -> Iterator[str]:
     """Yield the reasons why a group's replicas are not yet up to date under a proper leader."""
-    checker, name = site.checker, title(group.number)
+    checker, name = site.checker, group.title
     record = checker.groups[group.number]
     for each in group.replicas:
-        core = record.cores[each.member]
+        if (core := record.cores.get(each.member)) is None:
+            yield f"{each.member} of {name} has not started"
+            continue
         if core.last_applied != record.commit or core.leader is None:
             yield f"{each.member} of {name} is at {core.last_applied} of {record.commit}, or unled"
         if core.repairing:
@@ -69,17 +73,23 @@ def _unequal(site: Site, group: GroupDescriptor) -> Iterator[str]:
     drained = [node for node in group.nodes if checker.map.nodes[node].drained_until_ms]
     if checker.leader(group.number) in drained and len(drained) < len(group.nodes):
         yield f"a drained node leads {name}"
+    if group.database and (leader := checker.leader(group.number)) in group.nodes:
+        own, nodes = group.database.policy.leaders, checker.map.nodes
+        able = {nodes[node].dc for node in group.nodes if node not in drained}
+        dcs = [dc for dc in (checker.map.policy.leaders if own is None else own) if dc in able]
+        if dcs and nodes[leader].dc != dcs[0]:
+            yield f"{leader} leads {name}, although {dcs[0]} is preferred"
 
 
 def check_placement(site: Site) -> None:
     """Check that, after a rebalance, the cluster map has the configured number of replicas, spread
     over zones and nodes by weight. The check does not rely on the code that plans moves."""
     checker, map = site.checker, site.checker.map
-    load = Counter(name for shard in map.shards for name in shard.nodes)
+    load = Counter(name for shard in map.slot_shards for name in shard.nodes)
     for shard in map.shards:
         by_dc = Counter(map.nodes[name].dc for name in shard.nodes)
-        if map.policy.replicas not in (len(shard.nodes), by_dc):
-            checker.violate(12, f"{GroupText(shard)}, but replicas is {map.policy.replicas}")
+        if (due := replicas_due(map, shard)) not in (len(shard.nodes), by_dc):
+            checker.violate(12, f"{GroupText(shard)}, but replicas is {due}")
         if free := with_room(map, shard.nodes):
             checker.violate(2, f"{GroupText(shard)}: the zone of {free[0]} is free")
     group = map.groups[MAP_GROUP]
@@ -97,15 +107,16 @@ def check_placement(site: Site) -> None:
                 checker.violate(12, f"{name} has more than its share beside {other.name}: {load}")
 
 
-def values(site: Site) -> dict[bytes, bytes]:
-    """Return all keys and their values, after checking that the replicas agree on them."""
-    found: dict[bytes, bytes] = {}
+def values(site: Site) -> dict[tuple[int, bytes], bytes]:
+    """Return all values by database and key, after checking that the replicas agree on them."""
+    found: dict[tuple[int, bytes], bytes] = {}
     for shard in site.checker.map.shards:
         stores = [site.nodes[name].process.shards[shard.number].machine for name in shard.nodes]
         first, *others = (dict(store.data.items()) for store in stores)
         if any(other != first for other in others):
             site.checker.violate(6, f"the replicas of {GroupText(shard)} differ")
-        if strays := [key for key in first if slot_of(key) not in shard.slots]:
+        database = shard.database.number if shard.database else 0
+        if not database and (strays := [it for it in first if slot_of(it) not in shard.slots]):
             site.checker.violate(6, f"{GroupText(shard)} has the keys {strays} of other shards")
-        found |= first
+        found |= {(database, key): value for key, value in first.items()}
     return found

@@ -13,12 +13,13 @@ import msgspec
 from ringleader.consensus.driver import Driver
 from ringleader.errors import MembershipError, NotLeader, ProposalRefused
 from ringleader.runtime.datadir.replica_ids import node_of
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Move, MoveStep, title
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Move, MoveStep
 from ringleader.runtime.membership.moves.local_replicas import placed
 from ringleader.runtime.membership.moves.messages import MoveOrder
 from ringleader.runtime.membership.planner import requests
 from ringleader.sim.nemesis import Decision, Nemesis
 from ringleader.sim.profiles import DiskFaults
+from ringleader.sim.scenarios.cluster import databases
 from ringleader.sim.scenarios.cluster.clients import AppendClients
 from ringleader.sim.scenarios.cluster.computer import Computer, Site
 from ringleader.sim.scenarios.cluster.operator import Operator
@@ -57,7 +58,7 @@ def fail_replica(site: Site, random: Random, until_us: int) -> None:
     if nodes and not site.is_healed:
         node = random.choice(nodes)
         number = random.choice(sorted(node.process.drivers))
-        site.checker.note(node.id, "has a failed replica of", title(number))
+        site.checker.note(node.id, "has a failed replica of", site.checker.map.title(number))
         site.checker.coverage["replicas failed"] += 1
         node.run(node.process.drivers[number].close)
         boot, lasts_us = node.boot, max(0, min(FAILED_US, until_us - site.clock.now_us))
@@ -113,6 +114,7 @@ class ClusterNemesis(Nemesis):
     ) -> None:
         self.site = operator.site
         self.operator = operator
+        self.clients = clients
         group: Any = _AsGroup(self.site, clients)
         super().__init__(group, decisions)
         self._step_crashes: dict[MoveStep, tuple[str, int]] = {}
@@ -162,6 +164,14 @@ class ClusterNemesis(Nemesis):
         if random.random() < 0.4:
             self._step_cancels[random.choice([MoveStep.LEARN, MoveStep.LEARN, *MoveStep])] = random
 
+    def _use(self, decision: Decision, random: Random) -> None:
+        """Use a database, perhaps for the first time, from several nodes at once."""
+        databases.use(self.clients, random)
+
+    def _policy(self, decision: Decision, random: Random) -> None:
+        """Change the policy of a database or of the cluster."""
+        databases.change_policy(self.operator, self.clients, random)
+
     def _snapshot(self, decision: Decision, random: Random) -> None:
         """Make about half of the nodes take a snapshot of one random group."""
         number = random.choice(sorted(self.site.checker.groups) or [0])
@@ -210,6 +220,11 @@ class ClusterNemesis(Nemesis):
                 if id in record.cores
             ):
                 return False
+            # A database opens without its members that are down, and then lacks their replicas.
+            if group.database and any(it.member not in record.disks for it in group.replicas):
+                if record.disks:
+                    return False
+                continue
             for each in placed(group):
                 if (disk := record.disks.get(each.member)) is None:
                     # The replica has not started yet. An initial member or the child of a split

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from ringleader.consensus.membership import NodeId
 from ringleader.runtime.datadir.replica_ids import node_of
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, title
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
 from ringleader.runtime.membership.report import ClusterStatus
 from ringleader.runtime.monitor.state import LAGGING_S
 from ringleader.sim.scenarios.cluster.computer import Site
@@ -126,7 +126,9 @@ class HealthCheck:
         checker.coverage["unhealthy" if status.problems else "healthy"] += 1
         checker.coverage["safe to stop"] += len(safe)
         checker.coverage["not safe to stop"] += len(status.nodes) - len(safe)
-        for number in checker.map.groups:
+        for number, group in checker.map.groups.items():
+            if group.is_opening:
+                continue  # it has no data and serves nobody
             # A new leader measures lag from its election on.
             lag_us = since_us - round(LAGGING_S * 1e6)
             if max(self._terms[number][1], self._voters[number][1]) > lag_us:
@@ -136,12 +138,14 @@ class HealthCheck:
             if not status.problems:
                 for id, fault in self._broken(number, since_us, lag_us).items():
                     checker.violate(
-                        8, f"the status is healthy, but {id} of {title(number)} {fault}"
+                        8, f"the status is healthy, but {id} of {checker.map.title(number)} {fault}"
                     )
             voters = checker.groups[number].membership.voters
             broken = self._broken(number, since_us, since_us)
             for name in safe if voters else ():
                 left = [id for id in voters if id not in broken and node_of(id) != name]
                 if 2 * len(left) <= len(voters):
-                    words = f"{title(number)} would have only {left} of {voters}: {broken}"
+                    words = (
+                        f"{checker.map.title(number)} would have only {left} of {voters}: {broken}"
+                    )
                     checker.violate(8, f"{name} is called safe to stop, but {words}")

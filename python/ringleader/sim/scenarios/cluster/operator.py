@@ -29,6 +29,7 @@ from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminR
 from ringleader.sim.scenarios.cluster.computer import Computer, Site
 
 SHARDS: Final = 4
+SHARDS_BESIDE_DATABASES: Final = 1
 SHARDS_MAX: Final = 7
 NODES_MAX: Final = 9
 ZONES: Final = ("x", "y", "z")
@@ -64,11 +65,12 @@ class Operator:
             for dc in site.profile.nodes[:count]
         ]
         placed = [NodeConfig(it.name, it.dc, it.zone, it.name, 1, 2, 3).placed for it in nodes]
+        shards = SHARDS_BESIDE_DATABASES if site.has_databases else SHARDS
         groups = [
             GroupDescriptor(
                 it.number, tuple(map(ReplicaDescriptor, it.replicas)), it.slots.start, it.slots.stop
             )
-            for it in Layout.of_nodes(placed, SHARDS, replicas).shards
+            for it in Layout.of_nodes(placed, shards, replicas).shards
         ]
         groups.append(GroupDescriptor(MAP_GROUP, groups[0].replicas))
         head = MapHeader("simulated", b"simulated", site.family.name, NEWEST)
@@ -145,7 +147,7 @@ class Operator:
         elif kind < 5:
             self.ask(requests.Remove(name))
         elif kind < 6:
-            self.ask(requests.Split(min(SHARDS_MAX, len(map.shards) + random.randint(1, 2))))
+            self.ask(requests.Split(min(SHARDS_MAX, len(map.slot_shards) + random.randint(1, 2))))
         else:
             self.ask(self._setting(map, name, random))
 
@@ -165,6 +167,16 @@ class Operator:
             requests.Rebalance(),
         ]
         return random.choice(choices)
+
+    def some_replicas(self, random: Random) -> int | dict[str, int]:
+        """Return a random value for the setting `replicas`, most often one by datacenter."""
+        map = self.site.checker.map if self.site.checker.map.epoch else self.site.draft
+        dcs = [node.dc for node in map.nodes.values()]
+        count = min(len(dcs), random.randint(1, 3))
+        if random.random() < 0.2:
+            return count
+        some = random.sample(dcs, count)
+        return {dc: some.count(dc) for dc in some}
 
     def cancel_or_pause(self, random: Random) -> None:
         """Cancel a random running admin job, such as a node's removal, or pause all replica moves

@@ -15,6 +15,7 @@ from ringleader.consensus.message import SnapshotChunk
 from ringleader.consensus.pacing import Cut
 from ringleader.errors import StorageError
 from ringleader.limits import DISK_SILENT_S
+from ringleader.runtime.databases import DatabaseOpener
 from ringleader.runtime.datadir.level import NEWEST, Level
 from ringleader.runtime.datadir.replica_ids import member, node_of
 from ringleader.runtime.groups import quiescence
@@ -34,14 +35,14 @@ from ringleader.services.store.splitter import StoreSplitter
 from ringleader.sim.paced import SimPacer
 from ringleader.sim.processes import EPOCH_MS
 from ringleader.sim.scenarios.cluster.checker import ClusterChecker
-from ringleader.sim.scenarios.cluster.computer import TICK_US, Computer
+from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.wire import Frame, Wire
 from ringleader.storage.record import LogIdentity
 from ringleader.storage.wal import Wal
 
 COMMAND_TIMEOUT_S: Final = 3.0
-_AGENT_TICKS: Final = round(PERIOD_S * 1e6 / TICK_US)
-_CLAIM_TICKS: Final = 10
+_CLAIM_US: Final = 500_000
+_node_of: Final = lru_cache(maxsize=1024)(node_of)
 
 
 class _Driver(Driver):
@@ -76,12 +77,13 @@ class _Transport:
         """Queue consensus messages for their peers. Snapshot chunks that must wait for the rate
         limit of replica moves are sent later."""
         process, number = self.process, self.number
+        frame = process.wire.frame
         for each in messages:
             if isinstance(each, SnapshotChunk) and process.throttle.holds(
                 number, each, process.now_s()
             ):
                 continue
-            process.wire.frame(node_of(each.to)).messages.append((number, each))
+            frame(_node_of(each.to)).messages.append((number, each))
 
 
 class _Pacer:
@@ -104,7 +106,9 @@ class _Pacer:
 
     def soon(self, call: Callable[[], None]) -> None:
         """Call a function in a later event-loop turn, after a short random delay."""
-        self.computer.later(self.computer.random.randrange(TICK_US if self.is_tight else 500), call)
+        computer = self.computer
+        most_us = computer.site.tick_us if self.is_tight else 500
+        computer.later(computer.random.randrange(most_us), call)
 
     def read(self, cut: Cut, done: Callable[[list[bytes] | Exception], None]) -> None:
         """Read the next piece of a snapshot in a later event-loop turn, and pass it to `done` in a
@@ -165,7 +169,9 @@ class Process:
         self._dirty: dict[Replica, None] = {}
         self._late: set[Replica] = set()
         self._ticks = 0
-        self._ticked = computer.clock.now_us // TICK_US
+        self._ticked = computer.clock.now_us // site.tick_us
+        self._agent_ticks = round(PERIOD_S * 1e6 / site.tick_us)
+        self._claim_ticks = _CLAIM_US // site.tick_us
         self._is_ending = False
         self.quiescence = quiescence.NodeQuiescence(
             self,
@@ -185,6 +191,13 @@ class Process:
             make_splitter=partial(StoreSplitter, prepare_split=self.prepare_split),
             election_s=site.election_us / 1e6,
         )
+        self.databases = DatabaseOpener(
+            self.router.shard_of_database,
+            Level(NEWEST),
+            self.agent.admin,
+            self.now_s,
+            self._check_databases_soon,
+        )
 
     def start(self) -> None:
         """Start the saved replicas, and tell the peers which shards this node leads."""
@@ -200,14 +213,16 @@ class Process:
         for number, chunk in self.throttle.release(self.now_s()):
             self.wire.frame(node_of(chunk.to)).messages.append((number, chunk))
         self._ticks += 1
-        if self._ticks % _AGENT_TICKS == 0:
+        if self._ticks % self._agent_ticks == 0:
             if self.agent.map is None:
                 self.agent.bootstrap(self.site.draft)
+            if self.databases.is_waiting:
+                self.databases.check()
             self.agent.tick()
             if self.agent.coordinator is not None:
                 for name in self.agent.liveness.down(self.map):
                     self.checker.suspected_us[name] = self.site.clock.now_us
-        if self._ticks % _CLAIM_TICKS == 0:
+        if self._ticks % self._claim_ticks == 0:
             self._claim()
             self.wire.give_up()
             self.wal.mark()
@@ -219,6 +234,11 @@ class Process:
                 replica.time_out_commands(COMMAND_TIMEOUT_S)
                 if replica.failed is not None:
                     self.router.remove(replica)
+
+    def _check_databases_soon(self) -> None:
+        """Continue the first uses of databases in a later event-loop turn."""
+        if self.databases.is_waiting:
+            self.computer.later(0, self.databases.check)
 
     def _claim(self) -> None:
         """Tell every peer which shards this node leads."""
@@ -275,9 +295,8 @@ class Process:
             replica, _ = self._dirty.popitem()
             if replica.flush() and replica not in self._late:
                 self._late.add(replica)
-                computer.later(TICK_US // 2, self._flush_late, replica)
-        for number, driver in self.drivers.items():
-            self.checker.after(number, driver.core)
+                computer.later(self.site.tick_us // 2, self._flush_late, replica)
+        self.checker.after(self.drivers)
         if wire.frames:
             if computer.crash_countdown >= 0 and computer.counts_down_to_crash():
                 return
@@ -301,8 +320,8 @@ class Process:
         once for each status report that it sends."""
         self._reported_us.append(self.site.clock.now_us)
         working = [it for it in self.drivers.values() if it.failed is None and not it.restoring]
-        silent_us = TICK_US * max((it.core.disk_silent_ticks for it in working), default=0)
-        hangs = silent_us >= max(DISK_SILENT_S * 1e6, self.site.election_us)
+        silent = max((it.core.disk_silent_ticks for it in working), default=0)
+        hangs = silent * self.site.tick_us >= max(DISK_SILENT_S * 1e6, self.site.election_us)
         return NodeState(disk_hangs="the disk has not answered" if hangs else "")
 
     def take_snapshot(self, number: int) -> None:
@@ -336,7 +355,7 @@ class Process:
     def catch_up(self) -> float:
         """Give the replicas all ticks that have elapsed, and return the time in seconds."""
         now_us = self.computer.clock.now_us
-        if count := now_us // TICK_US - self._ticked:
+        if count := now_us // self.site.tick_us - self._ticked:
             self._ticked += count
             self.quiescence.tick(count)
             if driver := self.drivers.get(MAP_GROUP):
@@ -379,7 +398,10 @@ class Process:
             self.checker.violate(3, f"{self.name} goes back to epoch {map.epoch}")
         self.map, shards = map, map.shards
         table = _table(tuple(each.slots for each in shards))
-        self.router.use_map([it.nodes for it in shards], table, [it.generation for it in shards])
+        opened = {n: it.number for n, it in map.databases.items() if not it.is_opening}
+        nodes, generations = [it.nodes for it in shards], [it.generation for it in shards]
+        self.router.use_map(nodes, table, generations, opened)
+        self._check_databases_soon()
         self.throttle.use(map)
         if self.name in map.removed:
             self.checker.coverage["nodes that learn of their removal"] += 1
@@ -414,7 +436,7 @@ class Process:
             forward=False,
             snapshot_bytes=site.snapshot_bytes,
             keep_entries=site.keep_entries,
-            patience_ticks=round(COMMAND_TIMEOUT_S * 1e6 / TICK_US),
+            patience_ticks=round(COMMAND_TIMEOUT_S * 1e6 / self.site.tick_us),
             pacer=self.pacer,
         )
         driver.checker, driver.number = self.checker, group

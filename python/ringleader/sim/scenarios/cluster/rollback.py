@@ -21,7 +21,7 @@ from ringleader.runtime.groups import quiescence
 from ringleader.runtime.membership.map.cluster_map import title
 from ringleader.sim.clock import Clock
 from ringleader.sim.disk import SimDisk
-from ringleader.sim.scenarios.cluster.computer import TICK_US, Computer
+from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.wire import Frame
 from ringleader.storage.wal import Wal
 
@@ -185,7 +185,7 @@ class Rollback:
         elif site.clock.now_us > until_us:
             node.crash(0)
         else:
-            site.clock.after(TICK_US // 10, self._watch, until_us)
+            site.clock.after(site.tick_us // 10, self._watch, until_us)
 
     def undo(self) -> None:
         """Give the stopped node its real disk back. The node has promised nothing in between."""

@@ -13,7 +13,7 @@ from ringleader.runtime.membership.planner import requests
 from ringleader.sim import profiles
 from ringleader.sim.runner import Settings, Simulation
 from ringleader.sim.scenarios.cluster import copies, ending
-from ringleader.sim.scenarios.cluster.clients import KEYS, THINK_US, AppendClients
+from ringleader.sim.scenarios.cluster.clients import THINK_US, AppendClients, keys_of
 from ringleader.sim.scenarios.cluster.computer import Site
 from ringleader.sim.scenarios.cluster.faults import ClusterNemesis, fail_replica, in_role
 from ringleader.sim.scenarios.cluster.health import HealthCheck
@@ -92,14 +92,15 @@ class ClusterScenario:
         yield from ending.unsettled(self.site)
 
     def finish(self) -> None:
-        """Let the cluster settle, read every key, and check the clients' history."""
+        """Let the cluster settle, read every key of every database, and check the clients' history."""
         self.wait(self.unfinished)
         self.clients.is_stopped = True
         self.wait(self._unsettled)
         nodes = [self.site.nodes[name] for name in self.checker.map.nodes]
+        keys = [(number, key) for number in (0, *self.clients.databases) for key in keys_of(number)]
         reads = [
-            self.clients.send(at, nodes[at % len(nodes)], key, [False])[0]
-            for at, key in enumerate(KEYS)
+            self.clients.send(at, nodes[at % len(nodes)], number, key, [False])[0]
+            for at, (number, key) in enumerate(keys)
         ]
         self.wait(self._unsettled)
         for read in reads:
