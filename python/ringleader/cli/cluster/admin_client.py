@@ -107,6 +107,7 @@ class AdminClient:
         self.wait_s = math.inf
         self.new_key = b""
         self._epoch = 0
+        self._warned: set[str] = set()
 
     def print_line(self, message: str, style: str = "") -> None:
         """Print a line without wrapping it, so that it can be copied."""
@@ -154,6 +155,32 @@ class AdminClient:
         self.seen = self._ask(AdminEnvelope(), ClusterStatus)
         return self.seen
 
+    def _decide(self, request: AdminRequest, dry_run: bool) -> AdminReply:
+        """Send an admin request until a coordinator decides on it, and return its acceptance."""
+        until = time.monotonic() + COORDINATOR_S
+        with working("waiting for a coordinator", seconds=COORDINATOR_S, at_most=True):
+            while (
+                reply := self._ask(AdminEnvelope(request, dry_run), AdminReply)
+            ).outcome == "later":
+                if time.monotonic() > until:
+                    raise NotDoneError(f"{reply.reason}. It is safe to run the command again")
+                time.sleep(POLL_S)
+        if reply.outcome == "refused":
+            raise RefusedError(reply.reason)
+        return reply
+
+    def warn_of(self, request: AdminRequest) -> None:
+        """Print the warnings about an admin request before it is submitted. Nothing changes."""
+        if not self.dry_run:
+            self._print_warnings(self._decide(request, dry_run=True).plan)
+
+    def _print_warnings(self, plan: ChangePlan) -> None:
+        """Print the new warnings of a plan to standard error, where --json does not hide them."""
+        for warning in plan.warnings:
+            if warning not in self._warned:
+                self._warned.add(warning)
+                console(stderr=True).print(f"warning: {warning}", style="yellow", soft_wrap=True)
+
     def submit(self, request: AdminRequest, would: str = "") -> ChangePlan:
         """Send an admin request to the cluster, and print and return its plan of replica moves.
 
@@ -165,16 +192,8 @@ class AdminClient:
             RefusedError: the request was refused, and nothing has changed.
             NotDoneError: it is unknown whether the request has arrived.
         """
-        until = time.monotonic() + COORDINATOR_S
-        with working("waiting for a coordinator", seconds=COORDINATOR_S, at_most=True):
-            while (
-                reply := self._ask(AdminEnvelope(request, self.dry_run), AdminReply)
-            ).outcome == "later":
-                if time.monotonic() > until:
-                    raise NotDoneError(f"{reply.reason}. It is safe to run the command again")
-                time.sleep(POLL_S)
-        if reply.outcome == "refused":
-            raise RefusedError(reply.reason)
+        reply = self._decide(request, self.dry_run)
+        self._print_warnings(reply.plan)
         plan, self._epoch = reply.plan, reply.epoch
         self.result |= {"dry_run": self.dry_run, "epoch": reply.epoch, "plan": plan}
         if self.dry_run and would:
@@ -185,6 +204,8 @@ class AdminClient:
             if self.dry_run and plan.moves:
                 self.out.print(screens.plan_table(plan), "")
             for line in screens.plan_lines(plan):
+                self.print_line(line)
+            for line in screens.placement_lines(plan, is_done=False) if self.dry_run else ():
                 self.print_line(line)
         for note in plan.notes:
             self.print_line(f"note: {note}", "yellow")

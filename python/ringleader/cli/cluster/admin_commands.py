@@ -17,11 +17,13 @@ import click
 import msgspec
 from rich.text import Text
 
-from ringleader.cli.cluster import screens, settings
+from ringleader.cli.cluster import screens, set_database, settings
 from ringleader.cli.cluster.admin_client import POLL_S, AdminClient, NotDoneError, local_cluster
 from ringleader.cli.cluster.finding import key_directory
 from ringleader.cli.cluster.options import cluster_directory, refusals
 from ringleader.cli.cluster.screens import counted, duration
+from ringleader.errors import RefusedError
+from ringleader.runtime.datadir import level
 from ringleader.runtime.datadir.identity import service_of
 from ringleader.runtime.membership.planner import admin_key, requests
 from ringleader.runtime.membership.planner.decide import INVITATION_MS
@@ -77,6 +79,9 @@ def _status(client: AdminClient, watch: bool) -> str:
     status = client.watch(pending) if watch else client.seen
     client.result |= msgspec.structs.asdict(status)
     client.result["policy"] = msgspec.structs.asdict(status.policy)  # with its defaults
+    client.result["database_policies"] = {
+        number: msgspec.structs.asdict(it) for number, it in status.database_policies.items()
+    }
     for part in screens.status_screen(status):
         client.out.print(part)
     if status.problems:
@@ -116,15 +121,37 @@ def _invitation(client: AdminClient, name: str, join_secret: str, leaving: str =
     return shlex.join(["ringleader", "join", address, "--secret", join_secret, *options])
 
 
-def _set(client: AdminClient, words: Sequence[str]) -> str:
-    """Change the settings of a node or of the cluster, and wait for the replica moves that this
-    causes."""
+def _set(client: AdminClient, words: Sequence[str], database: int | None) -> str:
+    """Change the settings of a node, a database or the cluster, and wait for the replica moves that
+    this causes."""
+    if database is not None:
+        return _set_database(client, database, words)
     request = settings.parse_request(words)
+    client.warn_of(request)
     plan = client.submit(request, f"set {' '.join(words)}")
     placing = ("replicas", "cell_replicas", "weight", "dc", "zone")
     if any(getattr(request, key, None) is not None for key in placing):
         _follow_all(client, plan.job)
+    for line in screens.placement_lines(plan, is_done=True) if not client.dry_run else ():
+        client.print_line(line)
     return f"{'set' if plan.changes or plan.job else 'already set'}: {' '.join(words)}"
+
+
+def _set_database(client: AdminClient, number: int, words: Sequence[str]) -> str:
+    """Create or change a database, wait until it serves as planned, and return its URL."""
+    request = settings.parse_database_request(number, words)
+    if (active := client.status().level) and active < level.DATABASES:
+        # A coordinator of an older release would only say that it cannot decode the request.
+        raise RefusedError(
+            f"databases need feature level {level.DATABASES}, and the cluster is at level {active}: "
+            "upgrade all nodes, and run `ringleader cluster upgrade --finish`"
+        )
+    client.warn_of(request)
+    plan = client.submit(request, f"set {' '.join(words)} for database {number}")
+    if client.dry_run:
+        return ""
+    client.follow(plan.job)
+    return set_database.describe(client, set_database.await_database(client, number))
 
 
 def _drain(client: AdminClient, node: str, time: str) -> str:
@@ -136,9 +163,10 @@ def _drain(client: AdminClient, node: str, time: str) -> str:
             return []
         if found.state in ("up", "joining"):
             raise NotDoneError(f"the drain of {node} has ended, and the node leads groups again")
-        led = (
-            counted(found.leads, "shard") if found.leads else "the cluster map or the lock service"
-        )
+        led = "the cluster map or the lock service"
+        if databases := [it.number for it in status.databases if it.leader == node]:
+            led = f"database {', '.join(map(str, databases))}"
+        led = counted(found.leads, "shard") if found.leads else led
         return [Text(f"{node} still leads {led}")]
 
     seconds = settings.seconds("--for", time)

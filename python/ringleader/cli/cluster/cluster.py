@@ -66,7 +66,7 @@ def _admin_command(declared: Callable[[], None]) -> click.Command:
 @click.option("--watch", is_flag=True, help="First show the progress of all jobs until they end.")
 @_wait
 def status() -> None:
-    """Show the cluster's nodes, settings and jobs.
+    """Show the cluster's nodes, databases, settings and jobs.
 
     A move that has made no progress for 30 seconds is shown with the reason. The exit code is 1 if
     the cluster has a problem.
@@ -105,10 +105,17 @@ def add() -> None:
 
 @_admin_command
 @click.argument("words", metavar="[NODE] KEY=VALUE...", nargs=-1, required=True)
+@click.option(
+    "--db",
+    "database",
+    type=int,
+    metavar="N",
+    help="Change database N, from 1 to 15. It is created if it does not exist.",
+)
 @_dry_run
 @_wait
 def set_() -> None:
-    """Change a node's settings, or those of the whole cluster.
+    """Change the settings of a node, of a database, or of the whole cluster.
 
     \b
     Settings of a node, as in `set eu-1 weight=2 zone=eu-c`:
@@ -122,14 +129,27 @@ def set_() -> None:
     \b
     Settings of the cluster, as in `set replicas eu=3,us=2`:
       replicas        replicas of each shard: a number, or one per datacenter
-      lock-replicas   replicas of the lock service; 0 chooses up to five
       leaders         datacenters for leaders, best first, such as eu,us
+      lock-replicas, lock-leaders
+                      the same two settings for the lock service, or default
       rate            the most that one node sends for moves, such as 32MB/s
       moves           the most moves at a time to one node, and from one node
       repair-after    how long a node may be down before its replicas are rebuilt
                       on other nodes, such as 30m, or never
       moved           which clients are redirected with -MOVED: auto (only Redis
                       Cluster clients), always or never
+
+    \b
+    Settings of a database, as in `set --db 2 replicas eu=3 memory 2GB`:
+      replicas, leaders
+                      as for the cluster; default follows the cluster again
+      memory          the size at which writes that add data are refused, such
+                      as 2GB, or none
+
+    With --db, the command waits until the database serves, and prints its URL last.
+
+    If the new settings would not survive the loss of a datacenter, a warning comes before they are
+    applied. The command asks no question, so use --dry-run to see the warning without the change.
     """
 
 
@@ -151,8 +171,8 @@ def drain() -> None:
     The node keeps its replicas. While it is drained, they are not rebuilt on other nodes, even if
     it is down.
 
-    The command exits with 1 unless the node is safe to stop, which means that every shard, the lock
-    service and the cluster map keep an up-to-date majority without it.
+    The command exits with 1 unless the node is safe to stop, which means that every shard, every
+    database, the lock service and the cluster map keep an up-to-date majority without it.
     """
 
 

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from ringleader.cli.cluster.database_screens import databases_table, losses, survival
 from ringleader.cli.rings.amounts import format_bytes, format_seconds
 from ringleader.cli.tables import TABLE_STYLE
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Policy, title
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, DatabasePolicy, Policy, title
 from ringleader.runtime.membership.planner.forecast import MOVE_SECONDS
-from ringleader.runtime.membership.planner.requests import ChangePlan, FaultTolerance, PlannedMove
+from ringleader.runtime.membership.planner.requests import ChangePlan, PlannedMove
 from ringleader.runtime.membership.report import (
     ClusterNodeStatus,
     ClusterStatus,
@@ -43,23 +44,44 @@ def policy_line(policy: Policy) -> str:
     """Format the cluster's settings in one line, under the names that `ringleader
     cluster set` takes.
     """
-    replicas = policy.replicas
-    by_dc = [] if isinstance(replicas, int) else [f"{dc}={n}" for dc, n in replicas.items()]
     values = {
-        "replicas": ",".join(by_dc) or replicas,
-        "lock-replicas": policy.cell_replicas,
+        "replicas": _replicas(policy.replicas),
+        "lock-replicas": _replicas(policy.cell_replicas),
         "leaders": ",".join(policy.leaders),
+        "lock-leaders": ",".join(policy.cell_leaders or ()),
         "rate": f"{format_bytes(policy.rate)}/s",
         "moves": policy.moves,
         "repair-after": duration(policy.repair_after_s) if policy.repair_after_s else "never",
         "moved": policy.moved != "auto" and policy.moved,
     }
+    return _settings(values)
+
+
+def _database_line(number: int, policy: DatabasePolicy) -> str:
+    """Format the settings in which a database differs from the cluster, or return "" if none."""
+    values = {
+        "replicas": _replicas(policy.replicas or 0),
+        "leaders": ",".join(policy.leaders or ()),
+        "memory": policy.memory_bytes and format_bytes(policy.memory_bytes),
+    }
+    return f"database {number}: {line}" if (line := _settings(values)) else ""
+
+
+def _settings(values: Mapping[str, object]) -> str:
+    """Format the settings that have a value in one line."""
     return "   ".join(f"{key} {value}" for key, value in values.items() if value)
+
+
+def _replicas(replicas: int | Mapping[str, int]) -> int | str:
+    """Return a number of replicas as it is, or format one for each datacenter, as "eu=3,us=2"."""
+    if isinstance(replicas, int):
+        return replicas
+    return ",".join(f"{dc}={count}" for dc, count in replicas.items())
 
 
 def status_screen(status: ClusterStatus) -> Iterator[RenderableType]:
     """Yield the parts of `ringleader cluster status`: a heading, the settings,
-    nodes, problems and jobs.
+    nodes, databases, problems and jobs.
     """
     problems = counted(len(status.problems), "problem")
     yield Text.assemble(
@@ -68,8 +90,12 @@ def status_screen(status: ClusterStatus) -> Iterator[RenderableType]:
         (problems, "bold red") if status.problems else ("healthy", "green"),
         ("   paused" * status.policy.paused, "yellow"),
     )
-    yield Text(policy_line(status.policy) + "\n", "dim")
+    own = (_database_line(*each) for each in status.database_policies.items())
+    yield Text("\n".join([policy_line(status.policy), *filter(None, own), ""]), "dim")
     yield _nodes_table(status)
+    if status.databases:
+        yield Text()
+        yield databases_table(status.databases)
     lines = [Text(problem, "red") for problem in status.problems]
     lines += [Text(f"warning: {message}", "yellow") for message in status.warnings]
     lines += [Text(f"{name} is invited, and has not joined yet") for name in status.invited]
@@ -165,10 +191,10 @@ def move_lines(moves: Sequence[MoveStatus]) -> list[Text]:
     that is stuck.
     """
     shown = [move for at, move in enumerate(moves) if at < MOVES_SHOWN or move.is_stuck]
-    width = max((len(title(move.group)) for move in shown), default=0)
+    width = max((len(title(move.group, move.database)) for move in shown), default=0)
     lines = []
     for move in shown:
-        message = f"  {title(move.group):{width}}  {_direction(move)}  {move.step}"
+        message = f"  {title(move.group, move.database):{width}}  {_direction(move)}  {move.step}"
         if move.step == "copy" and move.bytes:
             message += f" {100 * move.bytes_done // move.bytes} %"
         if move.is_stuck:
@@ -193,8 +219,8 @@ def plan_table(plan: ChangePlan) -> Table:
     table = Table("move", "data", "replicas of", **TABLE_STYLE)
     table.columns[1].justify = "right"
     for direction, moves in sorted(by_direction.items()):
-        shards = [str(move.group) for move in moves if move.group < MAP_GROUP]
-        names = [title(move.group) for move in moves if move.group >= MAP_GROUP]
+        shards = [str(it.group) for it in moves if it.group < MAP_GROUP and not it.database]
+        names = [title(it.group, it.database) for it in moves if it.group >= MAP_GROUP or it.database]
         if len(shards) > SHARDS_SHOWN:
             names.insert(0, counted(len(shards), "shard"))
         elif shards:
@@ -217,12 +243,15 @@ def plan_lines(plan: ChangePlan) -> Iterator[str]:
         )
     elif plan.leads:
         yield f"{when}another leader for {counted(plan.leads, 'shard')}; nothing is copied"
+    elif plan.invited:
+        yield f"{when}nothing moves to it"
     if plan.moves or plan.before != plan.after:
-        now = ", as now" if plan.before == plan.after else f" (now: {_losses(plan.before)})"
-        yield f"afterwards, the cluster survives the loss of {_losses(plan.after)}{now}"
+        now = ", as now" if plan.before == plan.after else f" (now: {losses(plan.before)})"
+        yield f"afterwards, the cluster survives the loss of {losses(plan.after)}{now}"
 
 
-def _losses(survives: FaultTolerance) -> str:
-    """Format the failures that a cluster survives, such as "1 node or 1 zone"."""
-    kinds = ((survives.nodes, "node"), (survives.zones, "zone"), (survives.dcs, "datacenter"))
-    return " or ".join(counted(count, kind) for count, kind in kinds if count) or "no node"
+def placement_lines(plan: ChangePlan, *, is_done: bool) -> Iterator[str]:
+    """Yield where a request places a database or the lock service, and what that survives."""
+    for it in plan.placements:
+        yield f"{it.title} {'is' if is_done else 'would be'} on {', '.join(it.nodes)}"
+        yield f"{it.title} {'survives' if is_done else 'would survive'} {survival(it.after)}"

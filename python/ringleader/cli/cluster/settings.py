@@ -7,13 +7,16 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
-from ringleader.cli.rings.amounts import parse_rate
+from ringleader.cli.rings.amounts import parse_bytes, parse_rate
 from ringleader.errors import SettingError, nearest
+from ringleader.limits import DATABASES
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.membership.map.cluster_map import PORTS
-from ringleader.runtime.membership.planner.requests import SetNode, SetPolicy
+from ringleader.runtime.membership.planner.requests import SetDatabase, SetNode, SetPolicy
 
 _SECONDS: Final = {"s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400}
+#: The value with which a setting of a database or of the lock service follows the cluster again.
+DEFAULT: Final = "default"
 
 
 def seconds(key: str, text: str) -> int:
@@ -55,6 +58,21 @@ def _replicas(key: str, text: str) -> int | dict[str, int]:
     return {dc: count for dc, count in counts.items() if count}
 
 
+def _datacenters(key: str, text: str) -> tuple[str, ...]:
+    """Parse a list of datacenters, such as "eu,us"."""
+    return tuple(text.replace(",", " ").split())
+
+
+def _memory(key: str, text: str) -> int:
+    """Parse a memory limit, such as "2GB", or "none", which becomes 0."""
+    return 0 if text == "none" else parse_bytes(key, text)
+
+
+def _or_default(read: Callable[[str, str], Any]) -> Callable[[str, str], Any]:
+    """Extend the parser of a value, so that it returns None for the word `DEFAULT`."""
+    return lambda key, text: None if text == DEFAULT else read(key, text)
+
+
 def _repair_after(key: str, text: str) -> int:
     """Parse a duration of at least a second, or "never", which becomes 0."""
     if text == "never":
@@ -68,12 +86,18 @@ def _repair_after(key: str, text: str) -> int:
 _Keys = Mapping[str, tuple[str, Callable[[str, str], Any]]]
 _POLICY: Final[_Keys] = {
     "replicas": ("replicas", _replicas),
-    "lock-replicas": ("cell_replicas", _whole),
-    "leaders": ("leaders", lambda _, text: tuple(text.replace(",", " ").split())),
+    "lock-replicas": ("cell_replicas", lambda k, text: 0 if text == DEFAULT else _replicas(k, text)),
+    "leaders": ("leaders", _datacenters),
+    "lock-leaders": ("cell_leaders", _or_default(_datacenters)),
     "rate": ("rate", lambda key, text: min(round(parse_rate(key, text)), 2**62)),
     "moves": ("moves", _whole),
     "repair-after": ("repair_after_s", _repair_after),
     "moved": ("moved", lambda _, text: text),
+}
+_DATABASE: Final[_Keys] = {
+    "replicas": ("replicas", _or_default(_replicas)),
+    "leaders": ("leaders", _or_default(_datacenters)),
+    "memory": ("memory_bytes", _or_default(_memory)),
 }
 _NODE: Final[_Keys] = {
     "weight": ("weight", _real),
@@ -96,7 +120,10 @@ def parse_request(words: Sequence[str]) -> SetNode | SetPolicy:
     if first == "shards":
         raise SettingError("shards: use `ringleader cluster split --shards N`")
     # A node may have the name of a setting, and a datacenter may be called "dc".
-    is_node_directory = second in _NODE and (first, second) != ("replicas", "dc")
+    has_dcs = first in ("replicas", "lock-replicas", "lock-leaders") and second == "dc"
+    is_node_directory = second in _NODE and not has_dcs
+    if first in ("memory", "db") and not is_node_directory:
+        raise SettingError(f"{first}: name a database with --db, as in `set --db 1 memory 2GB`")
     is_misspelt = not nearest(first, _POLICY) and ("=" in "".join(words) or len(words) == 3)
     if "=" not in words[0] and (is_node_directory or is_misspelt):
         return SetNode(words[0], **_values(words[1:], _NODE))
@@ -104,7 +131,25 @@ def parse_request(words: Sequence[str]) -> SetNode | SetPolicy:
         raise SettingError(f"say what to set, as in `set {words[0]} weight=2` or `set replicas 3`")
     if first in _NODE:
         raise SettingError(f"{first}: name the node first, as in `set eu-1 {first}=...`")
-    return SetPolicy(**_values(words, _POLICY))
+    return SetPolicy(**_with_reset(_values(words, _POLICY)))
+
+
+def parse_database_request(number: int, words: Sequence[str]) -> SetDatabase:
+    """Parse the arguments of `ringleader cluster set --db` into a request to change a database.
+
+    Raises:
+        SettingError: there is no such database, a key is unknown, or a value is invalid.
+    """
+    if number == 0:
+        raise SettingError("--db 0: database 0 has the cluster's settings, so leave out --db")
+    if not 0 < number < DATABASES:
+        raise SettingError(f"--db {number}: use a database from 1 to {DATABASES - 1}")
+    return SetDatabase(number, **_with_reset(_values(words, _DATABASE)))
+
+
+def _with_reset(values: dict[str, Any]) -> dict[str, Any]:
+    """Add the field `reset` to those of a request. It names the fields whose value is None."""
+    return values | {"reset": tuple(field for field, value in values.items() if value is None)}
 
 
 def _values(words: Sequence[str], keys: _Keys) -> dict[str, Any]:
@@ -112,7 +157,12 @@ def _values(words: Sequence[str], keys: _Keys) -> dict[str, Any]:
     values, rest = {}, iter(words)
     for word in rest:
         written, equals, text = word.partition("=")
-        if (key := written.replace("_", "-")) not in keys:
+        key = written.replace("_", "-")
+        if keys is _POLICY and key == "memory":
+            raise SettingError("memory: name a database with --db, as in `set --db 1 memory 2GB`")
+        if keys is _DATABASE and key not in keys and key in {*_POLICY, *_NODE}:
+            raise SettingError(f"{key} is no setting of a database: set it without --db")
+        if key not in keys:
             raise SettingError(
                 f"unknown setting {written!r}{nearest(key, keys)}: use {listed(keys)}"
             )

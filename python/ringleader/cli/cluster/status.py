@@ -56,7 +56,7 @@ def status(
     wait_s: int | None,
     seconds: float,
 ) -> None:
-    """Show the nodes and shards of a cluster.
+    """Show the nodes, shards and databases of a cluster.
 
     This command asks every node directly, so it needs no quorum, and also lists the nodes that do
     not answer. For jobs and moves, use `ringleader cluster status`.
@@ -93,9 +93,13 @@ def status(
 
 def show(out: Console, seen: dict[str, Any], contents: str = "keys") -> None:
     """Print the combined status of all nodes: first the problems, then tables of
-    nodes and shards. `contents` is the word for what the shards hold.
+    nodes, shards and databases. `contents` is the word for what the shards hold.
     """
+    import msgspec
+
+    from ringleader.cli.cluster.database_screens import databases_table
     from ringleader.runtime.monitor.collect import problems
+    from ringleader.runtime.monitor.databases import DatabaseStatus
 
     lines = [(message, "red") for message in problems(seen)]
     for node in seen["nodes"]:
@@ -108,6 +112,9 @@ def show(out: Console, seen: dict[str, Any], contents: str = "keys") -> None:
     out.print()
     out.print(shards_table(seen, contents))
     out.print()
+    if seen["databases"]:
+        out.print(databases_table(msgspec.convert(seen["databases"], list[DatabaseStatus])))
+        out.print()
     if seen["locks"]:
         out.print(locks_lines(seen["locks"]))
     out.print(level_line(seen))

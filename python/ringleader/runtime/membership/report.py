@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterator, Mapping
 from typing import Final
 
 from msgspec import Struct
@@ -14,6 +14,7 @@ from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
     AdminJob,
     ClusterMap,
+    DatabasePolicy,
     GroupDescriptor,
     MoveStep,
     NodeDescriptor,
@@ -27,7 +28,9 @@ from ringleader.runtime.membership.planner import goal, jobs, move_order, split
 from ringleader.runtime.membership.planner.capacity import ProjectedUsage, current_usage
 from ringleader.runtime.membership.planner.forecast import seconds_after_copy
 from ringleader.runtime.monitor import verdict
-from ringleader.runtime.monitor.verdict import ClusterHealth, describe_groups
+from ringleader.runtime.monitor.databases import DatabaseStatus, database_status
+from ringleader.runtime.monitor.state import DatabaseState
+from ringleader.runtime.monitor.verdict import ClusterHealth
 
 #: The most moves that a status lists among those that have not begun.
 WAITING_LISTED: Final = 64
@@ -45,14 +48,15 @@ class ClusterNodeStatus(Struct, frozen=True):
 
     Attributes:
         state: "up", "joining", "leaving", "drained" or "down".
-        shards, goal, leads: how many shards the node holds, should hold, and leads.
+        shards, goal, leads: how many shards of database 0 the node holds, should hold, and leads.
         knows: the highest feature level (cluster version) that the node's release supports.
-        leads_services: whether the node leads the consensus group of the cluster map, or that of
-            the lock service.
+        leads_services: whether the node leads the consensus group of the cluster map, of the lock
+            service, or of another database.
         debts: the number of former replicas that the node has yet to delete.
         drained_s: for how many more seconds the node is drained (kept from leading), or 0.
         problems: the node's own problems, which `ClusterStatus.problems` lists too.
         stop_risks: why it is not safe to stop the node now. It is empty if a stop is safe.
+        has_tls: whether the node's clients must use TLS.
     """
 
     name: str
@@ -75,6 +79,7 @@ class ClusterNodeStatus(Struct, frozen=True):
     drained_s: float = 0.0
     problems: tuple[str, ...] = ()
     stop_risks: tuple[str, ...] = ()
+    has_tls: bool = False
 
 
 class MoveStatus(Struct, frozen=True):
@@ -85,6 +90,7 @@ class MoveStatus(Struct, frozen=True):
             back, and "waits" if the move has not begun.
         why: what the move is waiting for, if that is known. A stuck move always has a reason.
         still_s: the seconds since the move last made progress.
+        database: the number of the database that the group holds, or 0.
     """
 
     group: int
@@ -97,6 +103,7 @@ class MoveStatus(Struct, frozen=True):
     why: str = ""
     still_s: float = 0.0
     is_stuck: bool = False
+    database: int = 0
 
 
 class JobStatus(Struct, frozen=True):
@@ -138,6 +145,8 @@ class ClusterStatus(Struct, frozen=True):
         unchecked: the nodes that run an older release, which does not fully report lagging
             followers. If there are any, `stop_risks` may be incomplete. The value is None if an
             older release, which lacks this field, has computed the status.
+        databases: the databases from 1 on.
+        database_policies: their own settings, by the number of the database.
     """
 
     name: str = ""
@@ -155,6 +164,8 @@ class ClusterStatus(Struct, frozen=True):
     warnings: tuple[str, ...] = ()
     stop_risks: tuple[str, ...] = ()
     unchecked: tuple[str, ...] | None = None
+    databases: tuple[DatabaseStatus, ...] = ()
+    database_policies: dict[int, DatabasePolicy] = {}
 
 
 def assess(map: ClusterMap, liveness: NodeLiveness, epoch: int) -> Steps[ClusterHealth]:
@@ -177,7 +188,20 @@ def assess(map: ClusterMap, liveness: NodeLiveness, epoch: int) -> Steps[Cluster
         groups[number] = group.nodes
         yield from yield_point(at)
     answers = {name: states.get(name, "it is down") for name in map.nodes}
-    return (yield from verdict.assess(groups, answers, away))
+    database_of = {group.number: number for number, group in map.databases.items()}
+    return (yield from verdict.assess(groups, answers, away, database_of))
+
+
+def _databases(
+    map: ClusterMap, liveness: NodeLiveness, health: ClusterHealth
+) -> Iterator[DatabaseStatus]:
+    """Yield the status of each database from 1 on."""
+    states = liveness.states()
+    for number, group in map.databases.items():
+        assert group.database is not None
+        known = DatabaseState(number, group.database.is_open, group.database.policy.memory_bytes)
+        places = {name: (map.nodes[name].dc, map.nodes[name].zone) for name in group.nodes}
+        yield database_status(group.number, known, places, states, health)
 
 
 def status(
@@ -204,8 +228,8 @@ def status(
     problems += [f"{name} has a new address: restart it" for name in liveness.misplaced(map)]
     if progress is None:
         problems.append("no coordinator answers: the cluster serves, but cannot change")
-    if leaderless := set(health.leaderless):
-        problems.append(f"no leader for {describe_groups(leaderless)}")
+    leaderless = set(health.leaderless)
+    problems += health.group_problems()
     for name in sorted(map.nodes.keys() - down.keys()):
         problems += [f"{name}: {words}" for words in health.problem_texts(name)]
     for words, numbers in (
@@ -213,7 +237,7 @@ def status(
         ("a move stands still", {move.group for move in tally.moves if move.is_stuck}),
     ):
         if numbers:
-            problems.append(f"{words}: {describe_groups(numbers)}")
+            problems.append(f"{words}: {health.describe(numbers)}")
     problems += [f"moves wait for room: {why}" for _, why in sorted(tally.full.items())]
     rate = progress.rate(now_s) if progress else 0.0
     return ClusterStatus(
@@ -221,7 +245,7 @@ def status(
         map.epoch,
         map.head.level,
         map.head.consensus,
-        len(map.shards),
+        len(map.slot_shards),
         map.policy,
         liveness.host.name if progress else "",
         tuple(problems),
@@ -236,11 +260,16 @@ def status(
             for name, node in sorted(map.nodes.items())
         ),
         tuple(tally.job(job, rate, liveness.host.wall_ms()) for _, job in sorted(map.jobs.items())),
-        (*tally.moves, *tally.waiting),
+        tuple(
+            replace(move, database=health.database_of.get(move.group, 0))
+            for move in (*tally.moves, *tally.waiting)
+        ),
         tuple(sorted(map.invitations.keys() - map.nodes.keys())),
         tuple(f"{name}: {words}" for name in sorted(map.nodes) for words in health.warnings(name)),
         tuple(health.stop_risks("")),
         tuple(health.unchecked),
+        tuple(_databases(map, liveness, health)),
+        {number: it.database.policy for number, it in map.databases.items() if it.database},
     )
 
 
@@ -258,6 +287,7 @@ class _Tally:
         self.up = up
         self.postponed = postponed
         self.load = load
+        self.of_databases = {group.number for group in map.databases.values()}
         #: Why each of these nodes has no room for the replica that it should get next.
         self.full: dict[str, str] = {}
         self.moves: list[MoveStatus] = []
@@ -281,7 +311,7 @@ class _Tally:
         The group's running move is added to `moves`. Without one, its next planned move is added to
         `waiting`, if that list has room.
         """
-        if group.number < MAP_GROUP:
+        if group.slots:
             self.held.update(group.nodes)
             self.wanted.update(goal.planned_nodes(group))
         self.pending_deletes.update(former.node for former in group.pending_deletes)
@@ -313,7 +343,7 @@ class _Tally:
             "joining": any((job.kind, job.node) == ("add", name) for job in jobs.running(self.map)),
         }
         leads = self.up[name].leads if name in self.up else {}
-        shards_led = sum(number < MAP_GROUP for number in leads)
+        shards_led = sum(number < MAP_GROUP and number not in self.of_databases for number in leads)
         return ClusterNodeStatus(
             name,
             node.dc,
@@ -333,6 +363,7 @@ class _Tally:
             len(leads) > shards_led,
             self.pending_deletes[name],
             max(0, node.drained_until_ms - now_ms) / 1000,
+            has_tls=bool(report and report.setup and report.setup.has_tls),
         )
 
     def job(self, job: AdminJob, rate: float, now_ms: int) -> JobStatus:

@@ -17,7 +17,7 @@ from ringleader.limits import (
     CELL_GROUP,
 )
 from ringleader.runtime.monitor import state, verdict
-from ringleader.runtime.monitor.state import Fault, NodeState, ReplicaStates
+from ringleader.runtime.monitor.state import DatabaseState, Fault, NodeState, ReplicaStates
 from ringleader.runtime.monitor.verdict import Severity
 
 #: An older release gives lag only in entries. A replica that lacks this many counts as lagging.
@@ -29,6 +29,7 @@ class ShardStatus(TypedDict, total=False):
 
     Attributes:
         id: the shard's number.
+        database: the database that the shard holds. It is absent for the shards of database 0.
         role: "leader", "follower", "candidate" or "learner".
         leader: the name of the shard's leader, or None if this node does not know it.
         term: the term of Raft, or the ballot of Paxos.
@@ -43,6 +44,7 @@ class ShardStatus(TypedDict, total=False):
     """
 
     id: int
+    database: int
     role: str
     leader: str | None
     term: int
@@ -55,6 +57,26 @@ class ShardStatus(TypedDict, total=False):
     bytes: int
     failed: str | None
     moving: bool
+
+
+class LocalDatabaseStatus(TypedDict):
+    """The status of a Redis database from 1 on, as one node sees it.
+
+    Attributes:
+        group: the number of its consensus group, which is its `id` among the shards.
+        number, is_open, memory_bytes, keys, bytes: as in `state.DatabaseState`.
+        replicas: the datacenter and the zone of each node that holds it.
+        leader: the name of its leader, or None if this node does not know it.
+    """
+
+    group: int
+    number: int
+    is_open: bool
+    memory_bytes: int
+    keys: int | None
+    bytes: int | None
+    replicas: dict[str, tuple[str, str]]
+    leader: str | None
 
 
 class LocksStatus(TypedDict, total=False):
@@ -162,6 +184,7 @@ class LocalNodeStatus(TypedDict, total=False):
         slow_turns, slow_turns_s: turns of the event loop above 50 ms, and their total length.
         consensus: "raft" or "paxos".
         shards: the shards of which it has a replica.
+        databases: all databases from 1 on. It is absent if there are none.
         locks: its replica of the lock service, or None.
         objects: its replicated objects, if it hosts any.
         service_problems, service_warnings: as in `state.NodeState`.
@@ -208,6 +231,7 @@ class LocalNodeStatus(TypedDict, total=False):
     slow_turns_s: float
     consensus: str
     shards: list[ShardStatus]
+    databases: list[LocalDatabaseStatus]
     locks: LocksStatus | None
     objects: ObjectsStatus
     service_problems: list[str]
@@ -248,6 +272,12 @@ def node_state(status: LocalNodeStatus) -> NodeState:
         replicas=_replica_states(status),
         service_problems=status.get("service_problems", []),
         service_warnings=status.get("service_warnings", []),
+        databases={
+            it["group"]: DatabaseState(
+                it["number"], it["is_open"], it["memory_bytes"], it["keys"], it["bytes"]
+            )
+            for it in status.get("databases", [])
+        },
     )
 
 

@@ -65,6 +65,28 @@ class ReplicaStates(Struct, frozen=True, omit_defaults=True):
     checks_followers: bool = True
 
 
+class DatabaseState(Struct, frozen=True, omit_defaults=True):
+    """What one node knows of a Redis database from 1 on.
+
+    Attributes:
+        number: the number in the clients' URL.
+        is_open: it has got its first replicas, and takes commands.
+        memory_bytes: the limit for `bytes`, or 0 if there is none.
+        keys, bytes: the contents of the node's replica, or None if it has none that can tell.
+    """
+
+    number: int
+    is_open: bool = True
+    memory_bytes: int = 0
+    keys: int | None = None
+    bytes: int | None = None
+
+    @property
+    def is_full(self) -> bool:
+        """Return whether the node's replica has reached the database's memory limit."""
+        return 0 < self.memory_bytes <= (self.bytes or 0)
+
+
 class NodeState(Struct, frozen=True, omit_defaults=True):
     """The facts about one node that decide its health. The defaults describe a node without a
     fault.
@@ -88,6 +110,7 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
         timing_warning: a warning of a wrong clock, or of too short an election timeout.
         service_problems: sentences of a service that fail the health check, but not readiness.
         service_warnings: sentences of a service that fail no check.
+        databases: the databases in its cluster map, by the number of their group.
     """
 
     ready: bool = True
@@ -109,6 +132,12 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
     replicas: ReplicaStates = ReplicaStates()
     service_problems: list[str] = []
     service_warnings: list[str] = []
+    databases: dict[int, DatabaseState] = {}
+
+    @property
+    def database_of(self) -> dict[int, int]:
+        """Return the number of the database that each group holds, for the groups that hold one."""
+        return {group: it.number for group, it in self.databases.items()}
 
 
 def describe_error(error: BaseException) -> str:

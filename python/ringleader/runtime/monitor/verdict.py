@@ -16,6 +16,7 @@ from collections import defaultdict
 from collections.abc import Collection, Container, Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
+from types import MappingProxyType
 from typing import Final, NamedTuple, TypeAlias
 
 from ringleader.limits import CELL_GROUP, SHARDS_MAX
@@ -28,6 +29,7 @@ SOON_DAYS: Final = 30
 GROUPS_PER_STEP: Final = 64
 _DISK_REMEDY: Final = "free up space or enlarge the disk"
 _SERVICES: Final = {SHARDS_MAX: "the map", CELL_GROUP: "the lock service"}
+_NO_DATABASES: Final[Mapping[int, int]] = MappingProxyType({})
 
 #: The state of each node, or the words that say why there is none.
 States: TypeAlias = Mapping[str, NodeState | str]
@@ -82,7 +84,10 @@ class ClusterHealth:
     """The health of a cluster.
 
     Attributes:
+        database_of: the number of the database that each group holds, if it holds one.
         leaderless: the groups without a leader.
+        without_majority: for each database's group of which no majority is available, the nodes
+            whose replicas are not.
         nodes: the problems of each node.
         unhealthy_replicas: for each group that has any, the nodes whose replica is a problem. Each
             has one word: a kind of fault, "down", or "unavailable" if the node has the fault.
@@ -93,6 +98,8 @@ class ClusterHealth:
             for the name "" has the groups that lack such a majority already.
     """
 
+    database_of: Mapping[int, int] = field(default_factory=dict)
+    without_majority: dict[int, list[str]] = field(default_factory=dict)
     leaderless: list[int] = field(default_factory=list)
     nodes: dict[str, list[Problem]] = field(default_factory=dict)
     unhealthy_replicas: dict[int, dict[str, str]] = field(default_factory=dict)
@@ -100,6 +107,19 @@ class ClusterHealth:
     at_risk: defaultdict[str, dict[tuple[tuple[str, str], ...], list[int]]] = field(
         default_factory=lambda: defaultdict(dict)
     )
+
+    def describe(self, numbers: Collection[int]) -> str:
+        """Name groups of this cluster for a message."""
+        return describe_groups(numbers, self.database_of)
+
+    def group_problems(self) -> list[str]:
+        """Return a sentence for the groups without a leader, and for each database that has no
+        majority."""
+        unled = set(self.leaderless) - self.without_majority.keys()
+        return [f"no leader for {self.describe(unled)}"] * bool(unled) + [
+            f"{self.describe([number])} has no majority without {', '.join(names)}"
+            for number, names in self.without_majority.items()
+        ]
 
     def problem_texts(self, node: str) -> list[str]:
         """Return the problems of a node, without its warnings."""
@@ -125,7 +145,7 @@ class ClusterHealth:
                 words = "; ".join(text for name, text in reasons if name != node)
                 by_reason.setdefault(words or "it has too few replicas", set()).update(numbers)
         return sorted(
-            f"{describe_groups(numbers)} would have no up-to-date majority: {words}"
+            f"{self.describe(numbers)} would have no up-to-date majority: {words}"
             for words, numbers in by_reason.items()
         )
 
@@ -135,10 +155,15 @@ def format_shards(numbers: Sequence[int]) -> str:
     return ", ".join(map(str, numbers[:16])) + (", ..." if len(numbers) > 16 else "")
 
 
-def describe_groups(numbers: Collection[int]) -> str:
-    """Name groups for a message, as in "shard 0, 3 and the map"."""
-    shards = sorted(number for number in numbers if number not in _SERVICES)
+def describe_groups(numbers: Collection[int], database_of: Mapping[int, int] = _NO_DATABASES) -> str:
+    """Name groups for a message, as in "shard 0, 3, database 2 and the map".
+
+    `database_of` has the number of the database that each group holds, if it holds one.
+    """
+    shards = sorted(it for it in numbers if it not in _SERVICES and it not in database_of)
     names = [f"shard {format_shards(shards)}"] if shards else []
+    if databases := sorted(database_of[it] for it in numbers if it in database_of):
+        names.append(f"database {format_shards(databases)}")
     names += [name for number, name in _SERVICES.items() if number in numbers]
     return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
 
@@ -149,8 +174,14 @@ def lagging(node: str, states: Iterable[NodeState]) -> list[int]:
     return sorted({number for number, nodes in behind if nodes.get(node, 0) >= LAGGING_S})
 
 
-def node_problems(state: NodeState, faults: Mapping[int, Fault]) -> list[Problem]:
-    """Return the problems of one node, whose replicas have these faults."""
+def node_problems(
+    state: NodeState, faults: Mapping[int, Fault], database_of: Mapping[int, int] = _NO_DATABASES
+) -> list[Problem]:
+    """Return the problems of one node, whose replicas have these faults.
+
+    `database_of` names the groups of databases that the node may not know yet.
+    """
+    database_of = {**database_of, **state.database_of}
     found = [Problem(Severity.UNREADY, text) for text in _outages(state)]
     by_fault: dict[Fault, list[int]] = {}
     for number, fault in faults.items():
@@ -159,7 +190,7 @@ def node_problems(state: NodeState, faults: Mapping[int, Fault]) -> list[Problem
             by_fault.setdefault(fault, []).append(number)
     for fault, numbers in by_fault.items():
         severity, words = _FAULTS.get(fault.kind, (Severity.UNHEALTHY, "{groups} is {kind}"))
-        text = words.format(groups=describe_groups(numbers), kind=fault.kind)
+        text = words.format(groups=describe_groups(numbers, database_of), kind=fault.kind)
         found.append(Problem(severity, f"{text}: {fault.why}" if fault.why else text))
     found += [Problem(Severity.UNHEALTHY, text) for text in state.service_problems]
     found += [Problem(Severity.WARNING, text) for text in state.service_warnings]
@@ -184,7 +215,8 @@ def _shortages(state: NodeState) -> Iterable[Problem]:
     elif state.disk_low:
         yield Problem(Severity.WARNING, f"disk space is low: {free}; {_DISK_REMEDY}")
     if state.no_room:
-        text = f"writes that add data to {describe_groups(state.no_room)} are refused with -OOM"
+        groups = describe_groups(state.no_room, state.database_of)
+        text = f"writes that add data to {groups} are refused with -OOM"
         yield Problem(Severity.CLUSTER, f"{text}: no majority has disk space", is_refusal=True)
     if state.memory_full:
         text = "writes that add data are refused with -OOM in the shards that it leads"
@@ -192,6 +224,14 @@ def _shortages(state: NodeState) -> Iterable[Problem]:
         if not state.memory_bytes_max:  # an older release does not tell the two causes apart
             why = "memory_bytes_max is reached, or no majority has disk space"
         yield Problem(Severity.CAPACITY, f"{text}: {why}", is_refusal=True)
+    for number, database in state.databases.items():
+        if database.is_full and number in state.replicas.leads:
+            text = (
+                f"database {database.number} has reached its memory limit, so writes that add data "
+                "are refused with -OOM: delete keys, or raise the limit with `ringleader cluster "
+                f"set --db {database.number} memory SIZE`"
+            )
+            yield Problem(Severity.CAPACITY, text, is_refusal=True)
     if (left_s := state.certificate_left_s) is not None:
         if left_s <= 0:
             yield Problem(Severity.CAPACITY, "its certificate or authority has expired: renew it")
@@ -219,9 +259,8 @@ def probe(state: NodeState, lags: Iterable[int], least: Severity) -> list[str]:
     # Clients could not use such a shard through another node either, so the node stays ready. The
     # map and the lock service may have lost their majority while all shards serve.
     if shards := [number for number in unled if number not in _SERVICES]:
-        text = (
-            f"no known leader for {describe_groups(shards)}: check that most of its replicas are up"
-        )
+        groups = describe_groups(shards, state.database_of)
+        text = f"no known leader for {groups}: check that most of its replicas are up"
         found.append(Problem(Severity.UNHEALTHY, text))
     if state.cut_off:
         found.append(Problem(Severity.UNREADY, "it reaches no shard's leader"))
@@ -229,7 +268,7 @@ def probe(state: NodeState, lags: Iterable[int], least: Severity) -> list[str]:
 
 
 def assess(
-    groups: Mapping[int, Sequence[str]], states: States, away: Mapping[str, str] | None = None
+    groups: Mapping[int, Sequence[str]], states: States, away: Mapping[str, str] | None = None, database_of: Mapping[int, int] = _NO_DATABASES,
 ) -> Generator[None, None, ClusterHealth]:
     """Compute the health of a cluster from the states of its nodes. The generator yields between
     short steps, and returns the result.
@@ -239,6 +278,7 @@ def assess(
         states: the state of every node, or a text that says why it has reported none.
         away: working nodes whose replicas must not count when judging whether another node may
             stop, each with the reason.
+        database_of: the number of the database that each group holds, if it holds one.
     """
     up = {name: state for name, state in states.items() if not isinstance(state, str)}
     leaders: dict[int, list[NodeState]] = {}
@@ -246,7 +286,7 @@ def assess(
         for number in state.replicas.leads:
             leaders.setdefault(number, []).append(state)
         yield
-    health = ClusterHealth()
+    health = ClusterHealth(database_of)
     health.unchecked = sorted(name for name, it in up.items() if not it.replicas.checks_followers)
     out = {name: texts[0] for name, state in up.items() if (texts := _outages(state))}
     # Writes are refused if the majority needs a full disk.
@@ -261,7 +301,7 @@ def assess(
         if isinstance(answer, str):
             health.nodes[name] = [Problem(Severity.UNREADY, answer)]
             continue
-        health.nodes[name] = node_problems(answer, faults[name]) + [
+        health.nodes[name] = node_problems(answer, faults[name], database_of) + [
             Problem(Severity.CLUSTER, f"not connected to {other}: {why}")
             for other, why in answer.unreachable.items()
             if other in up
@@ -317,6 +357,9 @@ def _assess_group(
             health.unhealthy_replicas.setdefault(number, {})[name] = word
     if not leaders:
         health.leaderless.append(number)
+        absent = [name for name in sorted(placed) if name not in faults or name in out]
+        if number in health.database_of and 2 * len(absent) >= len(placed):
+            health.without_majority[number] = absent
         health.at_risk[""].setdefault((("", "there is no leader"),), []).append(number)
     for names in voters:
         fit = [name for name in names if name not in reasons]

@@ -65,10 +65,12 @@ class NodeSetup(Struct, frozen=True, omit_defaults=True):
     Attributes:
         address: the host and ports, by the names of the fields of `NodeDescriptor`.
         patience_ms: the node's timeout for commands, or 0 if unknown.
+        has_tls: whether the node's clients must use TLS.
     """
 
     address: dict[str, str | int] = {}
     patience_ms: Count = 0
+    has_tls: bool = False
 
 
 class NodeReport(_Message, frozen=True, tag="Report"):

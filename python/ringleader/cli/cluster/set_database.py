@@ -1,0 +1,69 @@
+"""Waits for a database after `ringleader cluster set --db`, and says how clients reach it."""
+
+from __future__ import annotations
+
+import itertools
+from typing import Final
+
+from rich.text import Text
+
+from ringleader.cli.cluster.admin_client import POLL_S, AdminClient, NotDoneError
+from ringleader.cli.cluster.database_screens import survival
+from ringleader.runtime.membership.report import ClusterStatus
+from ringleader.runtime.monitor.databases import DatabaseStatus
+from ringleader.runtime.monitor.state import LEADERLESS, MISSING
+
+#: How long a database whose replicas are in place gets to open, and to elect its preferred leader.
+SETTLE_S: Final = 30.0
+_STOPPED: Final = ("opening", "no majority", "no leader")
+
+
+def await_database(client: AdminClient, number: int) -> DatabaseStatus:
+    """Wait until a database is open, and is led from its preferred datacenter if that is possible.
+
+    Raises:
+        NotDoneError: the database does not serve.
+    """
+    polls = itertools.count()
+
+    def find(status: ClusterStatus) -> DatabaseStatus:
+        return next(it for it in status.databases if it.number == number)
+
+    def pending(status: ClusterStatus) -> list[Text]:
+        awaited = _awaited(status, find(status)) if next(polls) * POLL_S < SETTLE_S else ""
+        return [Text(f"waiting for database {number} to {awaited}")] if awaited else []
+
+    found = client.result["database"] = find(client.watch(pending))
+    if found.state in _STOPPED:
+        why = "is not open yet" if found.state == "opening" else f"has {found.state}"
+        raise NotDoneError(
+            f"the settings are stored, but database {number} {why}: see `ringleader cluster status`"
+        )
+    return found
+
+
+def _awaited(status: ClusterStatus, database: DatabaseStatus) -> str:
+    """Return what a database has yet to do before it serves as planned, or ""."""
+    if database.state in _STOPPED:
+        return "open" if database.state == "opening" else "elect a leader"
+    nodes = {node.name: node for node in status.nodes}
+    able = [name for name in database.replicas if nodes[name].state not in ("down", "drained")]
+    if starting := [name for name in able if database.faults.get(name) in (MISSING, LEADERLESS)]:
+        return f"run on {', '.join(starting)}"
+    best = next((name for name in able if name not in database.faults), database.leader)
+    return f"be led by {best}" if best != database.leader else ""
+
+
+def describe(client: AdminClient, database: DatabaseStatus) -> str:
+    """Print where a database is and what it survives, and return its URL at its leader."""
+    title = f"database {database.number}"
+    client.print_line(f"{title} is on {', '.join(database.replicas)}; {database.leader} leads it")
+    client.print_line(f"{title} survives {survival(database.survives)}")
+    if database.state == "full":
+        full = f"{title} has reached its memory limit, so writes that add data are refused"
+        client.print_line(f"note: {full}", "yellow")
+    node = next(node for node in client.seen.nodes if node.name == database.leader)
+    host = f"[{node.host}]" if ":" in node.host else node.host
+    url = f"{'rediss' if node.has_tls else 'redis'}://{host}:{node.port}/{database.number}"
+    client.result["url"] = url
+    return url
