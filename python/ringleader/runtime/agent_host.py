@@ -104,7 +104,9 @@ class AgentHost:
         election_s = registry.config.election_ms / 1000
         own = registry.config.node(self.name)
         address = {key: getattr(own, key) for key in ADDRESS}
-        setup = messages.NodeSetup(address, registry.config.limits.patience_ms, registry.config.tls.clients)
+        setup = messages.NodeSetup(
+            address, registry.config.limits.patience_ms, registry.config.tls.clients
+        )
         self._tls = registry.config.tls
         self._key_lock = threading.Lock()
         self.agent = Agent(

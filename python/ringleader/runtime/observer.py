@@ -7,7 +7,7 @@ polls, so that it adds no work to clients' commands.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from ringleader.errors import StorageError
@@ -17,7 +17,12 @@ from ringleader.runtime.datadir import disks
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.monitor import state
-from ringleader.runtime.monitor.health import LocalNodeStatus, ShardStatus, known_lag
+from ringleader.runtime.monitor.health import (
+    LocalDatabaseStatus,
+    LocalNodeStatus,
+    ShardStatus,
+    known_lag,
+)
 from ringleader.runtime.monitor.leaders import LeaderChangeLogger, group_label
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.space import DiskMonitor
@@ -207,6 +212,26 @@ class NodeObserver:
         if self.certificate_end_s is not None:
             status["certificate_left_s"] = self.certificate_end_s - time.time()
         return status
+
+
+def database_statuses(
+    config: ClusterConfig, running: Mapping[int, Replica], router: Router
+) -> Iterator[LocalDatabaseStatus]:
+    """Yield the status of each database from 1 on, with the contents of this node's replica."""
+    nodes = {node.name: node for node in config.nodes}
+    for number, spec in sorted(config.layout.databases.items()):
+        replica = running.get(spec.number)
+        machine = replica.machine if replica and not replica.restoring else None
+        yield LocalDatabaseStatus(
+            group=spec.number,
+            number=number,
+            is_open=spec.is_open,
+            memory_bytes=spec.memory_bytes,
+            keys=None if machine is None else machine.count,
+            bytes=None if machine is None else machine.size,
+            replicas={name: (nodes[name].dc, nodes[name].zone) for name in spec.replicas},
+            leader=router.known_leader(spec.number),
+        )
 
 
 def shard_status(replica: Replica, name: str, replicas: Sequence[str]) -> ShardStatus:

@@ -63,7 +63,7 @@ from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.monitor.scrub import Scrubber
 from ringleader.runtime.monitor.state import NodeState, ReplicaStates
 from ringleader.runtime.net import tls
-from ringleader.runtime.observer import NodeObserver, shard_status
+from ringleader.runtime.observer import NodeObserver, database_statuses, shard_status
 from ringleader.runtime.peers.auth import Credentials
 from ringleader.runtime.peers.codec import PeerRequest
 from ringleader.runtime.peers.peer import Responder
@@ -695,7 +695,9 @@ class Runtime:
         """Yield the status of each local shard. The caller may pause between two of them."""
         for replica in self.shards.copy():
             if self.registry.running.get(replica.number) is replica:
-                yield shard_status(replica, self.name, self.registry.spec(replica.number).replicas)
+                spec = self.registry.spec(replica.number)
+                status = shard_status(replica, self.name, spec.replicas)
+                yield status | ShardStatus(database=spec.database) if spec.database else status
 
     def ask_coordinator(self, request: bytes, respond: Callable[[bytes], None]) -> None:
         """Send an encoded admin request to the leader of the cluster map's consensus group.
@@ -722,6 +724,9 @@ class Runtime:
             refused |= fields.get("refused", {})
             status |= fields
         refused |= {f"peer: {reason}": count for reason, count in self.peers.refused.items()}
+        if len(self.config.layout.shards) > self.config.shards:
+            found = database_statuses(self.config, self.registry.running, self.router)
+            status["databases"] = list(found)
         return status | LocalNodeStatus(
             name=self.name,
             dc=self.dc,

@@ -143,8 +143,8 @@ def _set_database(client: AdminClient, number: int, words: Sequence[str]) -> str
     if (active := client.status().level) and active < level.DATABASES:
         # A coordinator of an older release would only say that it cannot decode the request.
         raise RefusedError(
-            f"databases need feature level {level.DATABASES}, and the cluster is at level {active}: "
-            "upgrade all nodes, and run `ringleader cluster upgrade --finish`"
+            f"databases need feature level {level.DATABASES}, and the cluster is at level "
+            f"{active}: upgrade all nodes, and run `ringleader cluster upgrade --finish`"
         )
     client.warn_of(request)
     plan = client.submit(request, f"set {' '.join(words)} for database {number}")

@@ -220,7 +220,9 @@ def plan_table(plan: ChangePlan) -> Table:
     table.columns[1].justify = "right"
     for direction, moves in sorted(by_direction.items()):
         shards = [str(it.group) for it in moves if it.group < MAP_GROUP and not it.database]
-        names = [title(it.group, it.database) for it in moves if it.group >= MAP_GROUP or it.database]
+        names = [
+            title(it.group, it.database) for it in moves if it.group >= MAP_GROUP or it.database
+        ]
         if len(shards) > SHARDS_SHOWN:
             names.insert(0, counted(len(shards), "shard"))
         elif shards:

@@ -86,7 +86,10 @@ def _repair_after(key: str, text: str) -> int:
 _Keys = Mapping[str, tuple[str, Callable[[str, str], Any]]]
 _POLICY: Final[_Keys] = {
     "replicas": ("replicas", _replicas),
-    "lock-replicas": ("cell_replicas", lambda k, text: 0 if text == DEFAULT else _replicas(k, text)),
+    "lock-replicas": (
+        "cell_replicas",
+        lambda k, text: 0 if text == DEFAULT else _replicas(k, text),
+    ),
     "leaders": ("leaders", _datacenters),
     "lock-leaders": ("cell_leaders", _or_default(_datacenters)),
     "rate": ("rate", lambda key, text: min(round(parse_rate(key, text)), 2**62)),

@@ -22,7 +22,12 @@ from ringleader.node.console.interfaces import ConsoleHost
 from ringleader.node.console.tasks import CachedResult, Steps, TaskRunner
 from ringleader.runtime.config.cluster import NodeConfig
 from ringleader.runtime.monitor.collect import fetch_page
-from ringleader.runtime.monitor.health import LocalNodeStatus, LocksStatus, ShardStatus
+from ringleader.runtime.monitor.health import (
+    LocalDatabaseStatus,
+    LocalNodeStatus,
+    LocksStatus,
+    ShardStatus,
+)
 from ringleader.runtime.monitor.state import ReplicaStates
 
 T = TypeVar("T")
@@ -49,6 +54,7 @@ class StatusSample(LocalNodeStatus, total=False):
     write_counts: list[int]
     locks: LocksStatus | None  # inherited, but on Python 3.14 msgspec looks the name up here
     replica_states: ReplicaStates  # likewise
+    databases: list[LocalDatabaseStatus]  # likewise
 
 
 _SAMPLE = msgspec.json.Decoder(StatusSample)

@@ -58,7 +58,7 @@ def summarize(status: ClusterStatus) -> dict[str, Any]:
 
 def _with_title(move: Any) -> dict[str, Any]:
     """Return a replica move as a dictionary, with its group's display name in `title`."""
-    return msgspec.structs.asdict(move) | {"title": title(move.group)}
+    return msgspec.structs.asdict(move) | {"title": title(move.group, move.database)}
 
 
 async def plan(host: ConsoleHost, dc: str, zone: str) -> dict[str, Any]:

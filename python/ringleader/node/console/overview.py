@@ -145,9 +145,14 @@ def summary(
     leaderless_groups = [
         f"No leader for {describe_groups([it])}" for it in seen["leaderless"] if it >= SHARDS_MAX
     ]
-    problems = [*absent, *shard_problems, *leaderless_groups, *others]
+    stopped = [
+        f"Database {it['number']} has {it['state']}: its keys cannot be written"
+        for it in seen["databases"]
+        if it["state"] in ("no majority", "no leader")
+    ]
+    problems = [*absent, *shard_problems, *stopped, *leaderless_groups, *others]
     # Of the coordinator's problems, only those of moves are not listed above.
-    repeated = ("no leader", *(f"{node['name']}: " for node in nodes))
+    repeated = ("no leader", "database ", *(f"{node['name']}: " for node in nodes))
     for text in changes.problems if changes else ():
         if not (text.startswith(repeated) or text.endswith("is down")):
             problems.append(text)
@@ -163,6 +168,7 @@ def summary(
         "warnings": warnings[:PROBLEMS_SHOWN],
         "nodes": nodes,
         "shards": shards,
+        "databases": seen["databases"],
         "locks": locks,
         "changes": moves.summarize(changes) if changes else None,
         "lag": max(lag.values(), default=0),

@@ -6,9 +6,14 @@
                 "problems", "warnings"}],
      "shards": [{"id", "slots", "replicas", "leader", "term", "commit", "applied", "lag", "keys",
                  "bytes", "faults"}],
+     "databases": [{"number", "group", "state", "replicas", "dcs", "leader", "keys", "bytes",
+                    "memory_bytes", "faults", "survives"}],
      "locks": {"replicas", "hosts", "leader", "term", "zxid", "znodes", "bytes", "sessions",
                "troubles"},
-     "leaderless": [...], "serving": ...}
+     "leaderless": [...], "group_problems": [...], "serving": ...}
+
+`shards` has the shards of database 0, and only those count in a node's `shards` and `leads`.
+`databases` has the others, as `databases.DatabaseStatus` describes them.
 
 A shard's numbers come from its leader. If no leader answers, `leader` is None, and the numbers are
 those of its most advanced replica. `lag` is the number of entries that each other replica lacks,
@@ -17,6 +22,7 @@ if that is known. `faults` has a word for each replica that has a problem; see
 
 A node's `problems` make `ringleader status --check` fail; its `warnings` do not. `leaderless` has
 the numbers of the groups without a leader, those of the map and the lock service included.
+`group_problems` says the same in sentences.
 `serving` is true if there is no problem, except that writes may be refused with -OOM.
 
 `locks` is None without a `[locks]` table. `hosts` is what ZooKeeper clients connect to, and
@@ -40,9 +46,10 @@ from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.datadir.level import FIRST
 from ringleader.runtime.monitor import verdict
+from ringleader.runtime.monitor.databases import database_status
 from ringleader.runtime.monitor.health import LocalNodeStatus, LocksStatus, known_lag, node_state
-from ringleader.runtime.monitor.state import MISSING, Fault, NodeState
-from ringleader.runtime.monitor.verdict import ClusterHealth, describe_groups
+from ringleader.runtime.monitor.state import MISSING, DatabaseState, Fault, NodeState
+from ringleader.runtime.monitor.verdict import ClusterHealth, States
 
 #: Seconds to wait for a node's answer.
 ANSWER_SECONDS = 2.0
@@ -172,7 +179,7 @@ def merge_statuses_in_steps(
     steps, so that a node's event loop can run it."""
     by_shard: dict[int, list[tuple[str, Mapping[str, Any]]]] = {}
     nodes: list[dict[str, Any]] = []
-    health = yield from _health(config, answers)
+    health, states = yield from _health(config, answers)
     for node in config.nodes:
         answer = answers.get(node.name, "was not asked")
         status: LocalNodeStatus = {} if isinstance(answer, str) else answer
@@ -198,11 +205,13 @@ def merge_statuses_in_steps(
                 # The first release does not report levels.
                 "level": status.get("level", FIRST) if status else None,
                 "knows": status.get("knows", FIRST) if status else None,
-                "shards": len(config.layout.of(node.name)),
+                "shards": sum(not it.database for it in config.layout.of(node.name)),
                 "cut_off": bool(status.get("cut_off")),
                 "problems": health.problem_texts(node.name),
                 "warnings": health.warnings(node.name),
-                "leads": sum(map(_leads, status.get("shards", []))),
+                "leads": sum(
+                    _leads(it) and "database" not in it for it in status.get("shards", [])
+                ),
                 "peers": status.get("peers", {}),
                 "clients": status.get("clients", {}),
                 "wal": status.get("wal", {}),
@@ -216,7 +225,7 @@ def merge_statuses_in_steps(
         )
         yield
     shards = []
-    for shard_layout in config.layout.shards:
+    for shard_layout in config.layout.slot_shards:
         reports = by_shard.get(shard_layout.number, [])
         leaders = [each for each in reports if _leads(each[1])]
         leader, best = max(
@@ -251,8 +260,28 @@ def merge_statuses_in_steps(
     serving = not health.leaderless and all(
         entry["problems"] == health.refusals(entry["name"]) for entry in nodes
     )
-    summary = {"leaderless": health.leaderless, "serving": serving}
-    return {"nodes": nodes, "shards": shards, "locks": locks, **summary}
+    return {
+        "nodes": nodes,
+        "shards": shards,
+        "databases": _databases(config, states, health),
+        "locks": locks,
+        "leaderless": health.leaderless,
+        "group_problems": health.group_problems(),
+        "serving": serving,
+    }
+
+
+def _databases(config: ClusterConfig, states: States, health: ClusterHealth) -> list[Any]:
+    """Return the status of each database from 1 on, as values for JSON."""
+    nodes = {node.name: (node.dc, node.zone) for node in config.nodes}
+    found = []
+    for number, spec in sorted(config.layout.databases.items()):
+        known = DatabaseState(number, spec.is_open, spec.memory_bytes)
+        places = {name: nodes[name] for name in spec.replicas}
+        found.append(
+            msgspec.to_builtins(database_status(spec.number, known, places, states, health))
+        )
+    return found
 
 
 def _leads(shard: Mapping[str, Any]) -> bool:
@@ -262,8 +291,8 @@ def _leads(shard: Mapping[str, Any]) -> bool:
 
 def _health(
     config: ClusterConfig, answers: Mapping[str, LocalNodeStatus | str]
-) -> Generator[None, None, ClusterHealth]:
-    """Compute the health of the cluster from the nodes' answers, in short steps."""
+) -> Generator[None, None, tuple[ClusterHealth, States]]:
+    """Compute the cluster's health and each node's state from the answers, in short steps."""
     groups = {spec.number: spec.replicas for spec in config.layout.shards}
     if config.cell is not None:
         groups[CELL_GROUP] = config.cell.replicas
@@ -285,12 +314,13 @@ def _health(
         if config.epoch and (SHARDS_MAX in own.faults or SHARDS_MAX in own.leads):
             groups[SHARDS_MAX] = (*groups.get(SHARDS_MAX, ()), name)
         yield
-    health = yield from verdict.assess(groups, states)
+    database_of = {spec.number: number for number, spec in config.layout.databases.items()}
+    health = yield from verdict.assess(groups, states, database_of=database_of)
     if SHARDS_MAX in health.leaderless and not all(
         isinstance(it, str) or it.replicas.checks_followers for it in states.values()
     ):
         health.leaderless.remove(SHARDS_MAX)  # an older release may lead it
-    return health
+    return health, states
 
 
 def _locks(
@@ -340,10 +370,8 @@ def problems(status: Mapping[str, Any]) -> list[str]:
 
     Groups without a leader come first, because they stop clients.
     """
-    found = (
-        [f"no leader for {describe_groups(status['leaderless'])}"] if status["leaderless"] else []
-    )
-    return found + [f"{it['name']}: {words}" for it in status["nodes"] for words in it["problems"]]
+    own = (f"{it['name']}: {words}" for it in status["nodes"] for words in it["problems"])
+    return [*status["group_problems"], *own]
 
 
 def is_serving(status: Mapping[str, Any]) -> bool:

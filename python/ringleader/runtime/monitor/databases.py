@@ -82,5 +82,3 @@ def database_status(
         faults,
         tolerance(working, len(places) - len(working)),
     )
-
-

@@ -71,7 +71,8 @@ class LeaderChangeLogger:
                 else self._on_no_leader(group, now_s)
             )
             if line is not None:
-                lines.setdefault((line[0], tuple(line[1].items())), []).append(group_label(number))
+                label = group_label(number, group.spec.database)
+                lines.setdefault((line[0], tuple(line[1].items())), []).append(label)
         for (event, fields), labels in lines.items():
             log = self._logger.warning if event == "no leader" else self._logger.info
             log(event, shards=",".join(labels), **dict(fields))
@@ -114,6 +115,11 @@ class LeaderChangeLogger:
         return f"the leader {old} lost contact with other replicas, or transferred its leadership"
 
 
-def group_label(number: int) -> str:
-    """Return the name of a consensus group in log lines: a shard's number, "locks" or "map"."""
+def group_label(number: int, database: int = 0) -> str:
+    """Return the name of a consensus group in log lines: a shard's number, "locks" or "map".
+
+    The group that holds a `database` from 1 on has a name such as "db2".
+    """
+    if database:
+        return f"db{database}"
     return {CELL_GROUP: "locks", SHARDS_MAX: "map"}.get(number, str(number))

@@ -28,7 +28,9 @@ from prometheus_client.metrics_core import (
 
 from ringleader.limits import METRICS_SECONDS_MIN, REASONS_MAX, SHARDS_MAX
 from ringleader.runtime.monitor import state, verdict
-from ringleader.runtime.monitor.health import LocalNodeStatus, node_state
+from ringleader.runtime.monitor.health import LocalNodeStatus, ShardStatus, node_state
+from ringleader.runtime.monitor.leaders import group_label
+from ringleader.runtime.monitor.tolerance import tolerance
 from ringleader.runtime.monitor.verdict import Severity
 
 #: Kinds of commands: writes; linearizable reads; READONLY reads; about the connection or cluster.
@@ -39,6 +41,18 @@ OUTCOMES = ("ok", "error", "refused", "unknown")
 #: Fields of a peer's status that can decrease, and fields that are not metrics.
 _PEER_GAUGES = {"level", "queued_bytes", "waiting_calls"}
 _NO_COUNTERS = {"connected", "knows", "rtt_ms", "rtt_max_ms", "skew_ms", "incarnation", "dc"}
+#: The help texts of the gauges of databases, by the end of their names.
+_DATABASE_GAUGES = {
+    "open": "1 once the database has its first replicas, and takes commands.",
+    "keys": "Keys in this node's replica of the database.",
+    "bytes": "Size of this node's replica of the database, which counts towards its limit.",
+    "limit_bytes": "The database's memory limit, or 0 if it has none.",
+    "full": "1 if this node's replica of the database has reached the memory limit.",
+    "replica": "1 for each node that holds the database.",
+    "leading": "1 if this node leads the database.",
+    "has_majority": "1 if this node is connected to a majority of the database's replicas.",
+    "survives": "How many more nodes, zones or datacenters the database can lose.",
+}
 
 #: Bounds of a histogram: 2**0 ... 2**25 us, which is 33 seconds, and infinity.
 BUCKETS = 27
@@ -149,6 +163,7 @@ class _Collector:
         yield from self._room(status)
         yield from self._commands(status)
         yield from self._shards(status)
+        yield from self._databases(status)
         yield from self._locks(status)
         yield from self._objects(status)
         yield from self._peers(status)
@@ -211,7 +226,9 @@ class _Collector:
         for kind in state.KINDS:
             family.add_metric([kind], counts[kind])
         yield family
-        counts = Counter(fault.kind for number, fault in faults.items() if number < SHARDS_MAX)
+        counts = Counter(
+            fault.kind for n, fault in faults.items() if n < SHARDS_MAX and n not in own.databases
+        )
         for kind, words in (
             (state.LEADERLESS, "Shards of the node whose leader it does not know."),
             (state.FAILED, "Shards of the node that have stopped for good."),
@@ -264,8 +281,11 @@ class _Collector:
         """Yield the log positions, sizes and replication lag of the node's shards."""
         shards = status.get("shards", [])
         led = [shard for shard in shards if shard.get("role") == "leader"]
-        yield _gauge("shards", "Shards of which the node has a replica.", len(shards))
-        yield _gauge("shards_led", "Shards that the node leads.", len(led))
+        for name, words, some in (
+            ("shards", "Shards of which the node has a replica.", shards),
+            ("shards_led", "Shards that the node leads.", led),
+        ):
+            yield _gauge(name, words, sum("database" not in shard for shard in some))
         for key, words in (
             ("term", "The term, or ballot, of the shard's group."),
             ("commit", "Index of the last committed log entry."),
@@ -276,7 +296,7 @@ class _Collector:
             family = GaugeMetricFamily(f"ringleader_shard_{key}", words, labels=["shard"])
             for shard in shards:
                 if isinstance(value := shard.get(key), int | float):
-                    family.add_metric([str(shard.get("id"))], value)
+                    family.add_metric([_label(shard)], value)
             yield family
         lags = GaugeMetricFamily(
             "ringleader_shard_lag_entries",
@@ -287,7 +307,7 @@ class _Collector:
         for shard in led:
             for node, behind in shard.get("lag", {}).items():
                 dc = self._metrics._dc_of.get(node, "")
-                lags.add_metric([str(shard.get("id")), node, dc], behind)
+                lags.add_metric([_label(shard), node, dc], behind)
                 worst[dc] = max(worst.get(dc, 0), behind)
         yield lags
         by_dc = GaugeMetricFamily(
@@ -298,6 +318,41 @@ class _Collector:
         for dc, behind in sorted(worst.items()):
             by_dc.add_metric([dc], behind)
         yield by_dc
+
+    def _databases(self, status: LocalNodeStatus) -> Iterator[Metric]:
+        """Yield the metrics of the databases from 1 on. Every node reports every database."""
+        families: dict[str, GaugeMetricFamily] = {}
+
+        def add(name: str, value: float | None, **labels: str) -> None:
+            if name not in families:
+                families[name] = GaugeMetricFamily(
+                    f"ringleader_database_{name}", _DATABASE_GAUGES[name], labels=list(labels)
+                )
+            if value is not None:
+                families[name].add_metric(list(labels.values()), value)
+
+        peers = status.get("peers", {})
+        absent = {name for name, peer in peers.items() if not peer.get("connected")}
+        states = node_state(status).databases
+        for it in status.get("databases", []):
+            database, places = str(it["number"]), it["replicas"]
+            add("open", it["is_open"], database=database)
+            add("keys", it["keys"], database=database)
+            add("bytes", it["bytes"], database=database)
+            add("limit_bytes", it["memory_bytes"], database=database)
+            if it["bytes"] is not None:
+                add("full", states[it["group"]].is_full, database=database)
+            for node, (dc, _) in places.items():
+                add("replica", 1, database=database, node=node, dc=dc)
+            if status.get("name") in places:
+                add("leading", it["leader"] == status.get("name"), database=database)
+            working = [place for node, place in places.items() if node not in absent]
+            add("has_majority", 2 * len(working) > len(places), database=database)
+            survives = tolerance(working, len(places) - len(working))
+            add("survives", survives.nodes, database=database, loss="node")
+            add("survives", survives.zones, database=database, loss="zone")
+            add("survives", survives.dcs, database=database, loss="datacenter")
+        yield from families.values()
 
     def _locks(self, status: LocalNodeStatus) -> Iterator[Metric]:
         """Yield the metrics of the lock service, if this node has a replica of it."""
@@ -438,6 +493,11 @@ class _Collector:
             "How far the system's clock is ahead of the cluster's time.",
             status.get("clock_ahead_s", 0.0),
         )
+
+
+def _label(shard: ShardStatus) -> str:
+    """Return the value of the label `shard`: a shard's number, or "db2" for database 2."""
+    return group_label(shard.get("id", -1), shard.get("database", 0))
 
 
 def _gauge(name: str, words: str, value: float) -> Metric:

@@ -155,7 +155,9 @@ def format_shards(numbers: Sequence[int]) -> str:
     return ", ".join(map(str, numbers[:16])) + (", ..." if len(numbers) > 16 else "")
 
 
-def describe_groups(numbers: Collection[int], database_of: Mapping[int, int] = _NO_DATABASES) -> str:
+def describe_groups(
+    numbers: Collection[int], database_of: Mapping[int, int] = _NO_DATABASES
+) -> str:
     """Name groups for a message, as in "shard 0, 3, database 2 and the map".
 
     `database_of` has the number of the database that each group holds, if it holds one.
@@ -268,7 +270,10 @@ def probe(state: NodeState, lags: Iterable[int], least: Severity) -> list[str]:
 
 
 def assess(
-    groups: Mapping[int, Sequence[str]], states: States, away: Mapping[str, str] | None = None, database_of: Mapping[int, int] = _NO_DATABASES,
+    groups: Mapping[int, Sequence[str]],
+    states: States,
+    away: Mapping[str, str] | None = None,
+    database_of: Mapping[int, int] = _NO_DATABASES,
 ) -> Generator[None, None, ClusterHealth]:
     """Compute the health of a cluster from the states of its nodes. The generator yields between
     short steps, and returns the result.

@@ -1,4 +1,4 @@
-// The view "Now": totals, charts, nodes by datacenter, and shards.
+// The view "Now": totals, charts, nodes by datacenter, databases, and shards.
 
 import { SPAN_MAX_MS, chart } from "./chart.js";
 import { byId, h, show } from "./dom.js";
@@ -17,6 +17,7 @@ const SHARD_STATES = {
   short: ["warn", "degraded"],
   leaderless: ["bad", "no leader"],
 };
+const DATABASE_TONES = { ready: "good", opening: "info", degraded: "warn" };
 
 let history = [];
 
@@ -26,7 +27,8 @@ export function remember({ rate, p50_ms, p99_ms, lag }) {
   history = [...history.filter((it) => at - it.at <= SPAN_MAX_MS), { at, rate, p50_ms, p99_ms, lag }];
 }
 
-function tiles({ nodes, shards, locks, consensus }) {
+function tiles({ nodes, shards, databases, locks, consensus }) {
+  const total = (key) => databases.reduce((sum, it) => sum + (it[key] ?? 0), shards[key]);
   const up = nodes.filter((node) => node.alive).length;
   const dcs = new Set(nodes.map((node) => node.dc)).size;
   const led = shards.count - shards.leaderless;
@@ -36,7 +38,7 @@ function tiles({ nodes, shards, locks, consensus }) {
     tile("Shards", count(led), `of ${count(shards.count)} led`,
       shards.short ? `${count(shards.short)} degraded` : `by ${consensus === "raft" ? "Raft" : "Multi-Paxos"}`,
       shards.leaderless ? "bad" : shards.short ? "warn" : ""),
-    tile("Keys", count(shards.keys), "", `${bytes(shards.bytes)}, without copies`),
+    tile("Keys", count(total("keys")), "", `${bytes(total("bytes"))}, without copies`),
     locks && tile("Lock service", count(locks.sessions), locks.sessions === 1 ? "session" : "sessions",
       locks.leader ? `led by ${locks.leader}` : "no leader",
       !locks.leader ? "bad" : Object.keys(locks.troubles).length > 0 ? "warn" : ""));
@@ -90,8 +92,34 @@ function shardTable({ shards, nodes }) {
   ], [{ items: shards.shown }], (it) => it.id);
 }
 
+function memory({ number, bytes: used, memory_bytes: limit, state }) {
+  if (!limit) return `${bytes(used)}, no limit`;
+  const meter = bar(`Memory of database ${number}`, used ?? 0, limit, state === "full" ? "bad" : "");
+  return [meter, `${bytes(used)} of ${bytes(limit)}`];
+}
+
+function losses({ survives: { nodes, zones, dcs } }) {
+  const kinds = [[nodes, "node"], [zones, "zone"], [dcs, "datacenter"]].filter(([most]) => most > 0);
+  return kinds.map((kind) => plural(...kind)).join(" or ") || "no node";
+}
+
+function databaseTable({ databases, nodes }) {
+  return table("Databases", [
+    ["Database", (it) => it.number],
+    ["State", (it) => badge(DATABASE_TONES[it.state] ?? "bad", it.state)],
+    ["Datacenters", (it) => Object.keys(it.dcs).join(", ") || "–"],
+    ["Replicas (★ leads)", (it) => replicas(it.replicas, it.leader, nodes, it.faults)],
+    [">Keys", (it) => count(it.keys)],
+    ["Memory", memory],
+    ["Survives the loss of", losses],
+  ], [{ items: databases }], (it) => it.number);
+}
+
 export function showNow(now) {
   const { shown, count: all } = now.shards;
   const remark = shown.length < all && `${shown.length} of ${count(all)}, those in trouble first`;
-  show(byId("view-now"), tiles(now), charts(), card("Nodes", "", nodeTable(now)), card("Shards", remark, shardTable(now)));
+  const hasDatabases = now.databases.length > 0;
+  show(byId("view-now"), tiles(now), charts(), card("Nodes", "", nodeTable(now)),
+    hasDatabases && card("Databases", "", databaseTable(now)),
+    card("Shards", [hasDatabases && "of database 0", remark].filter(Boolean).join("; "), shardTable(now)));
 }

@@ -14,10 +14,13 @@ function say(tone, headline, lines) {
 function worst(now) {
   const absent = now.nodes.filter((node) => !node.alive);
   const words = { down: "is down", silent: "does not answer", unseen: "cannot be seen from here" };
+  const stopped = now.databases.filter((it) => it.state === "no majority" || it.state === "no leader");
   const parts = [
     absent.length === 1 && `${absent[0].name} ${words[absent[0].state]}`,
     absent.length > 1 && `${absent.length} of ${now.nodes.length} nodes do not answer`,
     now.shards.leaderless > 0 && `${plural(now.shards.leaderless, "shard")} without a leader`,
+    stopped.length === 1 && `database ${stopped[0].number} has ${stopped[0].state}`,
+    stopped.length > 1 && `${stopped.length} databases do not serve`,
   ].filter(Boolean);
   if (parts.length === 1 && absent.length > 0) parts.push("all shards have a leader");
   return parts.join("; ") || (now.problem_count > 0 ? plural(now.problem_count, "problem") : null);
