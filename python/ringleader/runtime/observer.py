@@ -7,7 +7,7 @@ polls, so that it adds no work to clients' commands.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from ringleader.errors import StorageError
@@ -59,6 +59,10 @@ class NodeObserver:
             config.groups_of(peers.name), logger, self._absence, warn_after_s
         )
         self._own_absence = ""
+        self._limited = [it for it in self._shards if it.memory_bytes]
+        #: The replies to writes that add data, by shard: without disk space, and in full databases.
+        self._disk_errors: dict[int, ReplyError] = {}
+        self._memory_errors: dict[int, ReplyError] = {}
         # The following hold the state as it was last logged.
         self._disk_state = self._own_disk_state()
         self._is_full = False
@@ -69,6 +73,7 @@ class NodeObserver:
     def use(self, config: ClusterConfig) -> None:
         """Update the list of this node's consensus groups after the cluster map has changed."""
         self._shards = config.layout.of(self.peers.name)
+        self._limited = [it for it in self._shards if it.memory_bytes]
         self._leaders.use(config.groups_of(self.peers.name))
 
     def start(self, directory: Path) -> None:
@@ -82,23 +87,30 @@ class NodeObserver:
         self.turns.stop()
 
     def poll(
-        self, groups: Mapping[int, Replica], sizes: Iterable[int], *, is_ready: bool, hangs: bool
+        self,
+        groups: Mapping[int, Replica],
+        sizes: Mapping[int, int],
+        *,
+        is_ready: bool,
+        hangs: bool,
     ) -> None:
-        """Log changes of leaders, memory and disk space, and refuse writes if disks fill up.
+        """Log changes of leaders, memory and disk space, and refuse writes that find no room.
 
         Call this periodically.
 
         Args:
             groups: the replicas that may have changed since the last call.
-            sizes: the bytes of all replicas.
+            sizes: the bytes of all replicas, by group.
             is_ready: whether the node has started, and is not stopping.
             hangs: whether the node's disk has stopped answering.
         """
         self._own_absence = "has a disk that hangs" if hangs else "" if is_ready else "is stopping"
         self._log_groups(groups)
-        self.space.update(sizes)
+        self.space.update(sizes.values())
         has_failed = any(isinstance(replica.failed, StorageError) for replica in groups.values())
         self._refuse_writes_without_space(has_failed=has_failed)
+        self._refuse_writes_to_full_databases(sizes)
+        self.router.space_errors = self._memory_errors | self._disk_errors
         was, self._disk_state = self._disk_state, self._own_disk_state()
         if was != self._disk_state == disks.MEMBER:
             why = "the refetch is complete" if was == disks.REFETCHING else "it lost no data"
@@ -148,13 +160,31 @@ class NodeObserver:
                 refusals[spec.number] = ReplyError(
                     f"OOM command not allowed: no room on the disk of {' and '.join(short)}"
                 )
-        before, self.router.disk_full_errors = self.router.disk_full_errors, refusals
+        before, self._disk_errors = self._disk_errors, refusals
         if begun := sorted(refusals.keys() - before.keys()):
             why = "no majority has room on its disks"
             self.logger.error("refusing writes", shards=format_shards(begun), why=why)
         if ended := sorted(before.keys() - refusals.keys()):
             self.logger.info(
                 "no longer refusing writes for disk space", shards=format_shards(ended)
+            )
+
+    def _refuse_writes_to_full_databases(self, sizes: Mapping[int, int]) -> None:
+        """Refuse more data for each database whose replica here has reached its memory limit."""
+        before, self._memory_errors = self._memory_errors, {}
+        for spec in self._limited:
+            database = spec.database
+            if sizes.get(spec.number, 0) < spec.memory_bytes:
+                if spec.number in before:
+                    self.logger.info("a database is below its memory limit", database=database)
+                continue
+            if spec.number not in before:
+                why = "the database has reached its memory limit"
+                self.logger.warning("refusing writes", database=database, why=why)
+            self._memory_errors[spec.number] = ReplyError(
+                f"OOM command not allowed: database {database} has reached its memory limit of "
+                f"{spec.memory_bytes} bytes. Delete keys, or raise the limit with "
+                f"`ringleader cluster set --db {database} memory SIZE`"
             )
 
     def _own_disk_state(self) -> str:
@@ -199,9 +229,9 @@ class NodeObserver:
         leaders = filter(None, map(self.router.known_leader, self.router.slot_shards))
         status = LocalNodeStatus(
             cut_off=not any(it == self.peers.name or self.peers.connected(it) for it in leaders),
-            refuses_writes=self.router.is_full or bool(self.router.disk_full_errors),
+            refuses_writes=self.router.is_full or bool(self._disk_errors),
             memory_full=self.router.is_full,
-            no_room=sorted(self.router.disk_full_errors),
+            no_room=sorted(self._disk_errors),
             disk_low=self.space.is_low,
             disk_short=self.space.is_short,
             slow_turns=self.turns.count,

@@ -503,9 +503,7 @@ class Runtime:
             if replica.failed is not None:
                 self.router.remove(replica)
         self.router.is_full = 0 < self.config.limits.memory_bytes_max <= self.registry.shard_bytes()
-        self.observer.poll(
-            changed, sizes.values(), is_ready=self.ready, hangs=bool(self.disk_warning)
-        )
+        self.observer.poll(changed, sizes, is_ready=self.ready, hangs=bool(self.disk_warning))
 
     def _tick_agent(self) -> None:
         """Do the periodic membership work. An idle node in a settled cluster only reports."""

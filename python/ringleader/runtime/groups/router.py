@@ -305,8 +305,8 @@ class Router(LeaderCache):
         self.expiry = KeyExpiry(self.scheduler)
         #: Whether the local shards have reached the memory limit.
         self.is_full = False
-        #: For each shard without disk space, the reply to writes that add data.
-        self.disk_full_errors: dict[int, ReplyError] = {}
+        #: The reply to writes that add data, for each full database or shard without disk space.
+        self.space_errors: dict[int, ReplyError] = {}
         #: Describes this node's own problem, if any. It is appended to CLUSTERDOWN errors.
         self.error_suffix = ""
         #: A removed node gets no new connection to another node, so no command waits for one.
@@ -422,7 +422,7 @@ class Router(LeaderCache):
                 and number not in origin.remote
             ):
                 if command.is_write:
-                    if (self.is_full or self.disk_full_errors) and (
+                    if (self.is_full or self.space_errors) and (
                         refusal := self._no_space_error(number, command, args)
                     ):
                         return refusal
@@ -471,7 +471,7 @@ class Router(LeaderCache):
         replica = self.local_replicas[number]
         if replica is None or replica.core.role_number != LEADER:
             return self._forward_pipeline(origin, commands, number, waiters)
-        if number in origin.remote or self.is_full or number in self.disk_full_errors:
+        if number in origin.remote or self.is_full or number in self.space_errors:
             return False
         sequence = replica.enqueue_all(commands, waiters, origin)
         if sequence:
@@ -772,13 +772,14 @@ class Router(LeaderCache):
     def _serve_pipeline(self, replica: Replica, writes: list[Args], served: ServedPipeline) -> None:
         """Queue the writes of a forwarded pipeline: all at once, unless some may find no room."""
         waiters = served.waiters()
-        if self.is_full or self.disk_full_errors or not replica.enqueue_all(writes, waiters, None):
+        may_refuse = self.is_full or replica.number in self.space_errors
+        if may_refuse or not replica.enqueue_all(writes, waiters, None):
             for args, waiter in zip(writes, waiters, strict=True):
                 self._enqueue_forwarded(replica, args, waiter)
 
     def _enqueue_forwarded(self, replica: Replica, args: Args, waiter: ReplyWaiter) -> None:
         """Queue another node's command for the log, or answer that there is no room for it."""
-        if (self.is_full or self.disk_full_errors) and (
+        if (self.is_full or self.space_errors) and (
             refusal := self._no_space_error(replica.number, self.commands.find(args[0]), args)
         ):
             waiter.resolve(refusal)
@@ -787,7 +788,7 @@ class Router(LeaderCache):
 
     def _no_space_error(self, number: int, command: RoutedCommand, args: Args) -> ReplyError | None:
         """Return the error for a command that adds data while memory or disk is full, or None."""
-        refusal = FULL if self.is_full else self.disk_full_errors.get(number)
+        refusal = FULL if self.is_full else self.space_errors.get(number)
         return refusal if refusal and self.commands.may_grow(command, args) else None
 
     # --- status ---------------------------------------------------------------------------------

@@ -8,7 +8,7 @@ from typing import Any
 from ringleader.consensus.driver import Recovered
 from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.replica import Replica
-from ringleader.runtime.groups.routing import Backups, Topology
+from ringleader.runtime.groups.routing import Backups, Databases, Topology
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas, skip_lease_wait
 from ringleader.runtime.membership.splitter import Reports
@@ -163,6 +163,11 @@ class StoreService(Service):
         return LocalNodeStatus(
             clients=views.clients(state), refused={"client: no RESP": state.protocol_errors}
         )
+
+    @property
+    def databases(self) -> Databases:
+        """Return the object that creates databases, and finds out which exist."""
+        return self.runtime.databases
 
     def topology(self) -> Topology:
         """Return the cluster's nodes, shards and leaders as this node sees them, for CLUSTER."""

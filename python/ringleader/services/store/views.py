@@ -49,7 +49,7 @@ def topology(config: ClusterConfig, router: Router, peers: Peers) -> Topology:
                 shard.replicas,
                 term_of(router, shard.number),
             )
-            for shard in config.layout.shards
+            for shard in config.layout.slot_shards
         ),
         config.epoch,
     )
@@ -104,10 +104,21 @@ def info(runtime: ServiceContext) -> dict[str, dict[str, Any]]:
                 for status in (replica.status(),)
             },
         },
-        "Keyspace": {
-            "db0": f"keys={sum(store.count for store in stores)},"
-            f"expires={sum(len(store.expires) for store in stores)},avg_ttl=0"
-        },
+        "Keyspace": _keyspace(runtime),
+    }
+
+
+def _keyspace(runtime: ServiceContext) -> dict[str, str]:
+    """Return INFO's line for database 0, and for each other one that has keys on this node."""
+    database_of = {shard: number for number, shard in runtime.router.shard_of_database.items()}
+    stores: dict[int, list[Any]] = {0: []}
+    for replica in runtime.shards:
+        if not replica.restoring and replica.machine.count:
+            stores.setdefault(database_of.get(replica.number, 0), []).append(replica.machine)
+    return {
+        f"db{number}": f"keys={sum(store.count for store in some)},"
+        f"expires={sum(len(store.expires) for store in some)},avg_ttl=0"
+        for number, some in sorted(stores.items())
     }
 
 

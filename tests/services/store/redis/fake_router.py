@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from ringleader.runtime.base.replies import Reply, ReplyError
@@ -22,6 +22,40 @@ from ringleader.services.store.machine.commands import DataCommand, find
 from ringleader.services.store.machine.store import Store, encode_batch
 
 NOW_MS = 1_700_000_000_000
+
+
+class FakeDatabases:
+    """The cluster map, as a node that may lag behind it asks for it. `answer` ends the queries."""
+
+    def __init__(self, router: FakeRouter) -> None:
+        self.router = router
+        self.may_exist = False
+        #: The shards of the open databases, of which the router may know only some.
+        self.newest: dict[int, int] = {}
+        self.queries: list[tuple[int, Callable[[str], None]]] = []
+        self.asked_count = 0
+        self.failure = ""
+
+    def open(self, database: int, done: Callable[[str], None]) -> None:
+        self.queries.append((database, done))
+        self.asked_count += 1
+        self.router.make_dirty()
+
+    def refresh(self, done: Callable[[str], None]) -> None:
+        self.open(0, done)
+
+    def answer(self) -> None:
+        router = self.router
+        queries, self.queries = self.queries, []
+        for database, done in queries:
+            if not self.failure:
+                if database and database not in self.newest:
+                    self.may_exist = True
+                    self.newest[database] = len(router.stores)
+                    router.stores.append(Store())
+                    router.queues.append([])
+                router.shard_of_database.update(self.newest)
+            done(self.failure)
 
 
 class FakeRouter:
@@ -53,6 +87,9 @@ class FakeRouter:
         self.scheduler = Scheduler()
         self.shard_count = shard_count
         self.shard_of_slot = tuple(shard_table(shard_count))
+        self.slot_shards = list(range(shard_count))
+        self.shard_of_database: dict[int, int] = {}
+        self.databases = FakeDatabases(self)
         self.deferred = deferred
         self.defers_reads = defers_reads
         #: Commands that were queued, and how many of them at most at a time.
@@ -82,14 +119,17 @@ class FakeRouter:
             self.queues[number].append((args, waiter))
             self.begun_count += 1
             self.widest_count = max(self.widest_count, sum(map(len, self.queues)))
-            if not self.is_dirty:
-                self.is_dirty = True
-                if self.on_dirty is not None:
-                    self.on_dirty()
+            self.make_dirty()
             return PENDING
         if command.is_write:
             return self._apply(number, [args])[0]
         return self.stores[number].read(args)
+
+    def make_dirty(self) -> None:
+        if not self.is_dirty:
+            self.is_dirty = True
+            if self.on_dirty is not None:
+                self.on_dirty()
 
     def leased_reader(self, number: int, is_first: bool) -> LeasedReader | None:
         if self.defers_reads or number in self.refusing or self.stores[number].expires:
@@ -120,6 +160,7 @@ class FakeRouter:
     def commit(self) -> None:
         """Execute what is queued, and answer it."""
         self.is_dirty = False
+        self.databases.answer()
         for number, queue in enumerate(self.queues):
             if queue:
                 self.queues[number] = []

@@ -14,6 +14,7 @@ from support.resp import encoded
 from ringleader.errors import MisuseError
 from ringleader.limits import CLIENT_WATCHED_KEYS_MAX, STORE_KEY_BYTES_MAX
 from ringleader.runtime.base.replies import ReplyError
+from ringleader.services.store.machine.cross_shard import CROSSSLOT
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.session import RedisSession
 
@@ -328,9 +329,9 @@ class TestNames:
             ("CLIENT SETNAME", "ERR wrong number of arguments for 'client|setname' command"),
             ("CLIENT NOPE", "ERR unknown subcommand 'NOPE'. Try CLIENT HELP."),
             ("CLUSTER MEET a 1", "ERR unknown subcommand 'MEET'. Try CLUSTER HELP."),
-            ("SELECT 1", "ERR SELECT is not allowed in cluster mode"),
+            ("SELECT 16", "ERR DB index is out of range"),
             ("SELECT x", "ERR value is not an integer or out of range"),
-            ("MSETNX a 1 b 2", "CROSSSLOT Keys in request don't hash to the same slot"),
+            ("MSETNX a 1 b 2", CROSSSLOT),
             ("SCAN x", "ERR invalid cursor"),
             ("WAIT x 1", "ERR value is not an integer or out of range"),
             ("WAIT 1 -1", "ERR timeout is negative"),
@@ -519,7 +520,7 @@ class TestTransactions:
                 [
                     b"OK",
                     b"QUEUED",
-                    "CROSSSLOT Keys in request don't hash to the same slot",
+                    CROSSSLOT,
                     "EXECABORT Transaction discarded because of previous errors.",
                     None,
                 ],
@@ -528,7 +529,7 @@ class TestTransactions:
                 ["MULTI", "MGET a b", "EXEC"],
                 [
                     b"OK",
-                    "CROSSSLOT Keys in request don't hash to the same slot",
+                    CROSSSLOT,
                     "EXECABORT Transaction discarded because of previous errors.",
                 ],
             ),
@@ -540,10 +541,10 @@ class TestTransactions:
                     "EXECABORT Transaction discarded because of previous errors.",
                 ],
             ),
-            (["WATCH a b"], ["CROSSSLOT Keys in request don't hash to the same slot"]),
+            (["WATCH a b"], [CROSSSLOT]),
             (
                 ["WATCH a", "WATCH b"],
-                [b"OK", "CROSSSLOT Keys in request don't hash to the same slot"],
+                [b"OK", CROSSSLOT],
             ),
             (
                 ["WATCH a", "MULTI", "SET b 1", "EXEC", "GET b"],
@@ -551,7 +552,7 @@ class TestTransactions:
                     b"OK",
                     b"OK",
                     b"QUEUED",
-                    "CROSSSLOT Keys in request don't hash to the same slot",
+                    CROSSSLOT,
                     None,
                 ],
             ),

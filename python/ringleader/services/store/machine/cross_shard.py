@@ -18,7 +18,10 @@ Merge: TypeAlias = Callable[[list[Reply]], Reply]
 #: The shard and the arguments of each part, and the function that merges their replies.
 Parts: TypeAlias = tuple[list[tuple[int, list[bytes]]], Merge]
 
-CROSSSLOT: Final = "CROSSSLOT Keys in request don't hash to the same slot"
+CROSSSLOT: Final = (
+    "CROSSSLOT Keys in request don't hash to the same slot. "
+    "Give them one {hash tag}, or use a database from 1 to 15, which has no such limit"
+)
 SPLIT_MEANWHILE: Final = "TRYAGAIN a shard was split meanwhile: this transaction was not executed"
 #: The commands with several keys that need not be atomic.
 DIVISIBLE: Final = frozenset(b"MGET MSET DEL UNLINK EXISTS TOUCH".split())

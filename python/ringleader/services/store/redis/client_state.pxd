@@ -10,6 +10,7 @@ cdef class ClientState:
     cdef public object origin
     cdef public object transaction
     cdef public object watched
+    cdef public object shards
     cdef public object created_s
     cdef public object last_s
     cdef public object last_command
@@ -17,6 +18,8 @@ cdef class ClientState:
     cdef public object library
     cdef public object library_version
     cdef public int protocol
+    cdef public int database
+    cdef public int watched_database
     cdef public Py_ssize_t watches_in_flight
     cdef public bint is_authenticated
     cdef public bint is_plain

@@ -3,11 +3,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, Protocol
 
 from ringleader.runtime.base.replies import Reply
 from ringleader.runtime.groups.routing import Origin, ReplyWaiter
 from ringleader.services.store.machine.commands import DataCommand
+from ringleader.services.store.redis.databases import NO_SHARD, NO_SHARDS, table_of
 from ringleader.services.store.redis.dispatch import LocalCommand
 from ringleader.services.store.redis.requests import RequestParser
 from ringleader.services.store.redis.state import ServerState
@@ -41,7 +43,7 @@ class OpenTransaction(Protocol):
 
 
 class ClientState:
-    """One connection's authentication, protocol, reply mode, transaction and names.
+    """One connection's authentication, protocol, database, reply mode, transaction and names.
 
     This is the first base class of `RedisSession`.
 
@@ -49,11 +51,14 @@ class ClientState:
         state: the state that all connections of the node share.
         id: the number that CLIENT ID returns. It is unique while the node runs.
         protocol: the version of RESP, 2 or 3.
+        database: the number that SELECT has chosen.
+        shards: the shard of each slot in that database (`databases.py`).
         origin: the router's record of this connection, which has its READONLY settings.
         is_authenticated: True if the client has given the password, or needs none.
         is_plain: True if commands may take the fast path; see `update_is_plain`.
         transaction: the open MULTI, or None.
         watched: the watched keys, each with the version that its WATCH returned.
+        watched_database: the database of the watched keys.
         watches_in_flight: the number of WATCH commands that are not answered yet.
         replying: False after CLIENT REPLY OFF.
         skips_next: True if the next reply is left out, after CLIENT REPLY SKIP.
@@ -65,6 +70,7 @@ class ClientState:
         "_parser",
         "address",
         "created_s",
+        "database",
         "evictable",
         "id",
         "is_authenticated",
@@ -78,11 +84,13 @@ class ClientState:
         "origin",
         "protocol",
         "replying",
+        "shards",
         "skips_next",
         "state",
         "touches",
         "transaction",
         "watched",
+        "watched_database",
         "watches_in_flight",
     )
 
@@ -97,6 +105,8 @@ class ClientState:
         self.transaction: OpenTransaction | None = None
         self.watched: dict[bytes, int] = {}
         self.watches_in_flight = 0
+        self.database = self.watched_database = 0
+        self.shards: Sequence[int] = state.router.shard_of_slot
         self.replying = True
         self.skips_next = False
         self.created_s = self.last_s = state.clock_s()
@@ -124,15 +134,26 @@ class ClientState:
     def update_is_plain(self) -> None:
         """Recompute whether this connection's commands may take the fast path.
 
-        They may if it is authenticated, outside a transaction, and has replies on. Call this after
-        changing any of these.
+        They may if it is authenticated, outside a transaction, has replies on, and its database is
+        open. Call this after changing any of these.
         """
         self.is_plain = (
             self.is_authenticated
             and self.transaction is None
             and self.replying
             and not self.skips_next
+            and self.shards is not NO_SHARDS
         )
+
+    def select(self, database: int) -> None:
+        """Send later commands to a database, which need not exist yet."""
+        router = self.state.router
+        self.database = database
+        if database:
+            self.shards = table_of(router.shard_of_database.get(database, NO_SHARD))
+        else:
+            self.shards = router.shard_of_slot
+        self.update_is_plain()
 
     def reset(self) -> None:
         """Return the connection's settings to those of a new connection, for RESET."""
@@ -145,6 +166,7 @@ class ClientState:
         self.origin.lag_max_s = self.state.lag_max_s
         self.name = b""
         self.evictable = self.touches = True
+        self.select(0)
         self._require_password()
 
     def enable_replies(self) -> None:

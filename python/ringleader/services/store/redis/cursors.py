@@ -34,7 +34,10 @@ def _first_slot(shard: int, shard_of_slot: Sequence[int]) -> int:
 
 
 def decode(cursor: int, shard_of_slot: Sequence[int], level: int = _LEVEL) -> tuple[int, int]:
-    """Return the shard that a client's SCAN cursor names, and the position in that shard."""
+    """Return the shard that a client's SCAN cursor names, and the position in that shard.
+
+    A made-up cursor never names the shard of another database.
+    """
     grains, slot = divmod(cursor - _BASE, CURSOR_GRAIN)
     if _BASE <= cursor < 2**53 and slot < SLOTS:
         shard = shard_of_slot[slot]
@@ -43,7 +46,7 @@ def decode(cursor: int, shard_of_slot: Sequence[int], level: int = _LEVEL) -> tu
         if level >= _SPLIT_LEVEL:
             return shard, 0  # from a node that knows of a later split
     position, shard = divmod(cursor, shard_of_slot[-1] + 1)
-    return shard, position
+    return (shard, position) if shard in shard_of_slot else (shard_of_slot[0], 0)
 
 
 def following(shard: int, position: int, shard_of_slot: Sequence[int], level: int) -> int:

@@ -164,6 +164,14 @@ SHORT_WRITES: Final = frozenset(
     if command.is_write and command.name not in (b"GETDEL", b"GETEX", b"GETSET")
 )
 
+_BY_HAND: Final = "read the value, and write it with another command"
+#: The commands that can use two databases, which have separate logs here, and what to do instead.
+_INSTEAD: Final = {
+    b"COPY": _BY_HAND,
+    b"MOVE": f"each database has its own log, so {_BY_HAND}",
+    b"SWAPDB": "each database has its own log and replicas, so let clients SELECT the other one",
+}
+
 
 def wrong_arity(name: bytes) -> CommandError:
     """Return Redis's error for a wrong number of arguments. `name` may be "client|setname"."""
@@ -175,6 +183,8 @@ def unknown_command(args: list[bytes]) -> ReplyError:
     """Return Redis's error for an unknown command, or the reason why it was too large."""
     if isinstance(args, Oversized):
         return ReplyError(args.error)
+    if instead := _INSTEAD.get(args[0].upper()):
+        return ReplyError(f"ERR {args[0].upper().decode()} is not supported: {instead}")
     shown = ""
     for arg in args[1:]:
         if len(shown) >= 128:

@@ -9,6 +9,8 @@ The setting `moved` says which connections are redirected:
     always   all connections, for each shard that another node leads
     never    nobody
 
+Only database 0 has slots, so a connection in another database is never redirected.
+
 As in Redis, all commands with a key of that shard are redirected, not only the first: the later
 ones of a pipeline would overtake it. READONLY reads are not redirected.
 
@@ -86,16 +88,17 @@ class Redirects:
         self._clock_s = clock_s
         self._mode = "never"
         #: The preferred leader of each shard; and of those that changed, when that stops counting.
-        self._preferred: list[str] = []
+        self._preferred: dict[int, str] = {}
         self._until_s: dict[int, float] = {}
 
     def use(self, config: ClusterConfig) -> None:
         """Update the -MOVED redirects from a new cluster configuration, and note which shards have
         got another preferred leader."""
-        before, self._preferred = self._preferred, [it.replicas[0] for it in config.layout.shards]
+        before = self._preferred
+        self._preferred = {it.number: it.replicas[0] for it in config.layout.slot_shards}
         until_s = self._clock_s() + MOVED_SECONDS
-        for number, name in enumerate(self._preferred if before else ()):
-            if number >= len(before) or name != before[number]:
+        for number, name in self._preferred.items() if before else ():
+            if name != before.get(number):
                 self._until_s[number] = until_s
         others = [node for node in config.nodes if node.name != self._name]
         self.first.addresses = {it.name: f"{it.host}:{it.port}" for it in others}
@@ -112,7 +115,7 @@ class Redirects:
 
     def _update_ports(self) -> None:
         """Recompute the shards for which each of the node's two Redis ports answers -MOVED."""
-        count = len(self._preferred) if self._mode == "always" else 0
-        self.first.shards = self.second.shards = dict.fromkeys(range(count), "")
+        numbers = list(self._preferred) if self._mode == "always" else []
+        self.first.shards = self.second.shards = dict.fromkeys(numbers, "")
         if self._mode == "auto":
             self.second.shards = {number: self._preferred[number] for number in self._until_s}

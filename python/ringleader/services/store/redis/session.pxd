@@ -18,7 +18,8 @@ cdef class RedisSession(ReplyQueue):
     cdef object _redirects
     cdef dict _table
     cdef object _execute
-    cdef object _shards
+    cdef dict _queries
+    cdef int64_t _queried_count
     cdef ReplySlot _spare
     cdef object _backlog
     cdef int64_t _backlog_bytes
@@ -40,11 +41,10 @@ cdef class RedisSession(ReplyQueue):
     @cython.locals(is_over=bint)
     cdef _begin_waiting(self)
     cdef _drop_input(self)
-    @cython.locals(
-        stats=CommandStats, began_s=double, count=Py_ssize_t, args=list, has_one_shard=bint
-    )
+    cdef _only_shard(self)
+    @cython.locals(stats=CommandStats, began_s=double, count=Py_ssize_t, args=list)
     cdef list _answer_gets(self, list commands, dict leases)
-    @cython.locals(count=Py_ssize_t, name=bytes, by_shard=dict, part=tuple, has_one_shard=bint)
+    @cython.locals(count=Py_ssize_t, name=bytes, by_shard=dict, part=tuple)
     cdef bint _begin_pipeline(self, list commands) except -1
     @cython.locals(slot=ReplySlot, at=Py_ssize_t)
     cdef _begin_writes(self, number, list commands, list slots)

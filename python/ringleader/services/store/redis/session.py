@@ -13,7 +13,8 @@ Rules:
 2. A command begins as soon as it is parsed, without waiting for earlier replies. So a pipeline's
    writes share a log entry. HELLO, CLIENT, RESET and WAIT affect or depend on earlier replies.
    They are *barriers*: they begin when all earlier commands are answered. EXEC, DISCARD and
-   UNWATCH wait for the results of earlier WATCHes.
+   UNWATCH wait for the results of earlier WATCHes. In a database that is not open, commands wait
+   for the cluster map (`databases.py`).
 3. Commands that cannot begin wait in `_backlog`, in order. Later input stays in the parser. While
    either has any, or too much is unanswered or unwritten, `is_full` pauses reading.
 4. The size of a reply is not known in advance. So the limit of reads in flight starts low, grows
@@ -53,6 +54,14 @@ from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.routing import PENDING, LeasedReader, ReplyWaiter, execute_deferred
 from ringleader.services.store.machine.commands import DataCommand, check_sizes, has_arity, keys_of
 from ringleader.services.store.machine.cross_shard import CROSSSLOT
+from ringleader.services.store.redis.databases import (
+    NO_SHARD,
+    NO_SHARDS,
+    MapQuery,
+    creates_database,
+    read_empty,
+    uses_database,
+)
 from ringleader.services.store.redis.dispatch import (
     SHORT_WRITES,
     Entry,
@@ -103,8 +112,9 @@ class RedisSession(ReplyQueue):
         "_execute",
         "_is_blocked",
         "_large",
+        "_queried_count",
+        "_queries",
         "_redirects",
-        "_shards",
         "_spare",
         "_table",
         "_unanswered_bytes",
@@ -132,7 +142,9 @@ class RedisSession(ReplyQueue):
         )
         self._table: dict[bytes, Entry] = state.table
         self._execute = state.router.execute
-        self._shards = state.router.shard_of_slot
+        #: The queries of `await_map` by database, and `taken_count` when they were begun.
+        self._queries: dict[int, MapQuery] = {}
+        self._queried_count = 0
         #: The slot for the next command, which is reused until a reply has to wait in it.
         self._spare = ReplySlot(self)
         self._backlog: deque[list[bytes]] = deque()
@@ -368,6 +380,12 @@ class RedisSession(ReplyQueue):
 
     # --- the hot loop ---------------------------------------------------------------------------
 
+    def _only_shard(self) -> int | None:
+        """Return the shard that has all keys of the connection's database, or None if it has
+        several. A shard's slots are adjacent, so the first slot and the last one tell."""
+        shards = self.shards
+        return shards[0] if shards[0] == shards[-1] else None
+
     def _answer_gets(self, commands: list[list[bytes]], leases: Leases) -> list[list[bytes]]:
         """Answer the GETs at the start of `commands` straight from the keys of the shards whose
         lease this node holds. Return the remaining commands."""
@@ -376,12 +394,12 @@ class RedisSession(ReplyQueue):
         stats = self.state.stats
         began_s = stats.clock_s()
         router = self.state.router
-        has_one_shard = router.shard_count == 1
+        only = self._only_shard()
         count = 0
         for args in commands:
             if len(args) != 2 or (args[0] != b"GET" and args[0] != b"get"):
                 break
-            number = 0 if has_one_shard else self._shards[slot_of(args[1])]
+            number = self.shards[slot_of(args[1])] if only is None else only
             if number not in leases:
                 leases[number] = router.leased_reader(number, not leases)
             reader = leases[number]
@@ -417,9 +435,9 @@ class RedisSession(ReplyQueue):
                 return False
         was_idle = not self._pending
         by_shard: dict[int, tuple[list[list[bytes]], list[ReplySlot]]] = {}
-        has_one_shard = self.state.router.shard_count == 1
+        only = self._only_shard()
         for args in commands:
-            number = 0 if has_one_shard else self._shards[slot_of(args[1])]
+            number = self.shards[slot_of(args[1])] if only is None else only
             part = by_shard.get(number)
             if part is None:
                 part = by_shard[number] = [], []
@@ -462,7 +480,6 @@ class RedisSession(ReplyQueue):
             stats.count(commands, stats.clock_s() - began_s)
             return []
         pending = self._pending
-        shards = self._shards
         execute = self._redirects.execute if self._redirects.shards else self._execute
         origin = self.origin
         spare = self._spare
@@ -475,7 +492,7 @@ class RedisSession(ReplyQueue):
             if entry is not None:
                 command, count, local = entry
                 if len(args) == count:
-                    reply = execute(origin, command, args, shards[slot_of(args[1])], spare)
+                    reply = execute(origin, command, args, self.shards[slot_of(args[1])], spare)
                     if reply is PENDING:
                         pending.append(spare)
                         spare = ReplySlot(self)
@@ -589,12 +606,21 @@ class RedisSession(ReplyQueue):
             if not self.is_authenticated and not (local is not None and local.is_open):
                 return NOAUTH
             self.last_command = args[0]
-            if self._redirects.shards and (
-                moved := self._redirects.reply(self.origin, command, args)
+            if (
+                self._redirects.shards
+                and not self.database
+                and (moved := self._redirects.reply(self.origin, command, args))
             ):
                 raise CommandError(moved)
             if transaction is not None and not (local is not None and local.is_immediate):
                 return transaction.queue(command, local, args)
+            if (
+                self.shards is NO_SHARDS
+                and transaction is None
+                and uses_database(command, local)
+                and not self.await_database(creates_database(command, local))
+            ):
+                return BLOCKED
             if local is not None:
                 if local.is_barrier and self._pending:
                     return BLOCKED
@@ -607,13 +633,49 @@ class RedisSession(ReplyQueue):
                 transaction.failed = True
             return error.reply
 
+    def await_database(self, creates: bool) -> bool:
+        """Look for the shard of the connection's database, and return False if the current command
+        must return BLOCKED. After True, `shards` is `NO_SHARDS` only if the database does not exist
+        and `creates` is False.
+
+        Raises:
+            CommandError: the database could not be created, or the cluster map was not available.
+        """
+        self.select(self.database)
+        return self.shards is not NO_SHARDS or self.await_map(self.database if creates else 0)
+
+    def await_map(self, database: int = 0) -> bool:
+        """Return True if `database` was opened, or for 0 if the cluster map was refreshed, after
+        the current command arrived. Otherwise ask for that; the command must return BLOCKED.
+
+        An outcome holds for all commands that were parsed before the query began. So a pipeline
+        waits only once.
+
+        Raises:
+            CommandError: the query has failed.
+        """
+        if self._queried_count != self.taken_count:
+            self._queried_count, self._queries = self.taken_count, {}
+        query = self._queries.get(database)
+        if query is None:
+            slot = ReplySlot(self)
+            self._pending.append(slot)
+            query = self._queries[database] = MapQuery(slot)
+            if database:
+                self.state.cluster.databases.open(database, query.done)
+            else:
+                self.state.cluster.databases.refresh(query.done)
+        if query.why:
+            raise CommandError(f"ERR {query.why}")
+        return query.why is not None
+
     def route(self, command: DataCommand, args: list[bytes], waiter: ReplyWaiter) -> Reply:
         """Execute a data command on the shard of its keys, and return the reply or PENDING.
 
         Raises:
             CommandError: the keys are in several shards, or an argument is too long.
         """
-        shards = self._shards
+        shards = self.shards
         if command.first_key and command.first_key == command.last_key:
             shard = shards[slot_of(args[command.first_key])]
         else:
@@ -639,6 +701,8 @@ class RedisSession(ReplyQueue):
         """
         if self._large:
             check_sizes(command, args)
+        if shard == NO_SHARD:
+            return read_empty(args)
         if old_count:
             router = self.state.router
             return execute_deferred(router, old_count, self.origin, command, args, shard, waiter)

@@ -8,8 +8,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from ringleader.limits import CLIENT_NAME_BYTES_MAX
+from ringleader.limits import CLIENT_NAME_BYTES_MAX, DATABASES
 from ringleader.runtime.base.replies import OK, CommandError, Reply
+from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.routing import ReplyWaiter
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands, wrong_arity
 from ringleader.services.store.redis.session import RedisSession
@@ -57,9 +58,16 @@ def echo(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply
 
 
 def select(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run SELECT: accept database 0 and refuse all others, as Redis Cluster does."""
-    if integer(args[1]):
-        raise CommandError("ERR SELECT is not allowed in cluster mode")
+    """Run SELECT: send the connection's later commands to a database, without creating it."""
+    database = integer(args[1])
+    if not 0 <= database < DATABASES:
+        raise CommandError("ERR DB index is out of range")
+    if database and session.state.cluster.level.active < level.DATABASES:
+        raise CommandError(
+            f"ERR databases other than 0 need feature level {level.DATABASES}: upgrade all nodes, "
+            "and then run `ringleader cluster upgrade --finish`"
+        )
+    session.select(database)
     return OK
 
 
@@ -249,7 +257,7 @@ def _line(session: RedisSession) -> str:
         "age": int(now_s - session.created_s),
         "idle": int(now_s - session.last_s),
         "flags": "x" if transaction is not None else "r" if session.origin.readonly else "N",
-        "db": 0,
+        "db": session.database,
         "sub": 0,
         "psub": 0,
         "ssub": 0,

@@ -2,12 +2,14 @@
 
 Within one shard these commands are atomic, as in Redis. Across shards only each part is atomic, so
 other clients may see partial results. `machine.cross_shard` merges the replies.
+Only database 0 has several shards, and only FLUSHALL visits other databases than its connection's.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from operator import itemgetter
 from typing import Final
 
 from ringleader.limits import FAN_OUT_ARGS_MAX, SCHEDULER_STEP_ITEMS
@@ -25,8 +27,10 @@ from ringleader.services.store.machine.commands import (
 from ringleader.services.store.machine.cross_shard import by_shard, error_of, merge_of
 from ringleader.services.store.machine.generic import parse_cursor
 from ringleader.services.store.redis import cursors
+from ringleader.services.store.redis.databases import NO_SHARD, NO_SHARDS, read_empty
 from ringleader.services.store.redis.dispatch import FanOut, LocalCommand, Run, wrong_arity
 from ringleader.services.store.redis.session import RedisSession
+from ringleader.services.store.redis.waiters import BLOCKED
 
 
 def _long(
@@ -53,7 +57,7 @@ def _long(
 
 def _long_reply(session: RedisSession, command: DataCommand, args: list[bytes]) -> Steps[Reply]:
     """Divide a command with many keys by shard, run the parts, and merge their replies."""
-    shards, step = session.state.router.shard_of_slot, command.step
+    shards, step = session.shards, command.step
     parts: dict[int, list[bytes]] = defaultdict(lambda: args[:1])
     order = []
     shard_count = session.state.router.shard_count
@@ -87,6 +91,8 @@ def _in_waves(
     Nothing more is sent after an error. Each part is atomic, so it is applied without a pause. If
     all were sent together, they would be applied in one iteration of the event loop, and block it.
     """
+    if NO_SHARD in parts:
+        return [read_empty(parts[NO_SHARD])]
     replies: list[Reply] = []
     wave: list[DeferredReply] = []
     router, count = session.state.router, 0
@@ -117,7 +123,7 @@ def _splitter(name: bytes) -> Run[RedisSession]:
             raise wrong_arity(args[0])
         if len(args) > 2 * SCHEDULER_STEP_ITEMS:
             return session.run_alone(_long(session, command, args, waiter))
-        shards = session.state.router.shard_of_slot
+        shards = session.shards
         keys = args[1::step]
         numbers = [shards[slot_of(key)] for key in keys]
         first = numbers[0]
@@ -136,18 +142,20 @@ def _splitter(name: bytes) -> Run[RedisSession]:
 # --- commands without keys -----------------------------------------------------------------------
 
 
-def _all(session: RedisSession) -> range:
-    """Return the numbers of all shards."""
-    return range(session.state.router.shard_count)
+def _all(session: RedisSession) -> Sequence[int]:
+    """Return the numbers of all shards of the connection's database."""
+    if not session.database:
+        return tuple(session.state.router.slot_shards)
+    return () if session.shards is NO_SHARDS else session.shards[:1]
 
 
-def _listed(session: RedisSession) -> range:
+def _listed(session: RedisSession) -> Sequence[int]:
     """Return the shards that KEYS, SCAN and DBSIZE cover for this connection: all of them, or none
     on the second port, which is for Redis Cluster clients.
 
     `commands.cluster` explains why.
     """
-    return range(0) if session.is_on_second_port else _all(session)
+    return () if session.is_on_second_port else _all(session)
 
 
 def all_keys(session: RedisSession, args: list[bytes]) -> FanOut:
@@ -168,7 +176,7 @@ def randomkey(session: RedisSession, args: list[bytes]) -> FanOut:
 
 
 def flush(session: RedisSession, args: list[bytes]) -> FanOut:
-    """Plan FLUSHDB or FLUSHALL, which empties every shard.
+    """Plan FLUSHDB, which empties every shard of the connection's database.
 
     With ASYNC as with SYNC, the keys go at once, and their memory is freed in the background.
     """
@@ -179,15 +187,40 @@ def flush(session: RedisSession, args: list[bytes]) -> FanOut:
     return FanOut(command, [command.name], _all(session), merge_of(command.name, args))
 
 
+def flush_all(session: RedisSession, args: list[bytes]) -> FanOut:
+    """Plan FLUSHALL, which empties every shard of every database."""
+    router = session.state.router
+    shards = (*router.slot_shards, *router.shard_of_database.values())
+    return flush(session, args)._replace(shards=shards)
+
+
+def knows_all_databases(session: RedisSession) -> bool:
+    """Return whether FLUSHALL can begin without missing a database that was just created through
+    another node. If not, it must return BLOCKED.
+
+    Raises:
+        CommandError: the cluster map is not available.
+    """
+    return not session.state.cluster.databases.may_exist or session.await_map()
+
+
+def _run_flush_all(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run FLUSHALL, once this node knows all databases."""
+    plan = flush_all(session, args)
+    return plan.run(session, waiter) if knows_all_databases(session) else BLOCKED
+
+
 def scan(session: RedisSession, args: list[bytes]) -> FanOut:
     """Plan one call of SCAN on the shard that the cursor names, and compute the next cursor.
 
     A scan that has begun goes on through all shards, on any node and port.
     """
     cursor = parse_cursor(args[1])
-    if not cursor and not _listed(session):
+    if session.shards is NO_SHARDS or (not cursor and not _listed(session)):
         return FanOut(DATA[b"SCAN"], args, (), lambda _: [b"0", []])
-    shards = session.state.router.shard_of_slot
+    if session.database:
+        return FanOut(DATA[b"SCAN"], args, _all(session), itemgetter(0))
+    shards = session.shards
     level = session.state.cluster.level.active
     number, position = cursors.decode(cursor, shards, level)
 
@@ -231,5 +264,5 @@ COMMANDS: Final = (
     _planned("DBSIZE", 1, dbsize, "read fast"),
     _planned("RANDOMKEY", 1, randomkey, "read"),
     _planned("FLUSHDB", -1, flush, "write"),
-    _planned("FLUSHALL", -1, flush, "write"),
+    LocalCommand("FLUSHALL", -1, _run_flush_all, "write alone", plan=flush_all),
 )

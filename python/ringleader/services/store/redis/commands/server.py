@@ -12,8 +12,9 @@ from collections.abc import Mapping
 from itertools import islice
 from typing import Any, Final
 
-from ringleader.limits import SLOWLOG_ENTRIES, SLOWLOG_SECONDS
+from ringleader.limits import DATABASES, SLOWLOG_ENTRIES, SLOWLOG_SECONDS
 from ringleader.runtime.base.replies import OK, CommandError, Reply
+from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.routing import ReplyWaiter
 from ringleader.services.store.machine.commands import INTERNAL, check_level, has_arity, keys_of
 from ringleader.services.store.machine.globs import matcher
@@ -249,7 +250,7 @@ def _settings(state: ServerState[RedisSession]) -> dict[bytes, bytes]:
         "appendonly": "yes",
         "bind": "",
         "cluster-enabled": "yes",
-        "databases": 1,
+        "databases": DATABASES if state.cluster.level.active >= level.DATABASES else 1,
         "maxclients": state.clients_max,
         "maxmemory": state.cluster.info().get("Memory", {}).get("maxmemory", 0),
         "maxmemory-clients": state.clients_bytes_max,

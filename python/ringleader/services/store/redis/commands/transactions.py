@@ -8,6 +8,8 @@ watched key was modified since. So both survive leader changes.
 Two kinds of queued commands are not wholly atomic. A command that visits every shard, such as KEYS
 or FLUSHDB, is atomic only on the transaction's own shard, and runs on the other shards afterwards.
 A command that touches no data, such as CLIENT, runs on this node after the shard has answered.
+
+Each database has its own log. So a transaction and its watched keys must be in one database.
 """
 
 from __future__ import annotations
@@ -40,7 +42,9 @@ from ringleader.services.store.machine.commands import (
 )
 from ringleader.services.store.machine.cross_shard import CROSSSLOT, SPLIT_MEANWHILE
 from ringleader.services.store.machine.internal import exec_args
-from ringleader.services.store.redis.commands.connection import wait_in_transaction
+from ringleader.services.store.redis.commands.connection import integer, wait_in_transaction
+from ringleader.services.store.redis.commands.keyspace import knows_all_databases
+from ringleader.services.store.redis.databases import NO_SHARDS
 from ringleader.services.store.redis.dispatch import FanOut, LocalCommand, wrong_arity
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.waiters import BLOCKED
@@ -50,6 +54,7 @@ _WATCH: Final = INTERNAL[b"WATCH"]
 #: Minimum overhead of an argument, so that empty ones count too.
 _ARGUMENT_BYTES: Final = 8
 _NOT_HERE: Final = "ERR Command not allowed inside a transaction"
+_ONE_DATABASE: Final = "ERR a transaction cannot use two databases: send SELECT before MULTI"
 
 
 def _one_shard(session: RedisSession, keys: Iterable[bytes], slots: Iterable[int] = ()) -> set[int]:
@@ -58,11 +63,25 @@ def _one_shard(session: RedisSession, keys: Iterable[bytes], slots: Iterable[int
     Raises:
         CommandError: they are in several shards.
     """
-    shards = session.state.router.shard_of_slot
+    shards = session.shards
     numbers = {shards[slot_of(key)] for key in keys}.union(map(shards.__getitem__, slots))
     if len(numbers) > 1:
         raise CommandError(CROSSSLOT)
     return numbers
+
+
+def _check_watched_database(session: RedisSession) -> None:
+    """Refuse WATCH or EXEC if the connection watches keys in another database than its current one.
+
+    Raises:
+        CommandError: it does.
+    """
+    is_watching = session.watched or session.watches_in_flight
+    if is_watching and session.watched_database != session.database:
+        raise CommandError(
+            f"ERR a transaction cannot use two databases, and keys of database "
+            f"{session.watched_database} are watched: send UNWATCH when you SELECT another"
+        )
 
 
 def _awaited(later: DeferredReply, reply: Reply) -> Steps[Reply]:
@@ -79,7 +98,16 @@ class Transaction:
         failed: True if a command was refused, so that EXEC will be refused too.
     """
 
-    __slots__ = ("_bytes", "_data", "_is_alone", "_order", "_session", "_slots", "failed")
+    __slots__ = (
+        "_bytes",
+        "_data",
+        "_is_alone",
+        "_order",
+        "_planned",
+        "_session",
+        "_slots",
+        "failed",
+    )
 
     def __init__(self, session: RedisSession) -> None:
         self.failed = False
@@ -90,6 +118,8 @@ class Transaction:
         self._order: list[tuple[LocalCommand[RedisSession], list[bytes]] | None] = []
         #: The slots of `_data`. Their shard may be split before EXEC.
         self._slots: set[int] = set()
+        #: The names of the queued commands that choose their shards themselves, such as KEYS.
+        self._planned: set[bytes] = set()
         self._is_alone = False
         self._bytes = 0
 
@@ -121,7 +151,12 @@ class Transaction:
                 f"and {TRANSACTION_BYTES_MAX} bytes"
             )
         level = self._session.state.cluster.level.active
-        if local is not None and local.is_alone:
+        if local is not None and local.name == b"SELECT":
+            if integer(args[1]) != self._session.database:
+                raise CommandError(_ONE_DATABASE)
+        elif local is not None and local.is_alone:
+            if local.plan is not None:
+                self._planned.add(local.name)
             if local.name in (b"FLUSHDB", b"FLUSHALL"):  # or the rest would run without it
                 check_level(INTERNAL[b"FLUSHDB"], level)
             if local.name == b"CLIENT" and args[1].upper() == b"REPLY":
@@ -150,10 +185,16 @@ class Transaction:
         """Run the queued commands, and return the list of their replies, PENDING or BLOCKED.
 
         Raises:
-            CommandError: the watched keys are in another shard.
+            CommandError: the watched keys are in another shard, or the database is not available.
         """
         session = self._session
         watched = session.watched
+        _check_watched_database(session)
+        needs_shard = session.shards is NO_SHARDS and (self._data or self._planned)
+        if needs_shard and not session.await_database(True):
+            return BLOCKED
+        if b"FLUSHALL" in self._planned and not knows_all_databases(session):
+            return BLOCKED
         shard = max(_one_shard(session, watched, self._slots), default=-1)
         if self._is_alone:
             steps = self._steps(shard, session.state.router.shard_count, watched)
@@ -182,7 +223,8 @@ class Transaction:
         self, local: LocalCommand[RedisSession], args: list[bytes], waiter: ReplyWaiter
     ) -> Reply:
         """Run one queued command that touches no data, and return its reply or error."""
-        if local.run is unwatch:  # EXEC has already cleared the watches
+        # EXEC has already cleared the watches, and SELECT names the transaction's own database.
+        if local.name in (b"UNWATCH", b"SELECT"):
             return OK
         run = wait_in_transaction if local.name == b"WAIT" else local.run
         try:
@@ -205,8 +247,8 @@ class Transaction:
         """Run the transaction in short steps, and return its reply. This is for transactions with
         many commands that touch no data, or with commands that visit all shards, such as KEYS."""
         session = self._session
-        if shard_count == 1:
-            shard = 0
+        if session.database or shard_count == 1:
+            shard = session.shards[0]
         commands, data = [], iter(self._data)
         plans: deque[FanOut | ReplyError | None] = deque()
         for queued in self._order:
@@ -216,7 +258,7 @@ class Transaction:
             elif isinstance(plan, FanOut) and shard in plan.shards:
                 commands.append(plan.args)
             yield None
-        if session.state.router.shard_count != shard_count:
+        if not session.database and session.state.router.shard_count != shard_count:
             raise CommandError(SPLIT_MEANWHILE)
         replies: Reply = []
         if commands or watched:
@@ -309,11 +351,13 @@ def watch(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
     """Run WATCH: register keys with their shard, so that EXEC fails if one is modified first."""
     if session.transaction is not None:
         raise CommandError("ERR WATCH inside MULTI is not allowed")
+    _check_watched_database(session)
     keys = args[1:]
     (shard,) = _one_shard(session, [*keys, *session.watched])
     if len(session.watched) + len(keys) > CLIENT_WATCHED_KEYS_MAX:
         raise CommandError(f"ERR too many keys are watched, {CLIENT_WATCHED_KEYS_MAX} at most")
     mapped = MappedWaiter(waiter, partial(_watching, session, keys))
+    session.watched_database = session.database
     session.watches_in_flight += 1
     try:
         reply = session.execute(_WATCH, [b"WATCH", *keys], shard, mapped)
