@@ -332,3 +332,42 @@ class TestRedisTools:
         rates = dict(re.findall(r'^"(\w+)[^"]*","([\d.]+)"', said, re.MULTILINE))
         assert {"SET", "GET", "INCR"} <= set(rates)
         assert all(float(rate) > 0 for rate in rates.values())
+
+
+def test_a_database_is_created_by_its_first_write_and_takes_any_transaction(
+    cluster: Cluster,
+) -> None:
+    keys = {f"key{at}".encode(): b"1" for at in range(20)}
+    with (
+        client_of(cluster, "eu-1", db=2) as first,
+        client_of(cluster, "eu-2", db=2) as other,
+        client_of(cluster, "eu-2") as default,
+    ):
+        assert (other.get("key0"), other.dbsize()) == (None, 0)
+        with pytest.raises(ResponseError, match="database from 1 to 15"):
+            default.pipeline().mset(keys).execute()
+        slots = default.execute_command("CLUSTER", "SLOTS")
+        assert first.pipeline().mset(keys).incr("n").execute() == [True, 1]
+        assert other.mget(keys) == list(keys.values())
+        assert sorted(other.scan_iter("key*", count=3)) == sorted(keys)
+        assert default.exists(*keys) == 0
+        assert len(default.execute_command("CLUSTER", "SLOTS")) == len(slots)
+        with other.lock("lock", timeout=5):
+            assert first.exists("lock")
+        wait_until(lambda: first.info("keyspace").get("db2", {}).get("keys") == 21, "INFO")
+        assert default.flushall()
+        assert first.dbsize() == 0
+
+
+def test_djangos_set_many_works_in_a_database(cluster: Cluster) -> None:
+    backend = pytest.importorskip("django.core.cache.backends.redis")
+    node = cluster.nodes["eu-3"]
+    cache = backend.RedisCache(f"redis://{node.host}:{node.port}/1", {})
+    values = {f"page{at}": at for at in range(20)}
+    try:
+        assert cache.set_many(values, timeout=60) == []
+        assert cache.get_many(values) == values
+        cache.clear()
+        assert cache.get_many(values) == {}
+    finally:
+        cache._cache.get_client().connection_pool.disconnect()

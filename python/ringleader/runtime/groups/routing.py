@@ -240,6 +240,26 @@ class Backups(Protocol):
         ...
 
 
+class Databases(Protocol):
+    """Serves a session whose node knows no shard of its database.
+
+    `done` is called later, once: with "", or with a sentence that says why the wait has failed.
+    """
+
+    @property
+    def may_exist(self) -> bool:
+        """Return whether the cluster is able to have other databases than 0."""
+        ...
+
+    def open(self, database: int, done: Callable[[str], None]) -> None:
+        """Have a database created unless it exists, and wait until the router has its shard."""
+        ...
+
+    def refresh(self, done: Callable[[str], None]) -> None:
+        """Wait until the router has every database that is open now, as any node knows."""
+        ...
+
+
 class ClusterInfo(Protocol):
     """Tells the INFO and CLUSTER commands about this node and its cluster."""
 
@@ -250,6 +270,11 @@ class ClusterInfo(Protocol):
     @property
     def backups(self) -> Backups:
         """Return the object that serves CLUSTER BACKUP."""
+        ...
+
+    @property
+    def databases(self) -> Databases:
+        """Return the object that has databases created, and finds out which exist."""
         ...
 
     def topology(self) -> Topology:

@@ -8,7 +8,7 @@ from typing import Any
 from ringleader.consensus.driver import Recovered
 from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.replica import Replica
-from ringleader.runtime.groups.routing import Backups, Databases, Topology
+from ringleader.runtime.groups.routing import Backups, Topology
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas, skip_lease_wait
 from ringleader.runtime.membership.splitter import Reports
@@ -16,6 +16,7 @@ from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.service import Service, ServiceContext, is_shard
 from ringleader.runtime.start import listen
 from ringleader.services.store import views
+from ringleader.services.store.catalog import DatabaseCatalog
 from ringleader.services.store.machine import commands as store_commands
 from ringleader.services.store.machine.keys import sweeping
 from ringleader.services.store.machine.store import Store
@@ -32,6 +33,7 @@ class StoreService(Service):
 
     Attributes:
         server: the Redis server, from `attach` on.
+        databases: has databases created, and finds out which exist, from `attach` on.
         backups: serves CLUSTER BACKUP. The node sets it, because a backup covers all services.
     """
 
@@ -93,6 +95,7 @@ class StoreService(Service):
         """Create the Redis server from the node's settings, without opening its ports."""
         super().attach(runtime)
         self.name, self.dc, self.level = runtime.name, runtime.own.dc, runtime.level
+        self.databases = DatabaseCatalog(runtime)
         config, limits = runtime.config, runtime.config.limits
         settings = ClientSettings(
             host=runtime.own.listen,
@@ -130,6 +133,7 @@ class StoreService(Service):
         after the cluster map has changed."""
         self.dc = self.runtime.config.node(self.name).dc
         self.server.state.redirects.use(self.runtime.config)
+        self.databases.check()
 
     async def start(self) -> None:
         """Open the port for Redis clients, and the second port for cluster clients if it is set."""
@@ -151,8 +155,9 @@ class StoreService(Service):
         self.server.flush()
 
     def poll(self) -> None:
-        """Expire old redirects of cluster clients, and free the memory of deleted keys."""
+        """Expire old redirects and overdue waits for the map, and free deleted keys' memory."""
         self.server.state.redirects.poll()
+        self.databases.check()
         self.runtime.router.scheduler.add(sweeping())
 
     # --- reports --------------------------------------------------------------------------------
@@ -163,11 +168,6 @@ class StoreService(Service):
         return LocalNodeStatus(
             clients=views.clients(state), refused={"client: no RESP": state.protocol_errors}
         )
-
-    @property
-    def databases(self) -> Databases:
-        """Return the object that creates databases, and finds out which exist."""
-        return self.runtime.databases
 
     def topology(self) -> Topology:
         """Return the cluster's nodes, shards and leaders as this node sees them, for CLUSTER."""

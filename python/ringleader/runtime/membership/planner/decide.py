@@ -177,7 +177,7 @@ class _Draft:
             case requests.SetPolicy():
                 yield from self._set_policy(request)
             case requests.OpenDatabase():
-                if request.number not in self.map.databases:
+                if request.number and request.number not in self.map.databases:
                     self.map = databases.with_new_database(
                         self.map, request.number, DatabasePolicy(), self.observed
                     )

@@ -111,7 +111,8 @@ class SetPolicy(_AdminRequest, frozen=True, tag="SetPolicy"):
 class OpenDatabase(_AdminRequest, frozen=True, tag="OpenDatabase"):
     """A request to create a database at its first use. It changes nothing if the database exists.
 
-    Any member may send it, without the admin key.
+    Any member may send it, without the admin key. Database 0 always exists, so a node names it to
+    learn the current epoch of the cluster map.
     """
 
     number: int
