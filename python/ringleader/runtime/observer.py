@@ -7,7 +7,7 @@ polls, so that it adds no work to clients' commands.
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from ringleader.errors import StorageError

@@ -136,10 +136,14 @@ class CommandRouter(Protocol):
 
     Attributes:
         shard_of_slot: the shard of each of the 16384 slots. A split changes the list in place.
+        slot_shards, shard_count: the shards that have slots, which form database 0, and how many.
+        shard_of_database: the shard of each open database from 1 on. Entries are only added.
     """
 
     shard_count: int
     shard_of_slot: list[int]
+    slot_shards: list[int]
+    shard_of_database: dict[int, int]
     scheduler: Scheduler
 
     def execute(
@@ -217,9 +221,10 @@ def execute_deferred(
 ) -> Reply:
     """Execute a command that was assigned to a shard earlier, even if that shard has split since.
 
-    `old_count` is the number of shards that the cluster had when the shard was chosen.
+    `old_count` is the number of shards that database 0 had when the shard was chosen. Other
+    databases are never split.
     """
-    if router.shard_count == old_count:
+    if router.shard_count == old_count or number in router.shard_of_database.values():
         return router.execute(origin, command, args, number, waiter)
     return router.execute_after_split(old_count, origin, command, args, number, waiter)
 
