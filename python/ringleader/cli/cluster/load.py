@@ -21,6 +21,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -443,18 +444,25 @@ class LoadGenerator:
     # --- the run --------------------------------------------------------------------------------
 
     async def ready(self) -> None:
-        """Prepare the benchmark: connect the clients or fetch the slot map, and
+        """Prepare the benchmark: fetch a cluster's slot map, connect the clients, and
         write the keys if asked.
 
         Raises:
             OSError: a node cannot be reached.
             RespError: it refuses the password, or asks for one.
         """
+        readonly = self.plan.mix.get("readonly", 0) > 0
+        strong = self.plan.mix.get("set", 0) + self.plan.mix.get("get", 0) > 0
         if self.plan.cluster:
-            self.pipelines = self._pipelines(await owners_of(self.plan))
+            owners = await owners_of(self.plan)
+            self.pipelines = self._pipelines(owners)
+            leaders = {each[0] for each in owners if strong}
+            replicas = {address for each in owners if readonly for address in each}
+            await asyncio.gather(
+                *(self._connect_all(address, False) for address in leaders),
+                *(self._connect_all(address, True) for address in replicas),
+            )
         else:
-            readonly = self.plan.mix.get("readonly", 0) > 0
-            strong = self.plan.mix.get("set", 0) + self.plan.mix.get("get", 0) > 0
             for client in self.clients:
                 if strong:
                     await client.link(self.home(client.number), False)
@@ -462,6 +470,15 @@ class LoadGenerator:
                     await client.link(self.home(client.number), True)
         if self.plan.fill:
             await fill(self.plan, self._value)
+
+    async def _connect_all(self, address: Address, readonly: bool) -> None:
+        """Connect every client to a node of a cluster, so that no handshake counts as latency.
+
+        A failure is left to the run, which tries again and counts it as an error.
+        """
+        with suppress(OSError, hiredis.HiredisError, RespError):
+            for client in self.clients:
+                await client.link(address, readonly)
 
     async def run(self, report: Any) -> BenchResult:
         """Run the benchmark to its end and return the measurements.
