@@ -22,8 +22,6 @@ from ringleader.cli.cluster.admin_client import POLL_S, AdminClient, NotDoneErro
 from ringleader.cli.cluster.finding import key_directory
 from ringleader.cli.cluster.options import cluster_directory, refusals
 from ringleader.cli.cluster.screens import counted, duration
-from ringleader.errors import RefusedError
-from ringleader.runtime.datadir import level
 from ringleader.runtime.datadir.identity import service_of
 from ringleader.runtime.membership.planner import admin_key, requests
 from ringleader.runtime.membership.planner.decide import INVITATION_MS
@@ -125,7 +123,7 @@ def _set(client: AdminClient, words: Sequence[str], database: int | None) -> str
     """Change the settings of a node, a database or the cluster, and wait for the replica moves that
     this causes."""
     if database is not None:
-        return _set_database(client, database, words)
+        return set_database.apply(client, database, words)
     request = settings.parse_request(words)
     client.warn_of(request)
     plan = client.submit(request, f"set {' '.join(words)}")
@@ -135,23 +133,6 @@ def _set(client: AdminClient, words: Sequence[str], database: int | None) -> str
     for line in screens.placement_lines(plan, is_done=True) if not client.dry_run else ():
         client.print_line(line)
     return f"{'set' if plan.changes or plan.job else 'already set'}: {' '.join(words)}"
-
-
-def _set_database(client: AdminClient, number: int, words: Sequence[str]) -> str:
-    """Create or change a database, wait until it serves as planned, and return its URL."""
-    request = settings.parse_database_request(number, words)
-    if (active := client.status().level) and active < level.DATABASES:
-        # A coordinator of an older release would only say that it cannot decode the request.
-        raise RefusedError(
-            f"databases need feature level {level.DATABASES}, and the cluster is at level "
-            f"{active}: upgrade all nodes, and run `ringleader cluster upgrade --finish`"
-        )
-    client.warn_of(request)
-    plan = client.submit(request, f"set {' '.join(words)} for database {number}")
-    if client.dry_run:
-        return ""
-    client.follow(plan.job)
-    return set_database.describe(client, set_database.await_database(client, number))
 
 
 def _drain(client: AdminClient, node: str, time: str) -> str:

@@ -175,23 +175,41 @@ async def latency_ms(address: Address, keys: Sequence[bytes]) -> dict[str, float
         LocalClusterError: a command still fails after `RETRY_SECONDS`.
     """
 
-    async def median_ms(connection: RespConnection, name: bytes, *value: bytes) -> float:
-        seconds = []
-        for key in keys:
-            begun = time.perf_counter()
-            await connection.call(name, key, *value)
-            seconds.append(time.perf_counter() - begun)
-        return median(seconds) * 1e3
-
     async def measure(connection: RespConnection) -> dict[str, float]:
-        write = await median_ms(connection, b"SET", b"x")
-        read = await median_ms(connection, b"GET")
+        write = await _median_ms(connection, keys, b"SET", b"x")
+        read = await _median_ms(connection, keys, b"GET")
         await connection.call(b"READONLY")
-        await median_ms(connection, b"GET")  # a replica's first read asks the leader for its lag
-        local = await median_ms(connection, b"GET")
+        await _median_ms(connection, keys, b"GET")  # a replica first asks the leader for its lag
+        local = await _median_ms(connection, keys, b"GET")
         return {"write": write, "linearizable_read": read, "readonly_read": local}
 
     return await _retried(address, measure)
+
+
+async def write_latency_ms(address: Address, database: int, rounds: int) -> float:
+    """Measure the median latency of `rounds` writes to a database at one node.
+
+    Raises:
+        LocalClusterError: a command still fails after `RETRY_SECONDS`.
+    """
+
+    async def measure(connection: RespConnection) -> float:
+        await connection.call(b"SELECT", b"%d" % database)
+        return await _median_ms(connection, [b"latency"] * rounds, b"SET", b"x")
+
+    return await _retried(address, measure)
+
+
+async def _median_ms(
+    connection: RespConnection, keys: Sequence[bytes], name: bytes, *value: bytes
+) -> float:
+    """Send a command for each key in turn, and return the median of their latencies."""
+    seconds = []
+    for key in keys:
+        begun = time.perf_counter()
+        await connection.call(name, key, *value)
+        seconds.append(time.perf_counter() - begun)
+    return median(seconds) * 1e3
 
 
 async def _retried(address: Address, work: Callable[[RespConnection], Awaitable[_T]]) -> _T:

@@ -22,6 +22,7 @@ from typing import Any
 
 from rich.console import Console
 
+from ringleader.cli.cluster import demo_database
 from ringleader.cli.cluster.demo_clients import (
     WRITERS_PER_DC,
     Address,
@@ -41,6 +42,7 @@ from ringleader.runtime.monitor.collect import collect_status, is_serving
 
 DCS = ("eu", "us", "ap")
 HOME = "eu"  #: the leaders' datacenter, which is killed
+AWAY = "us"  #: the datacenter to which the leader of a database moves
 SHARDS = 6
 #: The most file paths to load as keys. Each value is the file's size.
 LOADED_KEYS = 5_000
@@ -63,12 +65,15 @@ class DemoOutcome:
         loaded: the keys and values that were stored before the clients began.
         checked: the number of acknowledged writes that the last check read back.
         lost: the keys that any check found missing, or with a wrong value.
+        database_write_ms: the latency of a write to a database, before and after its leader moved
+            to the writer's datacenter.
         pauses_s: for each shard, the seconds from the kill until it acknowledged a new write.
     """
 
     loaded: dict[bytes, bytes] = field(default_factory=dict)
     timeline: Timeline = field(default_factory=Timeline)
     latency_ms: dict[str, dict[str, float]] = field(default_factory=dict)
+    database_write_ms: dict[str, float] = field(default_factory=dict)
     pauses_s: list[float] = field(default_factory=list)
     checked: int = 0
     lost: set[bytes] = field(default_factory=set)
@@ -85,6 +90,7 @@ class DemoOutcome:
         """Return the demo's measurements as the object that --json prints."""
         return {
             "latency_ms": self.latency_ms,
+            "database_write_ms": self.database_write_ms,
             "pauses_s": self.pauses_s,
             "writes": len(self.timeline.writes),
             "acknowledged": len(self.timeline.acknowledged()),
@@ -119,14 +125,19 @@ def run(out: Console, paths: Sequence[bytes], nodes_per_dc: int) -> DemoOutcome:
         with local.LocalCluster(config, directory) as cluster:
             _heading(out, "3. A replicated store starts in three datacenters")
             _start(out, cluster)
+            demo_database.create(cluster)  # it opens during the next steps
             outcome.loaded = _load(out, config, paths)
             with Writers({dc: _address(config, dc) for dc in DCS}) as writers:
                 outcome.timeline = writers.timeline
                 outcome.latency_ms = _measure(out, config)
-                _heading(out, f"4. Datacenter {HOME} dies, and with it the leader of every shard")
+                _heading(out, f"4. A database gets its leader near its users in {AWAY}")
+                outcome.database_write_ms = demo_database.move_leader(
+                    out, cluster, AWAY, _address(config, AWAY), ROUNDS
+                )
+                _heading(out, f"5. Datacenter {HOME} dies, and with it the leader of every shard")
                 outcome.pauses_s = _kill(out, cluster, writers)
                 _check(out, _address(config, "us"), outcome, f"without {HOME}")
-                _heading(out, f"5. Datacenter {HOME} returns and grows, while the clients write")
+                _heading(out, f"6. Datacenter {HOME} returns and grows, while the clients write")
                 _restart(out, cluster, writers)
                 _check(out, _address(config, HOME), outcome, f"in {HOME}")
                 _add_node(out, cluster, writers)

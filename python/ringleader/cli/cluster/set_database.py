@@ -1,14 +1,18 @@
-"""Waits for a database after `ringleader cluster set --db`, and says how clients reach it."""
+"""Carries out `ringleader cluster set --db`, which creates a database or changes its settings."""
 
 from __future__ import annotations
 
 import itertools
+from collections.abc import Sequence
 from typing import Final
 
 from rich.text import Text
 
+from ringleader.cli.cluster import settings
 from ringleader.cli.cluster.admin_client import POLL_S, AdminClient, NotDoneError
 from ringleader.cli.cluster.database_screens import survival
+from ringleader.errors import RefusedError
+from ringleader.runtime.datadir import level
 from ringleader.runtime.membership.report import ClusterStatus
 from ringleader.runtime.monitor.databases import DatabaseStatus
 from ringleader.runtime.monitor.state import LEADERLESS, MISSING
@@ -16,6 +20,23 @@ from ringleader.runtime.monitor.state import LEADERLESS, MISSING
 #: How long a database whose replicas are in place gets to open, and to elect its preferred leader.
 SETTLE_S: Final = 30.0
 _STOPPED: Final = ("opening", "no majority", "no leader")
+
+
+def apply(client: AdminClient, number: int, words: Sequence[str]) -> str:
+    """Create or change a database, wait until it serves as planned, and return its URL."""
+    request = settings.parse_database_request(number, words)
+    if (active := client.status().level) and active < level.DATABASES:
+        # A coordinator of an older release would only say that it cannot decode the request.
+        raise RefusedError(
+            f"databases need feature level {level.DATABASES}, and the cluster is at level "
+            f"{active}: upgrade all nodes, and run `ringleader cluster upgrade --finish`"
+        )
+    client.warn_of(request)
+    plan = client.submit(request, f"set {' '.join(words)} for database {number}")
+    if client.dry_run:
+        return ""
+    client.follow(plan.job)
+    return _describe(client, await_database(client, number))
 
 
 def await_database(client: AdminClient, number: int) -> DatabaseStatus:
@@ -54,7 +75,7 @@ def _awaited(status: ClusterStatus, database: DatabaseStatus) -> str:
     return f"be led by {best}" if best != database.leader else ""
 
 
-def describe(client: AdminClient, database: DatabaseStatus) -> str:
+def _describe(client: AdminClient, database: DatabaseStatus) -> str:
     """Print where a database is and what it survives, and return its URL at its leader."""
     title = f"database {database.number}"
     client.print_line(f"{title} is on {', '.join(database.replicas)}; {database.leader} leads it")
