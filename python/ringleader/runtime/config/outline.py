@@ -20,24 +20,37 @@ from ringleader.runtime.config.slots import covers_all_slots
 class GroupOutline(msgspec.Struct, frozen=True):
     """The nodes and the range of hash slots of one consensus group.
 
-    `generation` rises each time that the group's shard is split.
+    `generation` rises each time that the group's shard is split. A shard with a `database` from
+    1 on has no slots, and `is_open` and `memory_bytes` mean the same as in `ShardLayout`.
     """
 
     replicas: tuple[str, ...]
     slots: tuple[int, int] = (0, 0)
     generation: int = 0
+    database: int = 0
+    is_open: bool = True
+    memory_bytes: int = 0
 
     def spec(self, number: int) -> ShardLayout:
         """Return this placement as the `ShardLayout` of the group with this number."""
         ranks = {name: len(self.replicas) - at for at, name in enumerate(self.replicas)}
-        return ShardLayout(number, range(*self.slots), self.replicas, ranks, self.generation)
+        return ShardLayout(
+            number,
+            range(*self.slots),
+            self.replicas,
+            ranks,
+            self.generation,
+            self.database,
+            self.is_open,
+            self.memory_bytes,
+        )
 
 
 class Outline(msgspec.Struct, frozen=True):
     """A cluster's current nodes and the placement of its groups, as a node reports them to tools.
 
-    `shards` is indexed by number, and `cell` is the lock service. `epoch` is the version of the
-    cluster map, or 0 if there is no map.
+    `shards` is indexed by number, and includes the databases. `cell` is the lock service. `epoch`
+    is the version of the cluster map, or 0 if there is no map.
     """
 
     name: str
@@ -58,15 +71,21 @@ class Outline(msgspec.Struct, frozen=True):
         if not cell and config.cell and {*config.cell.replicas} <= {it.name for it in self.nodes}:
             cell = config.cell  # a new map lists the lock service only after a while
         mapped = MapPlacement(Layout.of_shards(shards), cell, config.identity())
-        return replace(
-            config, epoch=self.epoch, nodes=self.nodes, shards=len(shards), mapped=mapped
-        )
+        count = len(mapped.layout.slot_shards)
+        return replace(config, epoch=self.epoch, nodes=self.nodes, shards=count, mapped=mapped)
 
 
 def encode(config: ClusterConfig) -> bytes:
     """Encode the nodes and the placement of the groups in these settings as JSON."""
     shards = tuple(
-        GroupOutline(it.replicas, (it.slots.start, it.slots.stop), it.generation)
+        GroupOutline(
+            it.replicas,
+            (it.slots.start, it.slots.stop),
+            it.generation,
+            it.database,
+            it.is_open,
+            it.memory_bytes,
+        )
         for it in config.layout.shards
     )
     cell = GroupOutline(config.cell.replicas) if config.cell else None
@@ -86,6 +105,6 @@ def decode(data: bytes) -> Outline:
     places = filter(None, (*found.shards, found.cell))
     if not all(it.replicas and names.issuperset(it.replicas) for it in places):
         raise FormatError("invalid layout: a group has no nodes, or unknown ones")
-    if not covers_all_slots(range(*it.slots) for it in found.shards):
+    if not covers_all_slots(range(*it.slots) for it in found.shards if not it.database):
         raise FormatError("invalid layout: its slots have a gap")
     return found
