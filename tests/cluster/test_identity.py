@@ -13,11 +13,11 @@ pytestmark = pytest.mark.soak
 REFUSES_SECONDS_MAX = 30.0
 
 
-def refusal(cluster: Cluster, name: str) -> str:
+def refusal(cluster: Cluster, name: str, *options: str) -> str:
     """What a node says that does not start; it has to end by itself, and not well."""
     node = cluster.nodes[name]
     before = node.log.stat().st_size if node.log.exists() else 0
-    cluster.launch(name)
+    cluster.launch(name, options=options)
     assert node.process is not None
     status = node.process.wait(REFUSES_SECONDS_MAX)
     said = node.log.read_bytes()[before:].decode(errors="replace")

@@ -35,6 +35,24 @@ from ringleader.storage import durable
 QUIET_WAIT_S = 3.0
 
 
+def has_other_copies(group: ShardLayout) -> bool:
+    """Return whether a node that has lost its replica of a group can fetch the data from others."""
+    return group.is_open and len(group.replicas) > 1
+
+
+def unfetchable_group(config: ClusterConfig, name: str, directory: Path) -> ShardLayout | None:
+    """Return a group that forbids --refetch because this node has its only replica, or None.
+
+    A database forbids it only while its log may still be there. Otherwise it starts again empty.
+    """
+    single = [it for it in config.groups_of(name) if it.is_open and len(it.replicas) < 2]
+    if found := next((it for it in single if not it.database), None):
+        return found
+    has_log = bool(single) and any((directory / "log").glob("*.log"))
+    saved = map_file.read(directory) if has_log else None
+    return next((it for it in single if saved and it.number in saved.held), None)
+
+
 class Admission:
     """Opens the records in a node's data directory, and decides when it may safely vote.
 
@@ -196,18 +214,18 @@ class Admission:
             return f"{why}; run `ringleader cluster resume`, because moves are paused"
         fetched = [self._registry.spec(number) for number in self.refetch.shards]
         lacking = rejoin.groups_without_quorum(self.name, fetched, self._peers.has_data)
-        return f"{why}; {rejoin.describe(lacking)}" if lacking else why
+        return f"{why}; {rejoin.describe(lacking, fetched)}" if lacking else why
 
     def unreplicated_group(self) -> str | None:
         """Return the name of a group whose only replica is on this node, or None."""
         for spec in self.config.groups_of(self.name):
             if len(spec.replicas) < 2:
-                return title(spec.number)
+                return title(spec.number, spec.database)
         return None
 
     def remedy(self) -> str:
         """Return what the operator should do if this node's log is damaged or lost."""
-        if self.unreplicated_group() is not None:
+        if any(len(it.replicas) < 2 and not it.database for it in self.config.groups_of(self.name)):
             return "Restore the cluster from a backup: no other node has this node's data"
         option = self.written.refetch_option
         return f"Start this node with {option}: it fetches all data from the other replicas"
@@ -347,15 +365,21 @@ class Admission:
         The lock service's group is left out if it is not bootstrapped yet. Its bootstrap decides
         later whether it must be fetched.
         """
-        if (group := self.unreplicated_group()) is not None:
+        group = unfetchable_group(self.config, self.name, self.directory)
+        if group and group.database:
+            raise SettingError(
+                f"{self.name} cannot fetch database {group.database}, which has no other replicas. "
+                f"To give up its data, move {self.directory / 'log'} away and try again"
+            )
+        if group:
             remedy = (
                 "start a member with a new name, join=True and replaces="
                 if self.written.is_embedded
                 else "use `ringleader cluster replace`"
             )
             raise SettingError(
-                f"{self.name} cannot fetch {group}, which has no other replicas: restore the "
-                "cluster from a backup. If replicas were added after the cluster began, "
+                f"{self.name} cannot fetch {title(group.number)}, which has no other replicas: "
+                "restore the cluster from a backup. If replicas were added after the cluster began, "
                 f"{remedy} instead"
             )
         numbers = [number for number in self.specs if self.services.is_bootstrapped(number)]
@@ -379,6 +403,8 @@ class Admission:
             self.refetch.end(number)
         except StorageError as error:  # after a restart, the shard is fetched again
             self.logger.error("cannot record that the shard was rebuilt", error=str(error))
-        if number != MAP_GROUP:
+        if database := self._registry.spec(number).database:
+            self.logger.info("a database has its replica again", database=database)
+        elif number != MAP_GROUP:
             self.logger.info("rebuilt shard from other replicas", shard=number)
         self._peers.announce()

@@ -38,7 +38,12 @@ from ringleader.runtime.membership.map.effective import (
 from ringleader.runtime.membership.map.interfaces import AgentState, LocalReplica
 from ringleader.runtime.membership.moves import messages
 from ringleader.runtime.membership.planner import admin_key
-from ringleader.runtime.membership.planner.requests import AdminReply, Describe, SetNode
+from ringleader.runtime.membership.planner.requests import (
+    AdminReply,
+    Describe,
+    OpenDatabase,
+    SetNode,
+)
 from ringleader.runtime.monitor.state import NodeState
 from ringleader.runtime.peers import admin
 from ringleader.runtime.registry import ReplicaRegistry
@@ -94,6 +99,8 @@ class AgentHost:
         self._describe_due_s = 0.0
         #: The groups that have caught up since --refetch.
         self._fetched: set[int] = set()
+        #: An epoch that a quorum has confirmed since --refetch; 0 if none, None while one is asked.
+        self._confirmed_epoch: int | None = 0
         self._overrides = addresses.read(admission.directory).overrides
         found = map_file.read(admission.directory)
         admission.has_adopted_map = found is not None
@@ -362,6 +369,7 @@ class AgentHost:
         """
         if not self._admission.refetch.shards:
             return
+        self._restart_lost_databases(map)
         remaining = {
             n for n, group in map.groups.items() if self.name in group.nodes
         } - self._fetched
@@ -370,6 +378,28 @@ class AgentHost:
             if ReplicaDescriptor(self.name, replica_id) in map.groups[number].replicas:
                 self._registry.running[number].when_current(partial(self._fetched.add, number))
         self._admission.update_refetch(remaining, is_paused=map.policy.paused)
+
+    def _restart_lost_databases(self, map: ClusterMap) -> None:
+        """After --refetch, start empty replicas of the databases that have no other replica.
+
+        This waits for a cluster map that a quorum has confirmed, because an older map may lack
+        replicas that were added since.
+        """
+
+        def on_reply(reply: AdminReply) -> None:
+            self._confirmed_epoch = reply.epoch if reply.outcome == "done" else 0
+
+        for number, group in map.databases.items():
+            is_lost = group.nodes == (self.name,) and group.number not in self.agent.replicas.held
+            if not is_lost or group.move or group.is_opening or self._confirmed_epoch is None:
+                continue
+            if not self._confirmed_epoch:
+                self._confirmed_epoch = None
+                self.agent.submit(OpenDatabase(number), on_reply)
+            elif map.epoch >= self._confirmed_epoch:
+                why = "its only replica was lost with the log: restore its keys from a backup"
+                self._admission.log_once(f"{group.title} starts again empty", self.name, why)
+                self._start_empty(group)
 
     # --- what the agent calls -------------------------------------------------------------------
 

@@ -32,7 +32,7 @@ class _FirstUse:
 
     callers: deque[tuple[float, Done]] = field(default_factory=deque)
     ask_s: float | None = 0.0
-    why: str = "no coordinator has answered"
+    why: str = ""
 
 
 class DatabaseOpener:
@@ -85,7 +85,7 @@ class DatabaseOpener:
                 self._end(number, "")
             elif number in self._refusals:
                 self._end(number, f"database {number} cannot be created: {self._refusals[number]}")
-            elif self._level.active < level.DATABASES:
+            elif self._level.active < level.DATABASES and not self._is_cluster_starting:
                 self._end(
                     number,
                     f"database {number} needs feature level {level.DATABASES}: upgrade all nodes, "
@@ -94,6 +94,11 @@ class DatabaseOpener:
             else:
                 self._wait(number, use, now_s)
 
+    @property
+    def _is_cluster_starting(self) -> bool:
+        """Whether the cluster may be new, and raises its feature level once all nodes have met."""
+        return self._level.active == level.FIRST and self._level.made_at >= level.DATABASES
+
     def _wait(self, number: int, use: _FirstUse, now_s: float) -> None:
         """Give up a database's overdue callers, and ask the coordinator for the others if due."""
         while use.callers and use.callers[0][0] <= now_s:
@@ -101,8 +106,10 @@ class DatabaseOpener:
             done(f"database {number} was not open after {DATABASE_OPEN_SECONDS:g} s: {use.why}")
         if not use.callers:
             del self._uses[number]
+        elif self._is_cluster_starting:
+            use.why = "a new cluster creates no database until all its nodes have been up together"
         elif use.ask_s is not None and use.ask_s <= now_s:
-            use.ask_s = None
+            use.ask_s, use.why = None, "no coordinator has answered"
             request = msgspec.msgpack.encode(AdminEnvelope(OpenDatabase(number)))
             self._ask_coordinator(request, partial(self._on_reply, number, use))
 

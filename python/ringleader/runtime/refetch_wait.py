@@ -20,7 +20,7 @@ from pathlib import Path
 import msgspec
 
 from ringleader import __version__
-from ringleader.runtime.admission import QUIET_WAIT_S
+from ringleader.runtime.admission import QUIET_WAIT_S, has_other_copies, unfetchable_group
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import disks, identity, level
 from ringleader.runtime.datadir.about import About
@@ -74,7 +74,7 @@ class RefetchWaiter:
         self.groups = [
             group
             for group in config.groups_of(name)
-            if map or self._services.is_bootstrapped(group.number)
+            if has_other_copies(group) and (map or self._services.is_bootstrapped(group.number))
         ]
         #: The map group assigns new replica ids, so it needs a quorum too.
         self._map_group = [layout_of(map.groups[MAP_GROUP])] if map else []
@@ -160,7 +160,7 @@ class RefetchWaiter:
             )
         if not lacking or (not self.has_log and len(lacking) < len(self.groups)):
             return None
-        why = rejoin.describe(lacking)
+        why = rejoin.describe(lacking, self.groups)
         if full:
             why += f"; disk full or failed: {', '.join(sorted(full))}"
         option = "refetch=" if self.config.is_embedded else "--refetch"
@@ -209,8 +209,7 @@ async def wait(
 
     The peer port and the HTTP port are open meanwhile. The errors are those of `Runtime`.
     """
-    groups = config_at_start(config, name, directory, refetch=True).groups_of(name)
-    if any(len(group.replicas) < 2 for group in groups):
+    if unfetchable_group(config_at_start(config, name, directory, refetch=True), name, directory):
         return True  # `Runtime` refuses, and says why
     waiter = RefetchWaiter(config, name, directory, services)
     health = HealthServer(waiter.status, Metrics(waiter.status).page)

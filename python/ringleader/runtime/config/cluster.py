@@ -482,7 +482,7 @@ class ClusterConfig:
         found = []
         for lost in places:
             stopped = 0
-            for shard in self.layout.shards:
+            for shard in self.layout.slot_shards:
                 left = sum(place[name] != lost for name in shard.replicas)
                 stopped += 2 * left <= len(shard.replicas)
             if stopped:

@@ -148,13 +148,16 @@ def groups_without_quorum(
     return found
 
 
-def describe(lacks: Mapping[int, Iterable[str]]) -> str:
+def describe(lacks: Mapping[int, Iterable[str]], layouts: Iterable[ShardLayout] = ()) -> str:
     """Describe for an operator which groups a node waits for, and which nodes they miss.
 
-    `lacks` is a result of `groups_without_quorum`.
+    `lacks` is a result of `groups_without_quorum`. `layouts` tells which groups are databases.
     """
-    shards = [str(number) for number in sorted(lacks) if number < SHARDS_MAX]
+    databases = {it.number: it.database for it in layouts if it.database and it.number in lacks}
+    shards = [str(number) for number in sorted(lacks.keys() - databases) if number < SHARDS_MAX]
     groups = [f"shard {', '.join(shards[:8])}{', ...' if shards[8:] else ''}"] if shards else []
+    if databases:
+        groups.append(f"database {', '.join(map(str, sorted(databases.values())))}")
     if CELL_GROUP in lacks:
         groups.append("the lock service")
     if SHARDS_MAX in lacks:

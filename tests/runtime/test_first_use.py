@@ -1,0 +1,95 @@
+"""The wait of a node's services for a database that is not open yet."""
+
+import msgspec
+import pytest
+
+from ringleader.limits import DATABASE_OPEN_SECONDS
+from ringleader.runtime.databases import DatabaseOpener
+from ringleader.runtime.datadir.level import DATABASES, FIRST, MAPPED, Level
+from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, OpenDatabase
+
+
+class Node:
+    def __init__(self, active=DATABASES, made_at=DATABASES):
+        self.opened, self.asked, self.heard, self.now_s = set(), [], [], 0.0
+        self.level = Level(active, made_at)
+        self.opener = DatabaseOpener(
+            self.opened, self.level, self.ask, lambda: self.now_s, lambda: None
+        )
+
+    def ask(self, request, respond):
+        assert msgspec.msgpack.decode(request, type=AdminEnvelope).request == OpenDatabase(2)
+        self.asked.append(respond)
+
+    def use(self, caller):
+        self.opener.open(2, lambda why: self.heard.append((caller, why)))
+
+    def reply(self, *fields):
+        self.asked[-1](msgspec.msgpack.encode(AdminReply(*fields)))
+
+    def wait(self, seconds=1.0):
+        self.now_s += seconds
+        self.opener.check()
+
+
+def test_callers_share_one_request_and_are_answered_in_order():
+    node = Node()
+    for caller in "abc":
+        node.use(caller)
+        node.wait()
+    node.reply("done")
+    node.wait()
+    assert (len(node.asked), node.heard) == (1, [])
+    node.opened.add(2)
+    node.use("d")
+    assert not node.heard
+    node.wait()
+    assert node.heard == [(caller, "") for caller in "abcd"]
+    assert not node.opener.is_waiting
+
+
+def test_each_caller_has_its_own_deadline_and_hears_the_last_reason():
+    node = Node()
+    node.use("a")
+    node.wait()
+    node.reply("later", "eu-2 is down")
+    node.use("b")
+    node.wait(DATABASE_OPEN_SECONDS - 1)
+    ((caller, why),) = node.heard
+    assert caller == "a"
+    assert "eu-2 is down" in why
+    assert len(node.asked) == 2
+    node.opened.add(2)
+    node.wait(0.5)
+    assert node.heard[1:] == [("b", "")]
+
+
+def test_a_refusal_ends_the_wait_but_not_a_later_one():
+    node = Node()
+    node.use("a")
+    node.wait()
+    node.reply("refused", "too few nodes")
+    node.wait()
+    assert "too few nodes" in node.heard[0][1]
+    node.use("b")
+    node.wait()
+    assert (len(node.asked), len(node.heard)) == (2, 1)
+
+
+@pytest.mark.parametrize(("active", "made_at"), [(MAPPED, DATABASES), (FIRST, FIRST)])
+def test_an_older_feature_level_fails_at_once(active, made_at):
+    node = Node(active, made_at)
+    node.use("a")
+    node.wait(0)
+    assert "upgrade --finish" in node.heard[0][1]
+    assert not node.asked
+
+
+def test_a_new_cluster_waits_for_its_feature_level():
+    node = Node(FIRST)
+    node.use("a")
+    node.wait()
+    assert not node.asked + node.heard
+    node.level.raise_to(DATABASES)
+    node.wait()
+    assert node.asked
