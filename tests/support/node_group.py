@@ -136,6 +136,9 @@ class Node:
     def silent(self, peer: str) -> bool:
         return not self.connected(peer)
 
+    def rtt_ms(self, peer: str) -> float | None:
+        return self.group.rtts_ms.get(peer)
+
     def call(self, peer: str, request: PeerRequest, done: Callable[[PeerResponse], None]) -> bool:
         self.group.request_count += 1
         request.id = self.group.request_count
@@ -194,6 +197,8 @@ class NodeGroup:
         self.choked: set[str] = set()
         self.unsent: list[tuple[int, Callable[[PeerResponse], None]]] = []
         self.request_count = 0
+        #: The measured round trip to each node.
+        self.rtts_ms: dict[str, float] = {}
         #: (who asked, who was asked) -> its responder there.
         self.responders: dict[tuple[str, str], Respond] = defaultdict(Respond)
         self.nodes: dict[str, Node] = {}

@@ -823,6 +823,10 @@ class CoreBase:
         """Extend the lease. `asked` maps nodes to the send tick of a heartbeat they answered."""
         self._lease_from = max(self._lease_from, self._quorum_round(asked))
 
+    def limit_lease(self, ticks: int) -> None:
+        """Let leases last at most `ticks`, because some member has a shorter election timeout."""
+        self._lease_ticks = min(ticks, self.config.lease_ticks)
+
     def set_priorities(self, priorities: Mapping[NodeId, int]) -> None:
         """Replace `Config.priorities`. Raise `ConfigError` if they are invalid."""
         if priorities != self.config.priorities:

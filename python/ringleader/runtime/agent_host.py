@@ -126,6 +126,7 @@ class AgentHost:
             node_state=node_state,
             make_splitter=admission.services.shard_owner.splitter,
         )
+        self.agent.round_trips = registry.config.round_trips or registry.config.wan
         registry.diverged = lambda: self.agent.executor.diverged
 
     def start(self) -> None:

@@ -84,6 +84,9 @@ class ReplicaRegistry:
         self._awake: set[int] = set()
         #: The drivers of the groups that never quiesce: the cluster map and the lock service.
         self._unquiesced: dict[int, Driver] = {}
+        #: The longest lease in ms that each peer protects, as of its last HELLO.
+        self._leases_ms: dict[str, int] = {}
+        peers.lease_ms, peers.on_lease = config.lease_ms, self._limit_leases
         self.quiescence = NodeQuiescence(
             clock,
             config.election_ticks,
@@ -148,6 +151,7 @@ class ReplicaRegistry:
             meter=self._meter if is_routed else None,
             has_time=self._pacer.has_time,
         )
+        replica.limit_lease(self._lease_ticks())
         if is_routed:
             self.quiescence.add(replica)
             insort(self.shards, replica, key=attrgetter("number"))
@@ -160,6 +164,23 @@ class ReplicaRegistry:
             self.serving[number] = replica
             owner.replica_started(replica)
         return replica
+
+    def _limit_leases(self, peer: str, lease_ms: int) -> None:
+        """Keep all leases within the one that a peer's HELLO names, which is 0 if it names none.
+
+        A lease relies on the election timeouts of the followers, which may differ from this node's.
+        A HELLO precedes every acknowledgement, so a peer that has sent none upholds no lease.
+        """
+        lease_ms = lease_ms or self.config.older_lease_ms
+        if self._leases_ms.get(peer) != lease_ms:
+            self._leases_ms[peer] = lease_ms
+            ticks = self._lease_ticks()
+            for replica in self.running.values():
+                replica.limit_lease(ticks)
+
+    def _lease_ticks(self) -> int:
+        """Return the longest lease that this node and all its peers protect, in ticks."""
+        return min([self.config.lease_ms, *self._leases_ms.values()]) // self.config.tick_ms
 
     def start_driver(
         self,

@@ -6,6 +6,7 @@ import copy
 import re
 import tomllib
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -381,6 +382,19 @@ def test_auto_timing() -> None:
     # Two of three replicas in eu: its leaders need no other, but one in us does.
     config = parse_config(cluster("eu us", replicas={"eu": 2, "us": 1}, wan={"eu": {"us": 30}}))
     assert times(config) == (10, 50, 160)
+
+
+def test_auto_timing_covers_groups_that_span_datacenters() -> None:
+    wan = {"eu": {"us": 80, "ap": 180}, "us": {"ap": 150}}
+    spread = parse_config(cluster(round_trips=wan))
+    local = parse_config(cluster(round_trips=wan, replicas={"eu": 3}))
+    assert times(local) == times(spread)
+    # Release 0.2.0 computes 150 ms from the second file, and 400 ms from the first.
+    assert local.older_lease_ms == parse_config(cluster("eu")).lease_ms < local.lease_ms
+    assert spread.older_lease_ms == spread.lease_ms
+    given = parse_config(cluster(round_trips=wan, replicas={"eu": 3}, timing={"election_ms": 400}))
+    assert given.older_lease_ms == given.lease_ms
+    assert replace(given, is_local=True).older_lease_ms == local.older_lease_ms
 
 
 @given(st.floats(0, 20_000), st.integers(8, 100))

@@ -16,8 +16,9 @@ from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups import pipelines
 from ringleader.runtime.groups import replica as replica_module
 from ringleader.runtime.groups import router as router_module
+from ringleader.runtime.groups.pending import UNCERTAIN
 from ringleader.runtime.groups.replica import BUSY
-from ringleader.runtime.groups.router import FULL, UNCERTAIN
+from ringleader.runtime.groups.router import FULL
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 
 _encode = msgspec.msgpack.encode

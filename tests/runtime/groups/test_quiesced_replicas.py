@@ -11,9 +11,11 @@ from support.node_group import Answer, NodeGroup
 
 from ringleader.consensus.quiescence import CoalescedHeartbeat, CoalescedResponse, QuiesceRequest
 from ringleader.errors import FormatError
+from ringleader.limits import READONLY_READERS_S
 from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.groups.expiry import KeyExpiry
 from ringleader.runtime.groups.quiescence import NodeQuiescence, pack, unpack
+from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.routing import PENDING
 
 
@@ -71,6 +73,60 @@ def test_a_follower_serves_readonly(group: Group) -> None:
     assert not replica.is_quiesced
     group.settle()
     assert answer.got == [b"v"]
+
+
+def with_reader(group: Group) -> Replica:
+    """Return the follower "b" after one READONLY read."""
+    for node in group.nodes.values():
+        node.router.relay.level.active = 5
+    group["a"].ask("SET", "k", "v")
+    replica = group["b"].shards[0]
+    replica.read_stale([b"GET", b"k"], Answer(), 5.0)
+    group.tick(200)
+    return replica
+
+
+def test_rare_readers_neither_wait_nor_wake_the_shard(group: Group) -> None:
+    replica = with_reader(group)
+    for tick in range(1300):
+        if tick % 600 == 0:
+            assert replica.read_stale([b"GET", b"k"], Answer(), 5.0) == b"v"
+        group.tick()
+        assert group.count == 3
+    replica.stale_read_s -= READONLY_READERS_S
+    count = group.request_count
+    group.tick(200)
+    assert group.request_count == count
+
+
+def test_a_leader_without_a_lease_refreshes_nobody(group: Group) -> None:
+    replica = with_reader(group)
+    assert group["a"].shards[0].leased_index() == replica.applied_index
+    group["a"].time.pass_s(0.2)
+    assert group["a"].shards[0].leased_index() == 0
+
+
+def test_a_follower_that_lags_is_not_refreshed(group: Group) -> None:
+    replica = with_reader(group)
+    replica.receive = lambda messages: None  # type: ignore[method-assign, assignment]
+    replica.driver.wake()
+    group["b"].time.drivers = []  # it goes on believing in its leader
+    group["a"].ask("SET", "k", "new")
+    group.tick(510)
+    assert replica.leader == "a"
+    assert replica.read_stale([b"GET", b"k"], Answer(), 5.0) is PENDING
+
+
+def test_a_lease_follows_the_shortest_timeout(group: Group) -> None:
+    leader = group["a"].shards[0]
+    group["a"].time.pass_s(0.05)
+    assert leader.leased_index()
+    leader.limit_lease(4)
+    assert not leader.leased_index()
+    leader.limit_lease(10**6)
+    assert leader.leased_index()
+    group["a"].time.pass_s(0.15)
+    assert not leader.leased_index()
 
 
 @pytest.mark.parametrize(("ticks", "reply"), [(0, b"v"), (40, b"v"), (51, PENDING)])

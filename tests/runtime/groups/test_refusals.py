@@ -8,7 +8,7 @@ import pytest
 
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.replies import ReplyError
-from ringleader.runtime.groups import reads, replica, router
+from ringleader.runtime.groups import pending, reads, replica, router
 from ringleader.runtime.groups.refusals import RefusalKind, refusal_kind
 
 TIMEOUT = router.Router._timeout_error(SimpleNamespace(timeout_s=5, error_suffix=""), 0)
@@ -21,10 +21,10 @@ STALE = reads.stale_error(0, SimpleNamespace(failed=None, restoring=False), 2.0,
         (TIMEOUT, RefusalKind.NOT_APPLIED),
         (STALE, RefusalKind.NOT_APPLIED),
         (replica.BUSY, RefusalKind.NOT_APPLIED),
-        (router.UNANSWERED, RefusalKind.NOT_APPLIED),
+        (pending.UNANSWERED, RefusalKind.NOT_APPLIED),
         (router.FULL, RefusalKind.NO_SPACE),
         (router.REMOVED, RefusalKind.REMOVED),
-        (router.UNCERTAIN, RefusalKind.UNKNOWN),
+        (pending.UNCERTAIN, RefusalKind.UNKNOWN),
         (replica.REPLY_LOST, RefusalKind.UNKNOWN),
         (ReplyError("NEWER an error of a later release"), RefusalKind.UNKNOWN),
     ],

@@ -16,8 +16,8 @@ from ringleader.errors import StorageError
 from ringleader.limits import SHARD_QUEUE_COMMANDS_MAX
 from ringleader.runtime.base.replies import ReplyError, pack
 from ringleader.runtime.groups import replica as replica_module
+from ringleader.runtime.groups.pending import UNCERTAIN
 from ringleader.runtime.groups.replica import BUSY, Replica
-from ringleader.runtime.groups.router import UNCERTAIN
 from ringleader.runtime.groups.routing import PENDING, Origin
 from ringleader.runtime.groups.waits import ReplicationWaits
 from ringleader.runtime.observer import shard_status

@@ -357,6 +357,21 @@ class ClusterConfig:
         """How long a leader may read locally after it sent a heartbeat that a quorum answered."""
         return lease_ms(self.election_ms, self.tick_ms)
 
+    @cached_property
+    def older_lease_ms(self) -> int:
+        """The longest lease that is safe beside a node that does not announce its own.
+
+        Up to release 0.2.0, an "auto" election timeout covered only the cluster's first shards.
+        `node.toml` does not say whether its timeout was once "auto", so that is assumed.
+        """
+        between = self.round_trips or self.wan
+        if not between or not (self.is_local or "election_ms" in self.auto):
+            return self.lease_ms
+        dc = {node.name: node.dc for node in self.nodes}
+        expected = expected_quorum_ms(dc, self.identity().sets, between)
+        election_ms = advisable_election_ms(expected, self.tick_ms, self.heartbeat_ms)
+        return min(self.lease_ms, lease_ms(election_ms, self.tick_ms))
+
     def quorum_round_trip_ms(self, node: str, round_trips: Mapping[str, float]) -> float:
         """Return the longest wait for a quorum that `node` would have as leader of a group, in ms.
 
@@ -473,7 +488,7 @@ class ClusterConfig:
     def _expected_ms(self) -> float:
         """Return the longest wait for a quorum that the round trips in the cluster file predict."""
         dc = {node.name: node.dc for node in self.nodes}
-        return expected_quorum_ms(dc, self.layout, self.round_trips or self.wan)
+        return expected_quorum_ms(dc, self.layout.sets(), self.round_trips or self.wan)
 
     def _lost_places(self, kind: str, place_of: Callable[[NodeConfig], str]) -> list[str]:
         """Return a warning for each datacenter or zone whose loss would stop writes."""

@@ -64,6 +64,7 @@ from ringleader.runtime.config.timing import (
     expected_quorum_ms,
     in_ticks,
     lease_ms,
+    spread_quorum_ms,
     with_lease_ms,
 )
 from ringleader.runtime.datadir.identity import qualified_name
@@ -628,7 +629,7 @@ def _settled(
 ) -> tuple[int, int, int]:
     """Return the tick, heartbeat and election timeout in ms, with "auto" replaced by its value."""
     tick = times.get("tick_ms", TICK_MS)
-    expected = expected_quorum_ms({node.name: node.dc for node in nodes}, layout, between)
+    expected = expected_quorum_ms({node.name: node.dc for node in nodes}, layout.sets(), between)
     given = in_ticks(times["heartbeat_ms"], tick) if "heartbeat_ms" in times else None
     if "election_ms" in times:
         election = in_ticks(times["election_ms"], tick)
@@ -639,7 +640,11 @@ def _settled(
             election = with_lease_ms(FAR_ELECTION_MS, expected, given, tick)
         else:
             election = advisable_election_ms(expected, tick, given)
+        # Release 0.2.0 stops here. Its nodes must get heartbeats in time during an upgrade.
         heartbeat = given or auto_heartbeat_ms(election, tick)
+        spread = spread_quorum_ms({node.dc for node in nodes}, between)
+        if spread > expected:
+            election = max(election, advisable_election_ms(spread, tick, heartbeat))
     if lease_ms(election, tick) <= heartbeat:
         errors.add(
             "timing.heartbeat_ms",

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
-
-from ringleader.runtime.config.layout import Layout
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 TICK_MS = 10
 HEARTBEAT_MS = 50
@@ -56,21 +54,38 @@ def auto_heartbeat_ms(election_ms: int, tick_ms: int) -> int:
 
 
 def expected_quorum_ms(
-    dc: Mapping[str, str], layout: Layout, between: Mapping[frozenset[str], float]
+    dc: Mapping[str, str], groups: Iterable[Sequence[str]], between: Mapping[frozenset[str], float]
 ) -> float:
     """Return the longest time that any replica would wait for a quorum if it were the leader.
 
     Args:
         dc: the datacenter of each node.
+        groups: the nodes of each group. Nodes that `dc` lacks are ignored.
         between: the round trips between datacenters.
     """
     longest = 0.0
-    for shard in layout.shards:
-        for leader in shard.replicas:
-            waits = sorted(
-                between.get(frozenset((dc[leader], dc[other])), 0.0) for other in shard.replicas
-            )
-            longest = max(longest, waits[len(waits) // 2])
+    for names in groups:
+        dcs = [dc[name] for name in names if name in dc]
+        longest = max([longest, *(quorum_ms(leader, dcs, between) for leader in dcs)])
+    return longest
+
+
+def quorum_ms(leader: str, dcs: Sequence[str], between: Mapping[frozenset[str], float]) -> float:
+    """Return how long a leader in the datacenter `leader` waits for a majority of the replicas.
+
+    `dcs` has the datacenter of each replica, including the leader's.
+    """
+    return sorted(between.get(frozenset((leader, dc)), 0.0) for dc in dcs)[len(dcs) // 2]
+
+
+def spread_quorum_ms(dcs: Collection[str], between: Mapping[frozenset[str], float]) -> float:
+    """Return the longest wait for a quorum in any group that has at most one replica in each of
+    these datacenters, and at least three replicas if there are that many datacenters."""
+    longest = 0.0
+    for leader in dcs:
+        waits = sorted(between.get(frozenset((leader, dc)), 0.0) for dc in dcs)
+        # In the worst group, the leader's only followers are in the two farthest datacenters.
+        longest = max(longest, waits[-2 if len(waits) > 2 else -1])
     return longest
 
 

@@ -42,6 +42,8 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
         second_port: the sender's port for Redis Cluster clients, or 0.
         map: the label of the admin key in the sender's cluster map, or b"". Two clusters that were
             bootstrapped from one file have different labels.
+        lease_ms: the longest lease that the sender's election timeout protects, or 0 if the
+            sender does not say.
     """
 
     level: _Level = 1
@@ -63,6 +65,7 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
     restored: Annotated[bytes, Meta(max_length=16)] | None = b""
     second_port: Annotated[int, Meta(ge=0, le=65_535)] = 0
     map: Annotated[bytes, Meta(max_length=16)] = b""
+    lease_ms: Annotated[int, Meta(ge=0, le=2**31)] = 0
 
     def __post_init__(self) -> None:
         if self.level > self.knows:

@@ -31,6 +31,10 @@ class PeerCalls(Protocol):
         """Return whether `peer` has stopped answering."""
         ...
 
+    def rtt_ms(self, peer: str) -> float | None:
+        """Return the measured round trip to `peer` in ms, or None if there is none yet."""
+        ...
+
 
 class LeaderCache:
     """Keeps one node's knowledge of where each shard's replicas and leader are.
@@ -87,6 +91,23 @@ class LeaderCache:
             and (replica.leader is None or replica.term < self.claimed_term(replica.number))
             and self._claimant(replica.number) is not None
         )
+
+    def is_readable(self, replica: Replica) -> bool:
+        """Return whether a local replica may serve READONLY reads.
+
+        It may not while it is being added to its group or removed from it, or while its shard is
+        being split.
+        """
+        return not self._has_map or (
+            not replica.has_wrong_generation
+            and self.name in self.nodes_of_shard[replica.number]
+            and not self._is_unaware(replica)
+        )
+
+    def replica_named(self, digits: bytes) -> Replica | None:
+        """Return the local replica of the shard whose number a peer has sent, or None."""
+        is_valid = len(digits) < 10 and digits.isdigit() and int(digits) < len(self.local_replicas)
+        return self.local_replicas[int(digits)] if is_valid else None
 
     def _claimant(self, number: int) -> str | None:
         """Return the node that last announced leading a shard, if connected and still leading."""

@@ -100,6 +100,26 @@ class GroupMember:
         """Return the index of the last entry in this replica's log."""
         return int(self.core.log.last)
 
+    @property
+    def applied_index(self) -> int:
+        """Return the index of the last entry that the state machine has applied."""
+        return int(self.core.last_applied)
+
+    def leased_index(self) -> int:
+        """Return the commit index if this replica leads with a lease now, or else 0.
+
+        A quiesced group stays quiesced.
+        """
+        self.clock.catch_up()
+        if not self.leads:
+            return 0
+        self.driver.wake()  # a quiesced leader only updates its lease
+        return int(self.core.commit) if self.failed is None and self.core.has_lease else 0
+
+    def limit_lease(self, ticks: int) -> None:
+        """Let this replica's leases last at most `ticks`, and never longer than configured."""
+        self.core.limit_lease(ticks)
+
     def status(self) -> ReplicaStatus:
         """Return this replica's role, term, log indexes and lease, and its followers' lag."""
         core, last = self.core, self.last_index

@@ -172,6 +172,7 @@ class Replica(GroupMember):
         inflight: the number of proposed log entries (batches of commands) without an outcome.
         reads, stale_reads: the numbers of reads answered outside the log since `report_reads`.
         fresh_s: a time such that the state machine has every write that was acknowledged before it.
+        stale_read_s, stale_lag_s: when `read_stale` was last called, and with which bound.
         generation: the shard's split counter in the table by which the caller routes commands.
             Change it only after `drain` has returned True.
     """
@@ -205,7 +206,8 @@ class Replica(GroupMember):
         self._proposed_term = 0
         self.reads = 0
         self.stale_reads = 0
-        self.fresh_s = -1e18
+        self.fresh_s = self.stale_read_s = -1e18
+        self.stale_lag_s = 0.0
         machine.answering = False  # True only while a batch is in flight
         self._commands: list[Args] = []
         self._waiters: list[ReplyWaiter] = []
@@ -555,14 +557,16 @@ class Replica(GroupMember):
 
     # --- stale reads ---------------------------------------------------------------------------
 
-    def read_stale(self, args: Args, waiter: ReplyWaiter, lag_max_s: float) -> Any:
+    def read_stale(self, args: Args, waiter: ReplyWaiter | None, lag_max_s: float) -> Any:
         """Read the local state machine, if it lags the leader by at most `lag_max_s` seconds.
 
         Returns:
             The reply, or `PENDING` if `waiter` gets it later. The reply is a STALE error if the
-                replica cannot show in time that it is recent enough.
+                replica cannot show in time that it is recent enough. Without a `waiter`, `PENDING`
+                means that the read cannot be answered now, and is dropped.
         """
-        now_s = self.clock.now_s()
+        now_s = self.stale_read_s = self.clock.now_s()
+        self.stale_lag_s = lag_max_s
         age_s = now_s - self.fresh_s
         if age_s + age_s > lag_max_s:
             self._probe(now_s)
@@ -572,6 +576,8 @@ class Replica(GroupMember):
         if age_s <= lag_max_s and is_ready and not self.has_wrong_generation:
             self.stale_reads += 1
             return self._read_local(args)
+        if waiter is None:
+            return PENDING
         if len(self._stale) >= SHARD_QUEUE_COMMANDS_MAX:
             return self._stale_error(lag_max_s)
         self._stale.append((args, waiter, lag_max_s, now_s))

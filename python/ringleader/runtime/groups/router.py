@@ -18,6 +18,8 @@ A command is held back while an older one of its connection is parked, or is on 
 be refused. After a node refuses a request, it refuses all later ones, until the router has seen the
 refusal and begins a new *epoch* of requests to that node.
 
+A READONLY read of a shard without a local replica goes to the nearest replica (`nearest.py`).
+
 A request carries its shard's generation, which rises with each split, in the upper bits of its
 epoch. A node that routes by another generation refuses it. `splits.py` changes the generation.
 """
@@ -29,24 +31,23 @@ from functools import partial
 from typing import Any, Literal, TypeAlias
 
 from ringleader.consensus.constants import LEADER
-from ringleader.errors import FormatError
 from ringleader.limits import (
     PEER_CALLS_MAX,
     PEER_PIPELINE_COMMANDS_MAX,
     PENDING_COMMANDS_MAX,
     POLL_PERIOD_S,
 )
-from ringleader.runtime.base import replies
-from ringleader.runtime.base.replies import CommandError, ReplyError, ReplyStream
-from ringleader.runtime.base.scheduler import Job, Scheduler
+from ringleader.runtime.base.replies import ReplyError
+from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.datadir.level import Level
-from ringleader.runtime.groups import pipelines
+from ringleader.runtime.groups import freshness, nearest, pipelines
 from ringleader.runtime.groups.expiry import KeyExpiry
 from ringleader.runtime.groups.interfaces import ReplicaClock
 from ringleader.runtime.groups.leader_cache import LeaderCache, PeerCalls
 from ringleader.runtime.groups.machine import CommandTable, RoutedCommand
+from ringleader.runtime.groups.pending import UNANSWERED, UNCERTAIN, PendingCommand, PendingPipeline
 from ringleader.runtime.groups.pipelines import PipelineWaiter, ServedPipeline
-from ringleader.runtime.groups.relay import ARRAY, NO_SHARD, RemoteWaiter, StreamRelay
+from ringleader.runtime.groups.relay import NO_SHARD, RemoteWaiter, StreamRelay
 from ringleader.runtime.groups.replica import BUSY, Args, Replica
 from ringleader.runtime.groups.routing import PENDING, LeasedReader, Origin, ReplyWaiter
 from ringleader.runtime.groups.splits import SplitRouting
@@ -56,10 +57,6 @@ from ringleader.runtime.peers.peer import Responder
 
 Mode: TypeAlias = Literal["write", "read", "ordered"]
 
-UNCERTAIN = ReplyError(
-    "UNCERTAIN the outcome of this command is not known: it may have taken effect, or may yet"
-)
-UNANSWERED = ReplyError("TRYAGAIN the leader was lost before it answered this read")
 REMOVED = ReplyError("TRYAGAIN this node was removed from the cluster: ask another one")
 FULL = ReplyError("OOM command not allowed when used memory > 'memory_bytes_max'")
 
@@ -72,186 +69,6 @@ _EARLIER = 2**62
 _GENERATION_SHIFT = 48
 #: A shorter gap between two ticks is no stall, because an idle node sleeps until its next poll.
 _SLEEP_MS_MAX = 1500 * POLL_PERIOD_S
-
-
-class _PendingCommand:
-    """Tracks a command that waits for a leader or is forwarded, until it is answered or times out.
-
-    It also receives the reply if the local replica executes the command after all.
-
-    Attributes:
-        number: the command's shard.
-        order: the commands that wait for a shard's leader are retried in the order of this number.
-        deadline_s: when the command times out. Retries do not extend this.
-        peer: the node that the command was sent to, or "" while it is here.
-        epoch: the counter that was sent with the command. It rises after each refusal by that node,
-            to keep commands in order.
-        attempt: how often the command was sent. Responses to earlier attempts are ignored.
-    """
-
-    __slots__ = (
-        "args",
-        "attempt",
-        "command",
-        "deadline_s",
-        "epoch",
-        "number",
-        "order",
-        "origin",
-        "peer",
-        "router",
-        "waiter",
-    )
-
-    def __init__(
-        self,
-        router: Router,
-        origin: Origin,
-        command: RoutedCommand,
-        args: Args,
-        number: int,
-        waiter: ReplyWaiter,
-        since_s: float,
-    ) -> None:
-        self.router = router
-        self.origin = origin
-        self.command = command
-        self.args = args
-        self.number = number
-        self.waiter = waiter
-        self.order = router.next_order()
-        self.deadline_s = since_s + router.timeout_s
-        self.peer = ""
-        self.epoch = 0
-        self.attempt = 0
-
-    @property
-    def is_local(self) -> bool:
-        """Return whether this is a read on a READONLY connection, which any replica may answer."""
-        return self.origin.readonly and not self.command.is_write
-
-    def resolve(self, reply: Any) -> None:
-        """Pass the reply of the local replica on to the client."""
-        self.waiter.resolve(reply)
-
-    def answered(self, attempt: int, response: PeerResponse) -> None:
-        """Handle the response to a forwarded command: reply to the client, or queue it for a retry.
-
-        This node's own transport makes up a response with the status "lost" (possibly executed) or
-        "unsent" if the leader gives none.
-        """
-        router = self.router
-        if not self.peer or attempt != self.attempt:
-            return  # it was given up before
-        del router.in_flight[self.peer][self.order]
-        self.peer = ""
-        remote = self.origin.remote
-        count, peer, epoch = remote.pop(self.number)
-        if count > 1:
-            remote[self.number] = count - 1, peer, epoch
-        self.settle(peer, response, count > 1)
-
-    def settle(self, peer: str, response: PeerResponse, has_others: bool) -> None:
-        """Reply to the client, or queue the command for a retry, as the response of `peer` demands.
-
-        `has_others` says whether the connection has more forwarded commands for this shard.
-        """
-        router = self.router
-        status = response.status
-        if status == "done":
-            try:
-                reply = replies.unpack(response.reply)
-            except FormatError:
-                reply = self._with_streams(peer, response.reply)
-                if isinstance(reply, ReplyStream) and reply.kind == ARRAY:
-                    router.scheduler.add(self._collect(reply))
-                    return
-            self.waiter.resolve(reply)
-        elif status in ("refused", "unsent"):
-            router.learn_refusal(self.number, response.leader)
-            if status == "refused":
-                router.end_epoch(peer, self.number, self.epoch)
-            router.park(self)
-        elif self.command.is_write:
-            router.uncertain += 1
-            self.waiter.resolve(UNCERTAIN)
-        elif has_others:
-            self.waiter.resolve(UNANSWERED)  # a retry could see later writes
-        else:
-            router.park(self)
-
-    def _with_streams(self, peer: str, packed: bytes) -> Any:
-        """Decode a forwarded command's reply whose long parts must still be pulled from `peer`.
-
-        Return the UNCERTAIN error if the reply is invalid. This is tried only after plain decoding
-        has failed, because it is slower and few replies have such parts.
-        """
-        try:
-            return replies.unpack(packed, partial(self.router.relay.open_remote, peer, self.args))
-        except FormatError:
-            self.router.uncertain += 1
-            return UNCERTAIN
-
-    def _collect(self, stream: ReplyStream) -> Job:
-        """Pull a long array reply from the leader, and deliver it to the command's client."""
-        reply: Any
-        try:
-            reply = yield from self.router.relay.collected(stream)
-        except (CommandError, FormatError):
-            self.router.uncertain += self.command.is_write
-            reply = UNCERTAIN if self.command.is_write else UNANSWERED
-        self.waiter.resolve(reply)
-
-
-class _PendingPipeline(_PendingCommand):
-    """Tracks several writes of one connection that are forwarded in one request.
-
-    The inherited attributes describe the first write. The others have the next numbers of `order`.
-    """
-
-    __slots__ = ("commands", "waiters")
-
-    def __init__(
-        self,
-        router: Router,
-        origin: Origin,
-        commands: list[Args],
-        number: int,
-        waiters: Sequence[ReplyWaiter],
-    ) -> None:
-        first, now_s = commands[0], router.clock.now_s()
-        command = router.commands.find(first[0])
-        super().__init__(router, origin, command, first, number, waiters[0], now_s)
-        router.next_order(len(commands) - 1)
-        router.pipelined_count += len(commands)
-        self.commands = commands
-        self.waiters = waiters
-
-    def settle(self, peer: str, response: PeerResponse, has_others: bool) -> None:
-        """Deliver the replies of the writes, and settle each of the others as a single command."""
-        count = len(self.commands)
-        self.router.pipelined_count -= count
-        answers: list[Any] = []
-        if response.status == "done":
-            try:
-                answers, failed = pipelines.unpack_outcomes(response.reply, count)
-            except FormatError:
-                response = PeerResponse(0, "unknown")
-        if not answers:
-            failed = dict.fromkeys(range(count), response)
-        pipelines.deliver(self.waiters, answers, failed)
-        for at, outcome in failed.items():
-            self._single(at).settle(peer, outcome, has_others)
-
-    def _single(self, at: int) -> _PendingCommand:
-        """Return the write at position `at` as it would be if it had been forwarded alone."""
-        router, args = self.router, self.commands[at]
-        command = router.commands.find(args[0])
-        single = _PendingCommand(
-            router, self.origin, command, args, self.number, self.waiters[at], 0.0
-        )
-        single.order, single.deadline_s, single.epoch = self.order + at, self.deadline_s, self.epoch
-        return single
 
 
 class Router(LeaderCache):
@@ -302,6 +119,8 @@ class Router(LeaderCache):
         self.timeout_s = timeout_s
         self.scheduler = scheduler or Scheduler()
         self.relay = StreamRelay(peers.call, peers.connected, clock.now_s, self.scheduler, level)
+        self.nearest = nearest.NearestReads(self, commands, self.relay.pack)
+        self._refresher = freshness.Refresher(self)
         self.expiry = KeyExpiry(self.scheduler)
         #: Whether the local shards have reached the memory limit.
         self.is_full = False
@@ -315,8 +134,8 @@ class Router(LeaderCache):
         self.forwarded = 0
         self.pipelined_count = 0
         #: The forwarded commands that are not answered yet, by node and by order.
-        self.in_flight: dict[str, dict[int, _PendingCommand]] = {}
-        self._parked: dict[int, list[_PendingCommand]] = {}
+        self.in_flight: dict[str, dict[int, PendingCommand]] = {}
+        self._parked: dict[int, list[PendingCommand]] = {}
         self._parked_count = 0
         self._last_order = 0
         #: The current epoch of requests, by node and shard. The first epoch is 0.
@@ -378,13 +197,13 @@ class Router(LeaderCache):
             for pending in self._unpark(number):
                 self._park_parts(pending, children)
 
-    def _park_parts(self, pending: _PendingCommand, children: list[int]) -> None:
+    def _park_parts(self, pending: PendingCommand, children: list[int]) -> None:
         """Divide a command among the shards `children` of a split, and queue the parts."""
         origin, command = pending.origin, pending.command
         since_s = pending.deadline_s - self.timeout_s
         parts = self._splits.divide(self.commands, command, pending.args, children, pending.waiter)
         for number, args, waiter in parts:
-            self.park(_PendingCommand(self, origin, command, args, number, waiter, since_s))
+            self.park(PendingCommand(self, origin, command, args, number, waiter, since_s))
 
     def execute_after_split(
         self,
@@ -400,7 +219,7 @@ class Router(LeaderCache):
         The shard `number` was chosen when the cluster had `old_count` shards. The command is
         divided among the shards that have resulted from it since.
         """
-        pending = _PendingCommand(self, origin, command, args, number, waiter, self.clock.now_s())
+        pending = PendingCommand(self, origin, command, args, number, waiter, self.clock.now_s())
         self._park_parts(pending, self._splits.children(number, old_count))
         return PENDING
 
@@ -437,18 +256,18 @@ class Router(LeaderCache):
                     if reply is PENDING:
                         origin.pending[number] = replica.projected_sequence
                     return reply
-            if origin.readonly and not command.is_write and self._is_readable(replica):
+            if origin.readonly and not command.is_write and self.is_readable(replica):
                 reply = replica.read_stale(args, waiter, origin.lag_max_s)
                 if reply is PENDING and self.clock.now_s() - replica.fresh_s <= origin.lag_max_s:
                     origin.is_paused = True
                 return reply
         if self._parked_count >= PENDING_COMMANDS_MAX:
             return BUSY
-        pending = _PendingCommand(self, origin, command, args, number, waiter, self.clock.now_s())
-        if number in self._parked:
-            self.park(pending)
-        else:
+        pending = PendingCommand(self, origin, command, args, number, waiter, self.clock.now_s())
+        if number not in self._parked:
             self._send(pending)
+        elif not (pending.is_local and self._send_to_nearest(pending)):
+            self.park(pending)
         return PENDING
 
     def leased_reader(self, number: int, is_first: bool) -> LeasedReader | None:
@@ -492,7 +311,7 @@ class Router(LeaderCache):
         ):
             return False
         self.forwarded += count
-        pending = _PendingPipeline(self, origin, commands, number, waiters)
+        pending = PendingPipeline(self, origin, commands, number, waiters)
         self._forward(pending, leader, pipelines.pack_commands(commands))
         return True
 
@@ -500,7 +319,7 @@ class Router(LeaderCache):
         """Execute WAIT: return how many followers hold a connection's writes, or `PENDING`."""
         return self.waits.execute(origin, count, timeout_ms, waiter)
 
-    def _send(self, pending: _PendingCommand) -> None:
+    def _send(self, pending: PendingCommand) -> None:
         """Send a command to its shard's leader, which may be the local replica, or hold it back.
 
         The command waits if no leader is known, and while a former leader, here or on another node,
@@ -510,7 +329,7 @@ class Router(LeaderCache):
         number = pending.number
         replica = self.local_replicas[number]
         command, origin = pending.command, pending.origin
-        is_local = replica is not None and pending.is_local and self._is_readable(replica)
+        is_local = replica is not None and pending.is_local and self.is_readable(replica)
         if replica is not None and is_local and not (replica.leads and replica.driver.reads_now()):
             reply = replica.read_stale(pending.args, pending.waiter, origin.lag_max_s)
             if reply is not PENDING:
@@ -535,12 +354,40 @@ class Router(LeaderCache):
                 else:
                     pending.waiter.resolve(reply)
             return
+        is_stale = origin.readonly and not command.is_write
+        if is_stale and self._send_to_nearest(pending):
+            return
         leader = self._remote_leader(origin, number)
         if leader is None:
             self.park(pending)
         else:
+            if is_stale:
+                self.nearest.note_linearizable(origin, number)
             self.forwarded += 1
             self._forward(pending, leader, pending.args)
+
+    def _send_to_nearest(self, pending: PendingCommand) -> bool:
+        """Send a READONLY read to another node's replica, and return whether that was possible."""
+        origin, number = pending.origin, pending.number
+        if (
+            self.local_replicas[number] is not None
+            or self.relay.level.active < nearest.LEVEL
+            or number in self._splits.draining
+            or not (route := self.nearest.route(origin, number, pending.args, self.clock.now_s()))
+        ):
+            return False
+        peer, args = route
+        self.forwarded += 1
+        count = origin.remote.get(number, _NONE_IN_FLIGHT)[0]
+        origin.remote[number] = count + 1, peer, nearest.IN_FLIGHT
+        budget_ms = max(1, int((pending.deadline_s - self.clock.now_s()) * 1000))
+        pending.peer = peer
+        pending.attempt += 1
+        self.in_flight.setdefault(peer, {})[pending.order] = pending
+        epoch = self._generations[number] << _GENERATION_SHIFT
+        request = PeerRequest(0, NO_SHARD, "read", args, budget_ms, epoch)
+        self.peers.call(peer, request, partial(pending.answered, pending.attempt))
+        return True
 
     def _remote_leader(self, origin: Origin, number: int) -> str | None:
         """Return the node to which a connection's next command for a shard can be forwarded now,
@@ -558,7 +405,7 @@ class Router(LeaderCache):
             return None
         return leader
 
-    def _forward(self, pending: _PendingCommand, leader: str, args: Args) -> None:
+    def _forward(self, pending: PendingCommand, leader: str, args: Args) -> None:
         """Send the request for a command or a pipeline, with the arguments `args`, to `leader`."""
         origin, number = pending.origin, pending.number
         in_flight = origin.remote.get(number, _NONE_IN_FLIGHT)[0]
@@ -574,32 +421,23 @@ class Router(LeaderCache):
         if not self.peers.call(leader, request, partial(pending.answered, pending.attempt)):
             origin.remote[number] = in_flight + 1, leader, _BROKEN  # until "unsent" is reported
 
-    def _is_readable(self, replica: Replica) -> bool:
-        """Return whether a local replica may serve READONLY reads.
-
-        It may not while it is being added to its group or removed from it, or while its shard is
-        being split.
-        """
-        return not self._has_map or (
-            not replica.has_wrong_generation
-            and self.name in self.nodes_of_shard[replica.number]
-            and not self._is_unaware(replica)
-        )
-
     def next_order(self, count: int = 1) -> int:
         """Take the next `count` numbers that order the retries of commands, and return the last."""
         self._last_order += count
         return self._last_order
 
-    def park(self, pending: _PendingCommand) -> None:
+    def park(self, pending: PendingCommand) -> None:
         """Hold a command until its shard has a reachable leader, or the command times out."""
         self._parked_count += 1
+        pending.origin.parked_count += 1
         self._parked.setdefault(pending.number, []).append(pending)
 
-    def _unpark(self, number: int) -> list[_PendingCommand]:
+    def _unpark(self, number: int) -> list[PendingCommand]:
         """Remove and return the commands that wait here for a shard's leader, oldest first."""
         commands = self._parked.pop(number)
         self._parked_count -= len(commands)
+        for pending in commands:
+            pending.origin.parked_count -= 1
         return sorted(commands, key=_order)
 
     def end_epoch(self, peer: str, number: int, epoch: int) -> None:
@@ -632,8 +470,10 @@ class Router(LeaderCache):
         if self.waits.pending:
             self.waits.check()
         self.relay.tick(now_s)
+        if self.relay.level.active >= nearest.LEVEL:
+            self._refresher.tick(now_s)
 
-    def _give_up(self, peer: str, commands: dict[int, _PendingCommand]) -> None:
+    def _give_up(self, peer: str, commands: dict[int, PendingCommand]) -> None:
         """Treat commands forwarded to a silent node as lost, if their shard has a new leader."""
         for pending in list(commands.values()):
             if self.leader_of(pending.number) not in (None, peer):
@@ -665,7 +505,7 @@ class Router(LeaderCache):
                     pending.waiter.resolve(REMOVED)
                 elif pending.deadline_s <= now_s:
                     pending.waiter.resolve(self._timeout_error(number))
-                elif not is_draining and (is_known or (replica is not None and pending.is_local)):
+                elif not is_draining and (is_known or pending.is_local):
                     self._send(pending)
                 else:
                     self.park(pending)
@@ -703,13 +543,13 @@ class Router(LeaderCache):
             if type(waiter) is PipelineWaiter:
                 waiter.refuse(hint)
                 continue
-            if type(waiter) is _PendingCommand:
+            if type(waiter) is PendingCommand:
                 pending = waiter
             else:
                 command = self.commands.find(args[0])
                 assert command is not None, "only commands of the table are queued"
                 assert origin is not None, "commands of clients here have one"
-                pending = _PendingCommand(self, origin, command, args, number, waiter, since_s)
+                pending = PendingCommand(self, origin, command, args, number, waiter, since_s)
             # The command is older than every parked one.
             pending.order = self.next_order() - _EARLIER
             self.park(pending)
@@ -753,7 +593,7 @@ class Router(LeaderCache):
                 or respond.refuses(number, epoch)
             ):
                 if number == NO_SHARD:
-                    self.relay.serve(request, respond)
+                    self._serve_other(request, respond)
                     continue
                 leader = replica.leader if replica is not None else None
                 respond.refuse(request.id, number, epoch, "" if leader is None else str(leader))
@@ -768,6 +608,16 @@ class Router(LeaderCache):
                     waiter.resolve(reply)
             else:
                 self._enqueue_forwarded(replica, args, waiter)
+
+    def _serve_other(self, request: PeerRequest, respond: Responder) -> None:
+        """Answer a request that any replica may get, or that is about a long reply."""
+        name = request.args[0] if request.args else b""
+        if name == nearest.REQUEST:
+            self.nearest.serve(request, request.epoch >> _GENERATION_SHIFT, respond)
+        elif name == freshness.REQUEST:
+            self._refresher.serve(request, respond)
+        else:
+            self.relay.serve(request, respond)
 
     def _serve_pipeline(self, replica: Replica, writes: list[Args], served: ServedPipeline) -> None:
         """Queue the writes of a forwarded pipeline: all at once, unless some may find no room."""
@@ -799,5 +649,5 @@ class Router(LeaderCache):
         return self._parked_count
 
 
-def _order(pending: _PendingCommand) -> int:
+def _order(pending: PendingCommand) -> int:
     return pending.order

@@ -6,6 +6,7 @@ or `PENDING`. After `PENDING`, the command's waiter is resolved later, exactly o
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Protocol, final
@@ -38,6 +39,23 @@ class ReplyWaiter(Protocol):
         ...
 
 
+@dataclass(slots=True)
+class ReadPosition:
+    """Tracks one connection's READONLY reads of a shard that other nodes answer (`nearest.py`).
+
+    Attributes:
+        index: the log index of the state that the last answer came from.
+        has_failed: whether one of the reads in flight has failed.
+        leader_until_s: until then, the leader is asked instead of the nearest replica.
+        linearizable_until_s: until then, the reads are forwarded as linearizable ones.
+    """
+
+    index: int = 0
+    has_failed: bool = False
+    leader_until_s: float = -math.inf
+    linearizable_until_s: float = -math.inf
+
+
 @final
 class Origin:
     """Holds what the router knows about one client connection, to keep its commands in order.
@@ -52,9 +70,20 @@ class Origin:
             of the local replica.
         remote: for each shard, how many of the connection's commands are forwarded and unanswered,
             the node that has them, and the retry counter (epoch) that they carry.
+        parked_count: how many of the connection's commands wait in the router.
+        positions: for each shard without a local replica, the state of the READONLY reads.
     """
 
-    __slots__ = ("is_closed", "is_paused", "lag_max_s", "pending", "readonly", "remote")
+    __slots__ = (
+        "is_closed",
+        "is_paused",
+        "lag_max_s",
+        "parked_count",
+        "pending",
+        "positions",
+        "readonly",
+        "remote",
+    )
 
     def __init__(self, lag_max_s: float) -> None:
         self.readonly = False
@@ -63,6 +92,8 @@ class Origin:
         self.lag_max_s = lag_max_s
         self.pending: dict[int, int] = {}
         self.remote: dict[int, tuple[int, str, int]] = {}
+        self.parked_count = 0
+        self.positions: dict[int, ReadPosition] = {}
 
 
 class ReadCounter(Protocol):

@@ -80,6 +80,8 @@ class Agent:
         make_splitter: MakeSplitter = lambda *_: None,
     ) -> None:
         self.host = host
+        #: The expected round trips between datacenters in ms, if the node knows them.
+        self.round_trips: Mapping[frozenset[str], float] = {}
         self.gossip = MapGossip(saved.map, self._send, self._use)
         self.replicas = LocalReplicas(host, saved, boot, self._send, self._note_change)
         self.executor = MoveExecutor(host, self.replicas.drivers, self._send, election_s)
@@ -282,6 +284,7 @@ class Agent:
                     self._publish,
                     can_split=self.splitter is not None,
                 )
+                self.coordinator.round_trips = self.round_trips
 
     def _publish(self, map: ClusterMap) -> None:
         """Adopt a cluster map that this node has just committed, and push it to the other nodes."""

@@ -91,6 +91,9 @@ class Connections(Dialer):
         self.clock: NodeClock | None = None
         #: Returns the fields that the node's services add to its `About`.
         self.service_fields: Callable[[], dict[str, Any]] = dict
+        #: The longest lease in ms that this node protects. `on_lease` gets that of each HELLO.
+        self.lease_ms = 0
+        self.on_lease: Callable[[str, int], None] = lambda peer, lease_ms: None
         self.incarnation = wall_ms() if incarnation is None else incarnation
         #: Whether this node's disk is nearly full or has failed. Call `announce` after a change.
         self.no_room = False
@@ -199,6 +202,7 @@ class Connections(Dialer):
         more |= {"no_room": self.no_room, "second_port": self._own.second_port}
         more["map"] = self._map_label
         more |= self.service_fields()
+        more["lease_ms"] = self.lease_ms
         if self.clock is not None:
             more["ahead_ms"] = self.clock.advertised_ahead_ms()
         return About(
@@ -380,6 +384,7 @@ class Connections(Dialer):
         if self._map_label and about.map not in (b"", self._map_label):
             return "disk", f"{peer.name!r} {OF_ANOTHER_CLUSTER}"
         peer.about = about
+        self.on_lease(peer.name, about.lease_ms)
         try:
             problem = self.disks.record_hello(peer.name, about) if self.disks is not None else ""
             if not problem:  # a level is for good, so a node of another cluster must not raise it

@@ -16,7 +16,7 @@ from support.injection import Changes, patched
 from support.mutants import Outcome, Story, Table, main
 from support.mutants import in_function as Mutant
 
-from ringleader.runtime.groups import router
+from ringleader.runtime.groups import pending
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.splits import SplitRouting
 from ringleader.runtime.membership import inspector
@@ -198,10 +198,10 @@ MUTANTS = {
     "old-slots-after-a-split": Mutant(
         "6", SplitRouting.switch, "self.shard_of_slot[:], ", "_, ", "membership"),
     "refused-pipeline-retried-backwards": Mutant(
-        "13", router._PendingPipeline._single, "self.order + at", "self.order - at",
+        "13", pending.PendingPipeline._single, "self.order + at", "self.order - at",
         "all,pipelines"),
     "lost-pipeline-retried": Mutant(
-        "13 15", router._PendingPipeline.settle, "range(count), response)",
+        "13 15", pending.PendingPipeline.settle, "range(count), response)",
         "range(count), PeerResponse(0, 'refused'))", "all,pipelines"),
     "healthy-with-a-failed-replica": Mutant(
         "8", verdict.node_problems, "if is_own or not found:", "if False:", "none", Failing),

@@ -12,7 +12,7 @@ coordinator, as the modules `leader` and `local_replicas` explain.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
@@ -94,6 +94,8 @@ class Coordinator:
         self._liveness = liveness
         self._send = send
         self._can_split = can_split
+        #: The expected round trips between datacenters in ms. The agent sets them.
+        self.round_trips: Mapping[frozenset[str], float] = {}
         self._is_editing = False
         self._reconcile_due_s = host.now_s()
         self._reconciled_epoch = 0
@@ -120,6 +122,7 @@ class Coordinator:
                 for name, it in self._pending_deletes.items()
             },
             can_split=self._can_split,
+            round_trips=self.round_trips,
         )
 
     def tick(self, initial_map: ClusterMap | None) -> None:

@@ -54,6 +54,7 @@ class Observations:
         deleting_ms: for each leaving node, the milliseconds since it last deleted a former replica,
             or got another one to delete.
         can_split: whether the service that owns the shards can split them.
+        round_trips: the expected round trips between datacenters, in ms.
     """
 
     now_ms: int = 0
@@ -65,6 +66,7 @@ class Observations:
     capacity: Capacity = field(default_factory=Capacity)
     deleting_ms: Mapping[str, float] = field(default_factory=dict)
     can_split: bool = True
+    round_trips: Mapping[frozenset[str], float] = field(default_factory=dict)
 
     def has_majority(self, nodes: Collection[str]) -> bool:
         """Return whether more than half of these nodes are up."""

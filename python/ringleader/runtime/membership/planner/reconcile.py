@@ -9,7 +9,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from ringleader.limits import CELL_GROUP
 from ringleader.runtime.base.scheduler import SHARDS_PER_STEP, Steps, yield_point
+from ringleader.runtime.config.timing import quorum_ms
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.planner import goal, jobs
 from ringleader.runtime.membership.planner.goal import Goals, Observations
@@ -35,6 +37,7 @@ def reconcile(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:
             if goal.service_candidates(map, group, observed)[1] != len(goal.planned_nodes(group)):
                 names = goal.service_goal(map, group, observed)
                 map = yield from jobs.assign_goals(map, {group.number: names}, None, observed)
+        map = _lead_locks_near_majority(map, observed)
     map = yield from _clear_reached_goals(map)
     for name in sorted(map.leaving):
         map = _remove_if_empty(map, name, observed)
@@ -83,6 +86,18 @@ def _repair(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:
             map = map.with_jobs(*(replace(j, note=note) for j in jobs.running(map) if j.id in hit))
         map = yield from jobs.assign_goals(map, goals, job, observed)
     return map
+
+
+def _lead_locks_near_majority(map: ClusterMap, observed: Observations) -> ClusterMap:
+    """Return the cluster map in which the lock service prefers the leaders that wait least for a
+    majority, unless the operator prefers a datacenter. No replica moves."""
+    cell = map.groups.get(CELL_GROUP)
+    if cell is None or cell.goal or cell.move or map.leaders_of(CELL_GROUP):
+        return map
+    dcs = [map.nodes[name].dc for name in cell.nodes]
+    waits = {dc: quorum_ms(dc, dcs, observed.round_trips) for dc in dcs}
+    order = tuple(sorted(cell.nodes, key=lambda name: waits[map.nodes[name].dc]))
+    return map if order == cell.nodes else map.with_groups(goal.with_goal(cell, order, 0))
 
 
 def _clear_reached_goals(map: ClusterMap) -> Steps[ClusterMap]:

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.groups.router import UNANSWERED, UNCERTAIN
+from ringleader.runtime.groups.pending import UNANSWERED, UNCERTAIN
 from ringleader.runtime.groups.routing import PENDING, Origin
 from ringleader.services.store.machine import commands
 from ringleader.sim.linearizability import Operation, RegisterModel, check

@@ -115,6 +115,10 @@ class Wire:
         """Return whether a frame has arrived from a peer within twice `SILENT_US`."""
         return peer in self.heard_us and self.clock.now_us - self.heard_us[peer] < 2 * SILENT_US
 
+    def rtt_ms(self, peer: str) -> float | None:
+        """Return None, because simulated nodes do not measure their round trips."""
+        return None
+
     def call(self, peer: str, request: PeerRequest, done: Callable[[PeerResponse], None]) -> bool:
         """Send a request to a peer's router, and call `done` with the response. Return True."""
         other = self.computer.site.nodes[peer]
