@@ -512,8 +512,10 @@ class Router(LeaderCache):
 
     def _timeout_error(self, number: int) -> ReplyError:
         """Return the CLUSTERDOWN reply to a command that found no leader in time."""
+        titles = {shard: f"database {it}" for it, shard in self.shard_of_database.items()}
+        title = titles.get(number, f"shard {number}")
         return ReplyError(
-            f"CLUSTERDOWN shard {number} had no leader that could be reached for "
+            f"CLUSTERDOWN {title} had no leader that could be reached for "
             f"{self.timeout_s:g} s: this command was not executed{self.error_suffix}"
         )
 

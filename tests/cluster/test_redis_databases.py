@@ -1,0 +1,96 @@
+"""What Redis clients see of databases at a memory limit, after a split, and without a majority."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import redis
+from cluster.processes import Cluster, wait_until
+from cluster.test_clients import NODES, client_of
+from redis.exceptions import OutOfMemoryError, ResponseError
+
+
+def accepts_data(client: redis.Redis) -> bool:
+    try:
+        return bool(client.set("small", 1))
+    except OutOfMemoryError:
+        return False
+
+
+def error_of(client: redis.Redis) -> str:
+    with pytest.raises(ResponseError) as caught:
+        client.set("a", 2)
+    return str(caught.value)
+
+
+@pytest.mark.soak
+def test_a_full_database_refuses_only_its_own_growth(cluster: Cluster) -> None:
+    cluster.admin("eu-1", "set", "--db", "1", "memory", "1MB")
+    with client_of(cluster, "eu-1", db=1) as client:
+        client.set("large", bytes(2**21))
+        wait_until(lambda: not accepts_data(client), "the database is full")
+        for name in NODES:
+            with client_of(cluster, name, db=1) as full:
+                with pytest.raises(OutOfMemoryError, match="cluster set --db 1 memory"):
+                    full.pipeline().incr("n").execute()
+                replies = full.pipeline(False).set("a", 1).delete("a").execute(False)
+                assert [type(reply) for reply in replies] == [OutOfMemoryError, int]
+                assert full.strlen("large") == 2**21
+            for database in (0, 2):
+                with client_of(cluster, name, db=database) as other:
+                    assert accepts_data(other)
+        cluster.admin("eu-1", "set", "--db", "1", "memory", "3MB")
+        wait_until(lambda: accepts_data(client), "the limit is raised")
+        client.set("larger", bytes(2**21))
+        wait_until(lambda: not accepts_data(client), "the database is full again")
+        assert client.delete("larger") == 1
+        wait_until(lambda: accepts_data(client), "the deletion has made room")
+
+
+@pytest.mark.soak
+def test_databases_between_the_shards_of_a_split(tmp_path: Path) -> None:
+    with Cluster(tmp_path, settings={"shards": 1}) as cluster:
+        cluster.start()
+        cluster.healthy("eu-1")
+        keys = [{f"{db}:{at}".encode(): 1 for at in range(3000)} for db in range(3)]
+        with (
+            client_of(cluster, "eu-1") as zero,
+            client_of(cluster, "eu-2", db=1) as one,
+            client_of(cluster, "eu-3", db=2) as two,
+        ):
+            zero.mset(keys[0])
+            one.mset(keys[1])
+            cluster.admin("eu-1", "split", "--shards", "3")
+            wait_until(lambda: len(cluster.call("eu-1", "CLUSTER", "SHARDS")) == 3, "the split")
+            two.mset(keys[2])
+            for client, own in zip((zero, one, two), keys, strict=True):
+                assert set(client.scan_iter(count=500)) == set(client.keys()) == set(own)
+                assert client.dbsize() == client.exists(*own) == len(own)
+            assert zero.flushdb()
+            assert [it.dbsize() for it in (zero, one, two)] == [0, 3000, 3000]
+            assert one.flushall()
+            assert two.dbsize() == 0
+
+
+@pytest.mark.soak
+def test_without_a_majority_no_database_is_created_or_called_empty(tmp_path: Path) -> None:
+    with Cluster(tmp_path) as cluster:
+        cluster.start()
+        cluster.healthy("eu-1")
+        with client_of(cluster, "eu-1", db=3, socket_timeout=30) as client:
+            client.set("a", 1)
+            cluster.kill("eu-2", "eu-3")
+            # This takes longer than the coordinator's lease.
+            wait_until(lambda: "database 3 had no" in error_of(client), "CLUSTERDOWN")
+            with cluster.connect("eu-1") as reader, cluster.connect("eu-1") as writer:
+                reader.send(("SELECT", 1), ("GET", "a"))
+                writer.send(("SELECT", 2), ("SET", "a", 1))
+                for connection, words in ((reader, "which databases"), (writer, "database 2")):
+                    connection.sock.settimeout(30)
+                    connection.reply()
+                    assert words in str(connection.reply())
+        cluster.start("eu-2")
+        with client_of(cluster, "eu-1", db=2, socket_timeout=30) as client:
+            assert client.get("a") is None
+            assert client.incr("a") == 1
