@@ -474,6 +474,8 @@ CLIENT_DRAIN_SECONDS: Final = 10
 SHARDS_MAX: Final = 4096
 #: The number of Redis databases. Each but database 0 is one consensus group.
 DATABASES: Final = 16
+#: The highest memory limit that a database may be given.
+DATABASE_MEMORY_BYTES_MAX: Final = 2**60
 #: Time for which a command waits until the database that it is the first to use is open.
 DATABASE_OPEN_SECONDS: Final = 15.0
 #: Bytes of a key.

@@ -75,7 +75,8 @@ def changed(old: ClusterMap, change: MapChange) -> ClusterMap | None:
     Return None if the change was computed from another epoch than that of `old`.
 
     Raises:
-        FormatError: the resulting map would be inconsistent.
+        FormatError: the resulting map would be inconsistent, or would send a database or the lock
+            service to a datacenter that its policy excludes.
     """
     if change.epoch != old.epoch:
         return None
@@ -92,7 +93,38 @@ def changed(old: ClusterMap, change: MapChange) -> ClusterMap | None:
     check(new, old)
     if old.head.level >= _DISKS_CHECKED_LEVEL:
         _check_disks(old, change)
+    for number in change.groups:
+        _check_succession(old.groups.get(number), new.groups.get(number), new)
     return new
+
+
+def _check_succession(
+    before: GroupDescriptor | None, after: GroupDescriptor | None, map: ClusterMap
+) -> None:
+    """Raise FormatError if a change of one group loses a database, or breaks a group's policy.
+
+    Maps below feature level 5 have neither databases nor datacenters for the lock service, so they
+    always pass.
+    """
+    was, now = (group.database if group else None for group in (before, after))
+    is_same = was and now and was.number == now.number and was.is_open <= now.is_open
+    if before and (was or now) and not is_same:
+        raise FormatError(f"cluster map: {before.title} cannot be closed, deleted or renamed")
+    # The lock service enters the map on the nodes where it already runs.
+    if after and after.has_own_policy and (before or now):
+        had = _holders(before) if before else set()
+        new_goal = set(after.goal).difference(before.goal if before else ())
+        for name in sorted((_holders(after) | new_goal) - had):
+            if not map.allows(after.number, name):
+                raise FormatError(
+                    f"cluster map: the policy of {after.title} excludes the datacenter of {name}"
+                )
+
+
+def _holders(group: GroupDescriptor) -> set[str]:
+    """Return the nodes that have a replica of a group, or are getting one."""
+    target = group.move.target if group.move else None
+    return {each.node for each in (*group.replicas, target) if each}
 
 
 def _check_disks(old: ClusterMap, change: MapChange) -> None:

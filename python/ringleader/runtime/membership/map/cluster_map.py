@@ -25,6 +25,7 @@ from ringleader import limits
 from ringleader.errors import FormatError
 from ringleader.limits import CELL_GROUP
 from ringleader.runtime.config.slots import SLOTS
+from ringleader.runtime.datadir import level
 from ringleader.runtime.datadir.replica_ids import REPLICA_ID_MAX
 
 #: The number of the consensus group that replicates the map. Shards have the numbers below it.
@@ -319,6 +320,11 @@ class GroupDescriptor(Struct, frozen=True, omit_defaults=True):
         return self.database is not None and not self.database.is_open
 
     @property
+    def has_own_policy(self) -> bool:
+        """Return whether the group is a database or the lock service, which are placed singly."""
+        return self.database is not None or self.number == CELL_GROUP
+
+    @property
     def slots(self) -> range:
         """Return the group's hash slots. The lock service and the map group have none."""
         return range(self.start, self.stop)
@@ -611,16 +617,34 @@ def check(new: ClusterMap, valid: ClusterMap = EMPTY) -> None:
             continue
         names = {each.node for each in group.replicas}
         if number != group.number or not 0 < len(names) == len(group.replicas):
-            raise FormatError(f"cluster map: {title(number)} has a wrong number or wrong replicas")
+            raise FormatError(f"cluster map: {group.title} has a wrong number or wrong replicas")
         if group.move and group.move.target:
             names.add(group.move.target.node)
         if not names.union(group.goal) <= new.nodes.keys():
-            raise FormatError(f"cluster map: {title(number)} is on a node that is not listed")
+            raise FormatError(f"cluster map: {group.title} is on a node that is not listed")
+        if group.database:
+            _check_database(new, group, group.database)
     shards = new.shards
+    databases = [shard.database.number for shard in shards if shard.database]
+    if len(set(databases)) < len(databases):
+        raise FormatError("cluster map: a database has two groups")
     ranges = sorted([(shard.start, shard.stop) for shard in shards])
     tiled = [start for start, _ in ranges] + [SLOTS] == [0] + [stop for _, stop in ranges]
     if (new.epoch or shards) and not (tiled and shards[-1].number == len(shards) - 1):
         raise FormatError("cluster map: the shards' slots or numbers have a gap")
+
+
+def _check_database(map: ClusterMap, group: GroupDescriptor, database: Database) -> None:
+    """Raise FormatError if the record of a database's group is inconsistent."""
+    if not 0 < database.number < limits.DATABASES or map.head.level < level.DATABASES:
+        raise FormatError(f"cluster map: there can be no database {database.number}")
+    is_split = group.is_next or group.parent is not None
+    if group.number >= MAP_GROUP or group.start or group.stop or is_split:
+        raise FormatError(f"cluster map: {group.title} must be a shard without slots")
+    replicas = database.policy.replicas
+    counts = replicas.values() if isinstance(replicas, dict) else [replicas]
+    if replicas is not None and min((count or 0 for count in counts), default=0) < 1:
+        raise FormatError(f"cluster map: the policy of {group.title} has no replicas")
 
 
 # --- bytes --------------------------------------------------------------------------------------

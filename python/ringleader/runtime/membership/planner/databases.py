@@ -1,9 +1,11 @@
-"""Creates databases in the cluster map, and changes their policies."""
+"""Creates databases in the cluster map, and computes their policies from requests."""
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
+from ringleader.runtime.base.scheduler import finish
+from ringleader.runtime.config.tables import listed
 from ringleader.runtime.membership.map.cluster_map import (
     ClusterMap,
     Database,
@@ -28,13 +30,21 @@ def requested_policy(map: ClusterMap, request: SetDatabase) -> DatabasePolicy:
 def with_new_database(
     map: ClusterMap, number: int, policy: DatabasePolicy, observed: Observations
 ) -> ClusterMap:
-    """Return the cluster map with a new database, whose replicas are all initial members."""
+    """Return the cluster map with a new database, whose replicas are all initial members.
+
+    Raises:
+        AdminRequestRefused: the cluster cannot meet the policy, or has no shard number left.
+    """
+    validate.check_free_shard_number(map)
     group = GroupDescriptor(len(map.shards), (), database=Database(number, policy))
     draft = map.with_groups(group)
-    validate.check_enough_nodes(draft)
-    names = placement(draft, group.number, observed)
-    if not names:
-        raise validate.AdminRequestRefused(f"{group.title} would have no majority")
+    validate.check_group_policy(draft, group.number)
+    names = _first_nodes(draft, group.number, observed)
+    if not observed.has_majority(names):
+        down = sorted(observed.down.keys() & names)
+        raise validate.AdminRequestRefused(
+            f"{group.title} would have no majority: first start {listed(down)}"
+        )
     replicas = tuple(ReplicaDescriptor(name, at) for at, name in enumerate(names, 1))
     return map.with_groups(replace(group, replicas=replicas, next_replica_id=len(names) + 1))
 
@@ -44,5 +54,11 @@ def placement(map: ClusterMap, number: int, observed: Observations) -> tuple[str
 
     Return () if its policy cannot be met with a majority of nodes that are up.
     """
-    names = goal.database_goal(map, map.groups[number], observed, goal.planned_load(map, number))
+    names = _first_nodes(map, number, observed)
     return names if observed.has_majority(names) else ()
+
+
+def _first_nodes(map: ClusterMap, number: int, observed: Observations) -> tuple[str, ...]:
+    """Choose nodes for a database without data, or return () if there are too few."""
+    empty = map.with_groups(replace(map.groups[number], replicas=(), goal=(), move=None))
+    return finish(goal.database_goals(empty, {}, observed, only=[number]))[number]

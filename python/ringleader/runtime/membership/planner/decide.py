@@ -20,6 +20,7 @@ from msgspec.structs import asdict, replace
 from ringleader import limits
 from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.config.tables import listed
+from ringleader.runtime.datadir import level
 from ringleader.runtime.datadir.identity import service_of
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
@@ -31,7 +32,6 @@ from ringleader.runtime.membership.map.cluster_map import (
     Invitation,
     NodeDescriptor,
     ReplicaDescriptor,
-    title,
     total_replicas,
 )
 from ringleader.runtime.membership.planner import (
@@ -41,9 +41,11 @@ from ringleader.runtime.membership.planner import (
     goal,
     jobs,
     move_order,
+    policy_effects,
     requests,
     validate,
 )
+from ringleader.runtime.membership.planner.capacity import megabytes
 from ringleader.runtime.membership.planner.forecast import SPLIT_SECONDS, forecast
 from ringleader.runtime.membership.planner.goal import Observations
 from ringleader.runtime.membership.planner.requests import AdminRequest, ChangePlan
@@ -55,6 +57,8 @@ from ringleader.runtime.membership.planner.validate import (
 INVITATION_MS: Final = 3_600_000
 #: If the cluster has fewer than this many shards per node, adding a node suggests a split.
 LEADS_MIN: Final = 2
+#: The fields of the policy that place only the lock service.
+_CELL_SETTINGS: Final = ("cell_replicas", "cell_leaders", "cell_follows")
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -101,6 +105,11 @@ def decide(map: ClusterMap, request: AdminRequest, observed: Observations) -> St
         )
     job = draft.job if draft.job in draft.map.jobs else 0
     plan = replace(plan, changes=draft.map != map, job=job, invited=draft.invited, notes=notes)
+    if isinstance(request, requests.SetPolicy | requests.SetDatabase | requests.SetNode):
+        database = request.number if isinstance(request, requests.SetDatabase) else 0
+        warnings = yield from policy_effects.warnings(map, draft.map)
+        placements = tuple(policy_effects.placements(map, draft.map, database))
+        plan = replace(plan, placements=placements, warnings=warnings)
     return Decision(draft.map, plan)
 
 
@@ -143,7 +152,14 @@ def _shown(value: object) -> str:
     """Format the value of a setting as an operator writes it, such as "eu=3,us=2"."""
     if isinstance(value, dict):
         return ",".join(f"{dc}={count}" for dc, count in sorted(value.items()))
+    if isinstance(value, tuple):
+        return ",".join(value) or '""'
     return f"{value:g}" if isinstance(value, float) else str(value)
+
+
+def _summary(settings: dict[str, Any]) -> str:
+    """Format the settings that are not None as an operator writes them."""
+    return " ".join(f"{k} {_shown(value)}" for k, value in settings.items() if value is not None)
 
 
 class _Draft:
@@ -177,10 +193,8 @@ class _Draft:
             case requests.SetPolicy():
                 yield from self._set_policy(request)
             case requests.OpenDatabase():
-                if request.number and request.number not in self.map.databases:
-                    self.map = databases.with_new_database(
-                        self.map, request.number, DatabasePolicy(), self.observed
-                    )
+                if request.number:
+                    self._open_database(request.number)
             case requests.SetDatabase():
                 yield from self._set_database(request)
             case requests.Drain():
@@ -190,7 +204,7 @@ class _Draft:
             case requests.Replace():
                 yield from self._replace(request)
             case requests.Rebalance():
-                yield from self._balance(self._job("rebalance", "rebalance"))
+                yield from self._balance(self._job("rebalance", "rebalance"), move_databases=True)
             case requests.Pause() | requests.Resume():
                 self._set(paused=isinstance(request, requests.Pause))
             case requests.Cancel():
@@ -212,10 +226,15 @@ class _Draft:
         self.job = job.id
         return job
 
-    def _balance(self, job: AdminJob) -> Steps[None]:
-        """Plan the moves that give every node its share of replicas, as part of an admin job."""
+    def _balance(self, job: AdminJob, *, move_databases: bool = False) -> Steps[None]:
+        """Plan the moves that give every node its share of replicas, as part of an admin job.
+
+        Without `move_databases`, a database never moves for the sake of the nodes' load.
+        """
         validate.check_enough_nodes(self.map)
-        goals = yield from goal.balanced_goals(self.map, self.observed)
+        goals = yield from goal.balanced_goals(
+            self.map, self.observed, move_databases=move_databases
+        )
         self.map = yield from jobs.assign_goals(self.map, goals, job, self.observed)
 
     # --- adding nodes
@@ -319,13 +338,16 @@ class _Draft:
         if replaces in self.map.nodes and not self.map.nodes[replaces].leaving:
             yield from self._transfer_replicas(self.map.nodes[replaces], node)
             return
-        yield from self._balance(self._job("add", f"add {node.name}", node.name))
+        yield from self._balance(
+            self._job("add", f"add {node.name}", node.name), move_databases=True
+        )
         replicas, shards = self.map.policy.replicas, len(self.map.slot_shards)
         nodes = len(goal.eligible_nodes(self.map))
         if isinstance(replicas, dict) and node.dc not in replicas:
+            of = " of database 0" * bool(self.map.databases)
             self.notes.append(
-                f"{node.name} gets no shards until `ringleader cluster set replicas` names its "
-                f"datacenter {node.dc!r}"
+                f"{node.name} gets no shards{of} until `ringleader cluster set replicas` names "
+                f"its datacenter {node.dc!r}"
             )
         elif shards < LEADS_MIN * nodes and self.observed.can_split:
             more = _doubled(shards, LEADS_MIN * nodes)
@@ -398,8 +420,8 @@ class _Draft:
     def _transfer_replicas(self, old: NodeDescriptor, new: NodeDescriptor) -> Steps[None]:
         """Mark `old` as leaving, and plan to move each of its replicas to `new`.
 
-        The request is refused if a shard would get two replicas on one node, or more replicas in
-        one zone than before.
+        The request is refused if a shard of database 0 would get two replicas on one node, or more
+        replicas in one zone than before. Any other group then moves to another node.
         """
         instead = (
             f"use `ringleader cluster remove {old.name}` instead, or replace it with a new node"
@@ -410,7 +432,7 @@ class _Draft:
         job = self._mark_leaving(old, "replace", f"replace {old.name} by {new.name}")
         self.map = map = self.map.with_nodes(replace(new, weight=new.weight or old.weight))
         validate.check_enough_nodes(map)
-        goals = {}
+        goals, crowded = {}, []
         for at, (number, group) in enumerate(map.groups.items()):
             before = goal.planned_nodes(group)
             goals[number] = after = tuple(new.name if n == old.name else n for n in before)
@@ -418,11 +440,16 @@ class _Draft:
             if twice or move_order.shared_zone_pairs(map, after) > move_order.shared_zone_pairs(
                 map, before
             ):
+                if group.database:
+                    goals[number] = before
+                    crowded.append(number)
+                    continue
                 if number < MAP_GROUP:
                     who = new.name if twice else f"the zone of {new.name}"
-                    raise AdminRequestRefused(f"{who} holds {title(number)} already: {instead}")
+                    raise AdminRequestRefused(f"{who} holds {group.title} already: {instead}")
                 goals[number] = goal.service_goal(map, group, self.observed)
             yield from yield_point(at)
+        goals |= yield from goal.database_goals(map, goals, self.observed, only=crowded)
         self.map = yield from jobs.assign_goals(map, goals, job, self.observed)
 
     def _drain(self, request: requests.Drain) -> None:
@@ -436,10 +463,10 @@ class _Draft:
         self.map = map = self.map.with_nodes(replace(node, drained_until_ms=until))
         unable_to_lead = {name for name, each in map.nodes.items() if each.drained_until_ms}
         unable_to_lead.update(self.observed.down)
-        for number, group in map.groups.items() if until else ():
+        for group in map.groups.values() if until else ():
             if node.name in group.nodes and unable_to_lead.issuperset(group.nodes):
                 raise AdminRequestRefused(
-                    f"no other node can lead {title(number)}: it has no replica on another node "
+                    f"no other node can lead {group.title}: it has no replica on another node "
                     "that is up and not drained"
                 )
 
@@ -461,10 +488,12 @@ class _Draft:
         if request.cell is not None and limits.CELL_GROUP not in self.map.groups:
             self._set(cell_replicas=request.cell_replicas)
             cell = GroupDescriptor(limits.CELL_GROUP, ())
+            # A lock service that has started within the cluster's datacenters need not move.
+            started = [validate.existing_node(self.map, name).name for name in request.cell]
+            if not started or not all(self.map.allows(0, name) for name in started):
+                self._let_lock_service_follow()
             names = request.cell or goal.service_goal(self.map, cell, self.observed)
-            replicas = tuple(
-                ReplicaDescriptor(validate.existing_node(self.map, name).name) for name in names
-            )
+            replicas = tuple(ReplicaDescriptor(name) for name in names)
             head = replace(self.map.head, cell_initial_members=names)
             self.map = replace(self.map, head=head).with_groups(replace(cell, replicas=replicas))
 
@@ -500,14 +529,16 @@ class _Draft:
         summary = " ".join(f"{key}={_shown(given[key])}" for key in place)
         job = self._job("set", f"set {new.name} {summary}", new.name)
         if differing.intersection(place):
-            yield from self._balance(job)
+            yield from self._balance(job, move_databases=True)
 
     def _set_policy(self, request: requests.SetPolicy) -> Steps[None]:
         """Change cluster-wide settings, such as the replica count, and plan the resulting moves."""
         validate.check_policy(self.map, request)
-        old = self.map.policy
-        self._set(**_given(request, "reset"))
-        new = self.map.policy
+        before, old = self.map, self.map.policy
+        self._set(**_given(request, "reset"), **dict.fromkeys(request.reset))
+        if request.replicas is not None or request.cell_replicas == 0:
+            self._let_lock_service_follow()
+        map, new = self.map, self.map.policy
         by_dc = new.replicas if isinstance(new.replicas, dict) else new.leaders
         idle = [dc for dc in new.leaders if dc not in by_dc]
         if idle and (request.leaders or request.replicas):
@@ -515,37 +546,75 @@ class _Draft:
                 f"leaders: no shard can have its leader in {listed(idle)}, where there are no "
                 "replicas"
             )
+        moves_cell = any(getattr(old, key) != getattr(new, key) for key in _CELL_SETTINGS)
+        if new.replicas != old.replicas or request.leaders is not None or moves_cell:
+            validate.check_enough_nodes(map)
+        for number in [number for number, group in map.groups.items() if group.has_own_policy]:
+            is_changed = policy_effects.gets_other_replicas(before, map, number)
+            if is_changed or (number == limits.CELL_GROUP and moves_cell):
+                validate.check_group_policy(map, number)
         counts = {"replicas": request.replicas, "lock-replicas": request.cell_replicas}
-        summary = " ".join(f"{key} {_shown(n)}" for key, n in counts.items() if n is not None)
-        job = self._job("set", f"set {summary}")
+        places = {"leaders": request.leaders, "lock-leaders": request.cell_leaders}
+        job = self._job(
+            "set", f"set {_summary(counts) or _summary(places) or 'lock-leaders default'}"
+        )
         if new.replicas != old.replicas:
             yield from self._balance(replace(job, before=old.replicas))
-            if (count := total_replicas(new.replicas)) % 2 == 0:
-                self.notes.append(
-                    f"{count} replicas survive no more lost nodes than {count - 1} do: consider "
-                    "an odd number"
-                )
-        elif request.leaders is not None or new.cell_replicas != old.cell_replicas:
-            validate.check_enough_nodes(self.map)
-            goals = yield from goal.leader_balanced_goals(self.map)
-            for group in goal.service_groups(self.map):
-                goals[group.number] = goal.service_goal(self.map, group, self.observed)
-            self.map = yield from jobs.assign_goals(
-                self.map, goals, job if summary else None, self.observed
+            self._note_even(new.replicas)
+        elif request.leaders is not None or moves_cell:
+            goals = yield from goal.leader_balanced_goals(map)
+            for group in goal.service_groups(map):
+                goals[group.number] = goal.service_goal(map, group, self.observed)
+            goals |= yield from goal.database_goals(map, goals, self.observed)
+            self.map = yield from jobs.assign_goals(map, goals, job, self.observed)
+
+    def _let_lock_service_follow(self) -> None:
+        """Keep a lock service without replicas of its own in the cluster's datacenters."""
+        if self.map.head.level >= level.DATABASES and isinstance(self.map.policy.replicas, dict):
+            self._set(cell_follows=True)
+
+    def _note_even(self, replicas: int | dict[str, int]) -> None:
+        """Advise the operator against an even number of replicas."""
+        if (count := total_replicas(replicas)) % 2 == 0:
+            self.notes.append(
+                f"{count} replicas survive no more lost nodes than {count - 1} do: consider an odd "
+                "number"
+            )
+
+    def _open_database(self, number: int) -> None:
+        """Create a database that follows the cluster's policy, unless it exists."""
+        validate.check_database_number(self.map, number)
+        if number not in self.map.databases:
+            self.map = databases.with_new_database(
+                self.map, number, DatabasePolicy(), self.observed
             )
 
     def _set_database(self, request: requests.SetDatabase) -> Steps[None]:
         """Create a database or change its policy, and plan the resulting moves."""
+        validate.check_database_policy(self.map, request)
         policy = databases.requested_policy(self.map, request)
+        if request.replicas is not None:
+            self._note_even(request.replicas)
         group = self.map.databases.get(request.number)
         if group is None or group.database is None:
             self.map = databases.with_new_database(self.map, request.number, policy, self.observed)
             return
         group = replace(group, database=replace(group.database, policy=policy))
         self.map = map = self.map.with_groups(group)
-        names = goal.database_goal(map, group, self.observed, goal.planned_load(map, group.number))
-        job = self._job("set", f"set {group.title}")
-        self.map = yield from jobs.assign_goals(map, {group.number: names}, job, self.observed)
+        used = self.observed.capacity.memory.get(group.number, 0)
+        if request.memory_bytes and request.memory_bytes <= used:
+            self.notes.append(
+                f"{group.title} holds {megabytes(used)} already, so it refuses writes until keys "
+                "are deleted"
+            )
+        settings = {"replicas": request.replicas, "leaders": request.leaders}
+        if summary := _summary(
+            {k: "default" if k in request.reset else v for k, v in settings.items()}
+        ):
+            validate.check_group_policy(map, group.number)
+            job = self._job("set", f"set {group.title} {summary}")
+            goals = yield from goal.database_goals(map, {}, self.observed, only=[group.number])
+            self.map = yield from jobs.assign_goals(map, goals, job, self.observed)
 
     def _split(self, shards: int) -> None:
         """Start an admin job that splits shards until there are `shards` of them."""
@@ -556,7 +625,8 @@ class _Draft:
             raise AdminRequestRefused(
                 f"there are {current} shards already, and shards cannot be merged"
             )
-        validate.check_range("shards", shards, current, limits.SHARDS_MAX)
+        most = limits.SHARDS_MAX - len(self.map.databases)
+        validate.check_range("shards", shards, current, most)
         job = self._job("split", f"split into {shards} shards")
         for other in jobs.running(self.map):
             if other.kind == "split" and other != job:
@@ -583,7 +653,7 @@ class _Draft:
             # All shards are equal when each is as narrow as the narrowest is now, and after each
             # doubling of that count.
             even = sum(1 << round(math.log2(width / min(widths))) for width in widths)
-            if shards < (even := _doubled(even, shards)) <= limits.SHARDS_MAX:
+            if shards < (even := _doubled(even, shards)) <= most:
                 self.notes.append(
                     f"shards are split in halves, so their sizes will differ: {even} shards would "
                     "be of equal size"
@@ -623,6 +693,11 @@ class _Draft:
                 "set lock-replicas back to its former value instead: a cancelled job would begin "
                 "again"
             )
+        if job.title.startswith("set database ") and not job.node:
+            raise AdminRequestRefused(
+                "set the database back to its former policy with `ringleader cluster set --db` "
+                "instead: a cancelled job would begin again"
+            )
         self.map = jobs.end(self.map, job, self.observed, cancelled=True)
         if job.kind == "split":
             self._set(shards=0)
@@ -639,13 +714,19 @@ class _Draft:
         """Drop the planned replica moves of all groups for which a cancelled admin job was waiting.
 
         One group's moves can serve several jobs. Moves off leaving or long-dead nodes are planned
-        again later. Any other job that loses moves gets a note that it was cut short.
+        again later. Any other job that loses moves gets a note that it was cut short. A
+        database keeps the moves that it needs to meet its policy, and loses those that break it.
         """
         map, stopped, cut = self.map, [], {}
         others = [each for each in jobs.running(map) if each.kind != "split"]
         note = f"cut short when job {job.id} was cancelled: rebalance to finish it"
         for at, group in enumerate(map.groups.values()):
-            if jobs.waits_for(job, group):
+            stops = jobs.waits_for(job, group)
+            if group.database and group.goal:
+                is_needed = not goal.meets_policy(map, group.number, group.nodes)
+                is_outdated = not goal.meets_policy(map, group.number, group.goal)
+                stops = is_outdated or (stops and not is_needed)
+            if stops:
                 stopped.append(goal.with_goal(group, (), job.id))
                 for each in others:
                     if each.kind in ("add", "set", "rebalance") and jobs.waits_for(each, group):

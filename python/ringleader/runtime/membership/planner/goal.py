@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -21,6 +22,7 @@ from ringleader.runtime.membership.map.cluster_map import (
     ClusterMap,
     GroupDescriptor,
     NodeDescriptor,
+    total_replicas,
 )
 from ringleader.runtime.membership.planner import spread
 from ringleader.runtime.membership.planner.balance import ordered, placed
@@ -34,6 +36,8 @@ from ringleader.runtime.membership.planner.capacity import (
 TARGET_TIMEOUT_MS: Final = 60_000
 #: The most voters of the map group, and of the lock service unless the policy sets their number.
 SERVICE_REPLICAS: Final = 5
+#: How often at most a rebalance places each database again, after the others have moved.
+_ROUNDS_MAX: Final = 16
 
 #: By group number, the nodes that should hold the group's replicas, preferred leaders first.
 Goals = dict[int, tuple[str, ...]]
@@ -145,20 +149,21 @@ def with_swap(nodes: Sequence[str], source: str, target: str) -> tuple[str, ...]
     return tuple([name for name in swapped if name])
 
 
-def balanced_goals(map: ClusterMap, observed: Observations) -> Steps[Goals]:
+def balanced_goals(
+    map: ClusterMap, observed: Observations, *, move_databases: bool = False
+) -> Steps[Goals]:
     """Choose the nodes of every group so that each node gets its share of replicas and leaders.
 
-    The cluster must have enough eligible nodes for its policy, which `shortage` tells.
+    The cluster must have enough eligible nodes for its policy, which `shortage` tells. The shards
+    of database 0 are balanced among themselves, and the other databases then fill the least loaded
+    nodes. A database moves for the sake of the load only with `move_databases`.
     """
     shards, policy = map.slot_shards, map.policy
     held = [nodes_after_move(shard) for shard in shards]
     yield None
     nodes = eligible_nodes(map)
-    for name in sorted(
-        due_for_repair(map, observed) | observed.unavailable_targets().difference(*held)
-    ):
-        others = [node for node in nodes if node.name != name]
-        nodes = nodes if shortage(policy.replicas, others) else others
+    absent = observed.unavailable_targets().difference(*held)
+    nodes = _spared(nodes, due_for_repair(map, observed) | absent, policy.replicas)
     # Goals that are still balanced stay. Otherwise a repeated request would restart the work.
     planned = [shard.goal or names for shard, names in zip(shards, held, strict=True)]
     sets = yield from placed(nodes, planned, policy.replicas)
@@ -168,6 +173,7 @@ def balanced_goals(map: ClusterMap, observed: Observations) -> Steps[Goals]:
     goals = {shard.number: names for shard, names in zip(shards, sets, strict=True)}
     for group in service_groups(map):
         goals[group.number] = service_goal(map, group, observed)
+    goals |= yield from database_goals(map, goals, observed, rebalance=move_databases)
     return (yield from with_replacements(map, goals, observed))
 
 
@@ -178,21 +184,105 @@ def leader_balanced_goals(map: ClusterMap) -> Steps[Goals]:
     return {shard.number: names for shard, names in zip(shards, sets, strict=True)}
 
 
-def planned_load(map: ClusterMap, but: int | None = None) -> spread.Load:
-    """Count the planned replicas and leaders of all groups, except for the group `but`."""
-    return spread.Load(planned_nodes(it) for it in map.groups.values() if it.number != but)
+def meets_policy(map: ClusterMap, number: int, names: Collection[str]) -> bool:
+    """Return whether these nodes are as many as a database's policy asks for in each datacenter."""
+    return _has_counts(map, names, map.replicas_of(number))
 
 
-def database_goal(
-    map: ClusterMap, group: GroupDescriptor, observed: Observations, load: spread.Load
+def _has_counts(map: ClusterMap, names: Collection[str], replicas: int | Mapping[str, int]) -> bool:
+    """Return whether these nodes are as many as `replicas` says, in total or by datacenter."""
+    if isinstance(replicas, int):
+        return len(names) == replicas
+    return Counter(map.nodes[name].dc for name in names) == Counter(replicas)
+
+
+def _spared(
+    nodes: list[NodeDescriptor], names: Iterable[str], replicas: int | Mapping[str, int]
+) -> list[NodeDescriptor]:
+    """Return `nodes` without the named ones, as far as enough remain for `replicas`."""
+    for name in sorted(names):
+        others = [node for node in nodes if node.name != name]
+        nodes = nodes if shortage(replicas, others) else others
+    return nodes
+
+
+def database_goals(
+    map: ClusterMap,
+    others: Goals,
+    observed: Observations,
+    *,
+    only: Collection[int] | None = None,
+    rebalance: bool = False,
+) -> Steps[Goals]:
+    """Choose the nodes of databases, each by its own policy and the load of all other groups.
+
+    Args:
+        others: new goals of other groups, which are not in the map yet.
+        only: the numbers of the groups to place. The default is all databases.
+        rebalance: replicas and leaders also move to nodes with less load. Otherwise they move only
+            to meet the policy, or to spread better over datacenters and zones.
+    """
+    numbers = [it.number for it in map.databases.values()] if only is None else only
+    if not numbers:
+        return {}
+    goals = {number: planned_nodes(group) for number, group in map.groups.items()} | others
+    yield None
+    load = spread.Load(goals.values())
+    usage = yield from projected_usage(observed.capacity, goals.items())
+    drained = {name for name, node in map.nodes.items() if node.drained_until_ms}
+    # Each change lowers the sum of load**2 / weight, so this ends after a few rounds.
+    for _ in range(_ROUNDS_MAX if rebalance else 1):
+        before = [goals[number] for number in numbers]
+        for number, old in zip(numbers, before, strict=True):
+            full = {name for name in map.nodes if name not in old and usage.obstacle(number, name)}
+            load.remove(old)
+            goals[number] = _database_goal(
+                map, number, old, observed, load, {*observed.down, *drained, *full}, rebalance
+            )
+            load.add(goals[number])
+            for name in set(goals[number]).difference(old):
+                usage.add(number, name)
+            yield None
+        if before == [goals[number] for number in numbers]:
+            break
+    return {number: goals[number] for number in numbers}
+
+
+def _database_goal(
+    map: ClusterMap,
+    number: int,
+    planned: tuple[str, ...],
+    observed: Observations,
+    load: spread.Load,
+    avoided: Collection[str],
+    rebalance: bool,
 ) -> tuple[str, ...]:
-    """Choose the nodes for a database, preferred leaders first."""
-    replicas, leaders = map.replicas_of(group.number), map.leaders_of(group.number)
-    held = planned_nodes(group)
-    nodes = spread.chosen(
-        eligible_nodes(map), replicas, leaders, load, held=held, avoided=observed.down
+    """Choose the nodes of one database, which was planned for the nodes `planned` so far."""
+    group, replicas, leaders = map.groups[number], map.replicas_of(number), map.leaders_of(number)
+    candidates = eligible_nodes(map)
+    if shortage(replicas, candidates):
+        return planned
+    absent = observed.unavailable_targets().difference(group.nodes)
+    candidates = _spared(candidates, due_for_repair(map, observed) | absent, replicas)
+    choose = partial(
+        spread.chosen, replicas=replicas, leaders=leaders, load=load,
+        planned=planned, held=group.nodes, avoided=avoided, rebalance=rebalance,
+    )  # fmt: skip
+    is_stopped = holds_data(group) and not has_quorum(map, group.nodes, observed)
+    if is_stopped and meets_policy(map, number, planned):
+        nodes = [map.nodes[name] for name in planned]  # it must wait for its nodes to return
+    else:
+        nodes = choose(candidates)
+        if not observed.has_majority([node.name for node in nodes]):
+            nodes = choose(_spared(candidates, observed.down, replicas))
+    return spread.leader_first(
+        nodes, leaders, load, planned=planned, avoided=avoided, rebalance=rebalance
     )
-    return spread.leader_first(nodes, leaders, load, held=held)
+
+
+def holds_data(group: GroupDescriptor) -> bool:
+    """Return whether a group may hold data, as all do but a database that is not open yet."""
+    return group.database is None or group.database.is_open
 
 
 def service_groups(map: ClusterMap) -> list[GroupDescriptor]:
@@ -202,18 +292,29 @@ def service_groups(map: ClusterMap) -> list[GroupDescriptor]:
 
 def service_candidates(
     map: ClusterMap, group: GroupDescriptor, observed: Observations
-) -> tuple[list[NodeDescriptor], int]:
+) -> tuple[list[NodeDescriptor], int | dict[str, int]]:
     """Return the nodes that can hold the cluster map's group or the lock service.
 
-    The second result is how many of them should hold it.
+    The second result is how many of them should hold it, in total or by datacenter.
     """
-    nodes = eligible_nodes(
-        map, (observed.unavailable_targets() | due_for_repair(map, observed)) - set(group.nodes)
-    ) or eligible_nodes(map)
-    if group.number == CELL_GROUP and map.policy.cell_replicas:
-        return nodes, min(map.policy.cell_replicas, len(nodes))
+    allowed = [node for node in eligible_nodes(map) if map.allows(group.number, node.name)]
+    absent = (observed.unavailable_targets() | due_for_repair(map, observed)) - set(group.nodes)
+    nodes = [node for node in allowed if node.name not in absent] or allowed
+    replicas = map.replicas_of(group.number)
+    if isinstance(replicas, dict):
+        return _spared(allowed, absent, replicas), replicas
+    if replicas:
+        return nodes, min(replicas, len(nodes))
     # Two nodes both get a replica: a single one could not be fetched after a lost disk.
     return nodes, 2 if len(nodes) == 2 else min(SERVICE_REPLICAS, (len(nodes) - 1) | 1)
+
+
+def is_service_misplaced(map: ClusterMap, group: GroupDescriptor, observed: Observations) -> bool:
+    """Return whether the planned nodes of the map group or the lock service break its policy."""
+    names = planned_nodes(group)
+    replicas = service_candidates(map, group, observed)[1]
+    is_allowed = all(map.allows(group.number, name) for name in names)
+    return not (is_allowed and _has_counts(map, names, replicas))
 
 
 def service_goal(
@@ -224,9 +325,13 @@ def service_goal(
     These groups move only to spread better over datacenters and zones, never to balance the load,
     because ZooKeeper clients have a fixed list of hosts.
     """
-    candidates, count = service_candidates(map, group, observed)
+    candidates, replicas = service_candidates(map, group, observed)
+    if not candidates or shortage(replicas, candidates):
+        return planned_nodes(group)
+    count, leaders = total_replicas(replicas), map.leaders_of(group.number)
+    wanted = (group.number == CELL_GROUP and map.policy.cell_leaders) or ()
     up = [node for node in candidates if node.name not in observed.down]
-    if count < len(group.replicas) and count <= len(up):
+    if count < len(group.replicas) and not shortage(replicas, up):
         candidates = up
     planned = planned_nodes(group)
     order = {node.name: [*planned, *group.nodes, node.name].index(node.name) for node in candidates}
@@ -237,15 +342,17 @@ def service_goal(
     zones: Counter[tuple[str, str]] = Counter()
     rank = {}
     for _ in range(count):
+        if isinstance(replicas, dict):
+            candidates = [node for node in candidates if dcs[node.dc] < replicas[node.dc]]
         least = dict(
             sorted(((node.dc, zones[node.dc, node.zone]) for node in candidates), reverse=True)
         )
-        spread = (node for node in candidates if zones[node.dc, node.zone] == least[node.dc])
-        best = min(spread, key=lambda node: dcs[node.dc])
+        apart = (node for node in candidates if zones[node.dc, node.zone] == least[node.dc])
+        best = min(apart, key=lambda node: dcs[node.dc] or -(node.dc in wanted))
         candidates.remove(best)
         dcs[best.dc] += 1
         zones[best.dc, best.zone] += 1
-        rank[best.name] = [*map.policy.leaders, best.dc].index(best.dc), order[best.name]
+        rank[best.name] = [*leaders, best.dc].index(best.dc), order[best.name]
     return tuple(sorted(rank, key=rank.__getitem__))
 
 
@@ -267,6 +374,7 @@ def with_replacements(map: ClusterMap, goals: Goals, observed: Observations) -> 
     for at, (number, names) in enumerate(goals.items()):
         group = map.groups[number]
         by_dc = not isinstance(map.replicas_of(number), int)
+        leaders = map.leaders_of(number) if group.has_own_policy else ()
         is_short = not group.move and not dead.isdisjoint(group.nodes)
         for name in names:
             is_target = name not in group.nodes
@@ -281,6 +389,7 @@ def with_replacements(map: ClusterMap, goals: Goals, observed: Observations) -> 
                 if node.name not in found[number]
                 and (name in leaving or node.name not in observed.down)
                 and (not by_dc or node.dc == map.nodes[name].dc)
+                and (not group.has_own_policy or map.allows(number, node.name))
             ]
             fitting = [
                 node
@@ -292,10 +401,12 @@ def with_replacements(map: ClusterMap, goals: Goals, observed: Observations) -> 
             if fitting or (candidates and must_go):
                 rest = [map.nodes[other] for other in found[number] if other != name]
                 replacement = _best_replacement(
-                    fitting or candidates, rest, group.nodes, load, observed
+                    fitting or candidates, rest, group.nodes, leaders, load, observed
                 )
                 planned.add(number, replacement)
-                found[number] = with_swap(found[number], name, replacement)
+                swapped = with_swap(found[number], name, replacement)
+                rank = {n: [*leaders, map.nodes[n].dc].index(map.nodes[n].dc) for n in swapped}
+                found[number] = tuple(sorted(swapped, key=rank.__getitem__))
                 load[replacement] += number < MAP_GROUP
         yield from yield_point(at)
     return found
@@ -305,6 +416,7 @@ def _best_replacement(
     candidates: Iterable[NodeDescriptor],
     rest: Sequence[NodeDescriptor],
     has: Sequence[str],
+    leaders: Sequence[str],
     load: Counter[str],
     observed: Observations,
 ) -> str:
@@ -316,6 +428,7 @@ def _best_replacement(
         candidates: the nodes to choose from.
         rest: the group's other planned nodes.
         has: the group's current nodes, which are preferred because they need no copy.
+        leaders: the datacenters that should lead the group, and so need a replica.
         load: the number of replicas of shards that each node is planned to hold.
     """
     dcs, zones = [node.dc for node in rest], [(node.dc, node.zone) for node in rest]
@@ -325,6 +438,7 @@ def _best_replacement(
             node.name in observed.down,
             dcs.count(node.dc),
             zones.count((node.dc, node.zone)),
+            node.dc in dcs or node.dc not in leaders,
             node.name not in has,
             (load[node.name] + 1) / node.weight,
         ),

@@ -116,6 +116,7 @@ def next_moves(
             for source, target in _candidate_moves(map, nodes, group.goal, observed)
             if source not in no_source
             and target not in no_target
+            and (not target or not group.has_own_policy or map.allows(number, target))
             and all(former.node != target for former in group.pending_deletes)
             and observed.has_majority(with_swap(nodes, source, target))
             and not (usage and usage.obstacle(number, target))

@@ -27,14 +27,16 @@ REMOVED_NODES_MAX: Final = 256
 def reconcile(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:
     """Return the cluster map after all automatic changes that are due. Usually there are none.
 
-    Drains and invitations expire, replicas on long-dead nodes get new places, the map group and the
-    lock service get the right size, emptied leaving nodes are removed, and finished jobs end.
+    Drains and invitations expire, replicas on long-dead nodes get new places, databases, the map
+    group and the lock service get the replicas that their policies ask for, emptied leaving nodes
+    are removed, and finished jobs end.
     """
     map = _expire(map, observed.now_ms)
     if not map.policy.paused:
+        map = yield from _return_to_policies(map, observed)
         map = yield from _repair(map, observed)
         for group in goal.service_groups(map):
-            if goal.service_candidates(map, group, observed)[1] != len(goal.planned_nodes(group)):
+            if goal.is_service_misplaced(map, group, observed):
                 names = goal.service_goal(map, group, observed)
                 map = yield from jobs.assign_goals(map, {group.number: names}, None, observed)
         map = _lead_locks_near_majority(map, observed)
@@ -51,6 +53,19 @@ def _expire(map: ClusterMap, now_ms: int) -> ClusterMap:
     valid = {name: each for name, each in map.invitations.items() if each.expires_ms > now_ms}
     map = map.with_nodes(*(replace(node, drained_until_ms=0) for node in over))
     return replace(map, invitations=valid)
+
+
+def _return_to_policies(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:
+    """Return the cluster map with new goals for databases that are planned against their policy.
+
+    That happens when a job is cancelled after some of its moves.
+    """
+    groups = map.databases.values()
+    astray = [
+        it.number for it in groups if not goal.meets_policy(map, it.number, goal.planned_nodes(it))
+    ]
+    goals = yield from goal.database_goals(map, {}, observed, only=astray)
+    return (yield from jobs.assign_goals(map, goals, None, observed))
 
 
 def _repair(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:

@@ -46,6 +46,7 @@ def chosen(
     leaders: Sequence[str],
     load: Load,
     *,
+    planned: Collection[str] = (),
     held: Collection[str] = (),
     avoided: Collection[str] = (),
     rebalance: bool = False,
@@ -57,8 +58,9 @@ def chosen(
     Args:
         leaders: the datacenters that should lead. They are the first to get a replica.
         load: the load of the other groups.
-        held: the nodes that have a replica. They keep it unless another node spreads the group
+        planned: the nodes that were chosen before. They stay unless another node spreads the group
             better.
+        held: the nodes that have a replica now, and so need no copy.
         avoided: nodes that get a replica only if no other node spreads the group as well.
         rebalance: a replica also moves to a node with less load.
     """
@@ -67,13 +69,14 @@ def chosen(
 
     def rank(node: NodeDescriptor) -> tuple[float, ...]:
         preference = leaders.index(node.dc) if node.dc in leaders else len(leaders)
-        is_new, cost = node.name not in held, _cost(load.replicas, node)
+        is_new, needs_copy = node.name not in planned, node.name not in held
+        cost = _cost(load.replicas, node)
         return (
             dcs[node.dc],
             zones[node.dc, node.zone],
             0 if dcs[node.dc] else preference,
             is_new and node.name in avoided,
-            *((cost, is_new) if rebalance else (is_new, cost)),
+            *((cost, is_new, needs_copy) if rebalance else (is_new, needs_copy, cost)),
         )
 
     found, left = [], list(candidates)
@@ -94,7 +97,8 @@ def leader_first(
     leaders: Sequence[str],
     load: Load,
     *,
-    held: Sequence[str] = (),
+    planned: Sequence[str] = (),
+    avoided: Collection[str] = (),
     rebalance: bool = False,
 ) -> tuple[str, ...]:
     """Return the names of a group's nodes, the most preferred leader first.
@@ -102,15 +106,17 @@ def leader_first(
     Args:
         leaders: the datacenters that should lead, most preferred first.
         load: the load of the other groups.
-        held: the group's former order, which stays as far as `leaders` allows.
+        planned: the group's former order, which stays as far as `leaders` allows.
+        avoided: nodes that do not gain the first place if another node may have it.
         rebalance: the first place also goes to a node that leads fewer groups.
     """
     rank = {node.name: [*leaders, node.dc].index(node.dc) for node in nodes}
-    order = {node.name: [*held, node.name].index(node.name) for node in nodes}
+    order = {node.name: [*planned, node.name].index(node.name) for node in nodes}
 
     def claim(node: NodeDescriptor) -> tuple[float, ...]:
         cost, at = _cost(load.leads, node), order[node.name]
-        return rank[node.name], *((cost, at) if rebalance else (at, cost))
+        is_avoided = node.name in avoided and node.name not in planned[:1]
+        return rank[node.name], is_avoided, *((cost, at) if rebalance else (at, cost))
 
     first = min(nodes, key=claim)
     keys = {n.name: (n != first, rank[n.name], n.dc != first.dc, order[n.name]) for n in nodes}

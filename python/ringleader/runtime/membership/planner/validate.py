@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from ringleader import limits
@@ -10,18 +11,21 @@ from ringleader.limits import CELL_GROUP
 from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.config import names
 from ringleader.runtime.config.tables import listed
+from ringleader.runtime.datadir import level
+from ringleader.runtime.datadir.identity import service_of
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
     PORTS,
     ClusterMap,
+    DatabasePolicy,
+    GroupDescriptor,
     NodeDescriptor,
     is_disk_id,
-    title,
     total_replicas,
 )
 from ringleader.runtime.membership.planner import goal
 from ringleader.runtime.membership.planner.goal import Observations
-from ringleader.runtime.membership.planner.requests import Describe, SetPolicy
+from ringleader.runtime.membership.planner.requests import Describe, SetDatabase, SetPolicy
 
 DAYS_MAX: Final = 365
 
@@ -184,10 +188,65 @@ def check_restarted(observed: Observations) -> None:
         )
 
 
-def check_policy(map: ClusterMap, request: SetPolicy) -> None:
-    """Refuse a change of the cluster's policy if a value is out of range or names no datacenter."""
-    by_dc = request.replicas if isinstance(request.replicas, dict) else {}
-    leaders = request.leaders or ()
+def check_level(map: ClusterMap, what: str) -> None:
+    """Refuse a request for `what` if the cluster may have nodes that do not know databases."""
+    if map.head.level < level.DATABASES:
+        raise AdminRequestRefused(
+            f"{what} needs feature level {level.DATABASES}, but the cluster is at level "
+            f"{map.head.level}: upgrade all nodes, and run `ringleader cluster upgrade --finish`"
+        )
+
+
+def check_database_number(map: ClusterMap, number: int) -> None:
+    """Refuse a request for a database that this cluster cannot have as a group of its own."""
+    if service_of(map.head.name):
+        raise AdminRequestRefused(
+            "only the store has databases: replicated objects follow the cluster's policy, so "
+            "leave out --db"
+        )
+    if number == 0:
+        raise AdminRequestRefused("database 0 follows the cluster's policy: leave out --db")
+    if not 0 < number < limits.DATABASES:
+        raise AdminRequestRefused(f"there is no database {number}: use 1 to {limits.DATABASES - 1}")
+    check_level(map, f"database {number}")
+
+
+def check_free_shard_number(map: ClusterMap) -> None:
+    """Refuse a new database if the shards, with those of a running split, use all numbers."""
+    shards, databases = max(len(map.slot_shards), map.policy.shards), len(map.databases)
+    if shards + databases >= limits.SHARDS_MAX:
+        raise AdminRequestRefused(
+            f"a cluster has at most {limits.SHARDS_MAX:,} shards and databases together, and this "
+            f"one has {shards:,} and {databases}: use a database that exists"
+        )
+
+
+def check_database_policy(map: ClusterMap, request: SetDatabase) -> None:
+    """Refuse a change of a database's policy if a value is out of range or names no datacenter."""
+    check_database_number(map, request.number)
+    _check_placement(map, "", request.replicas, request.leaders)
+    check_range("memory", request.memory_bytes, 0, limits.DATABASE_MEMORY_BYTES_MAX)
+    _check_reset(request, DatabasePolicy.__struct_fields__)
+
+
+def _check_reset(request: SetDatabase | SetPolicy, keys: Sequence[str]) -> None:
+    """Refuse a request that resets a setting which is not among `keys`, or also sets it."""
+    for key in request.reset:
+        if key not in keys:
+            raise AdminRequestRefused(f"cannot reset {key[:80]!r}: only {listed(keys)} can be")
+        if getattr(request, key) is not None:
+            raise AdminRequestRefused(f"{key} is both set and reset: choose one")
+
+
+def _check_placement(
+    map: ClusterMap,
+    prefix: str,
+    replicas: int | dict[str, int] | None,
+    leaders: Sequence[str] | None,
+) -> None:
+    """Refuse invalid values for the settings "replicas" and "leaders" with this prefix."""
+    by_dc = replicas if isinstance(replicas, dict) else {}
+    leaders = leaders or ()
     dcs = sorted({node.dc for node in map.nodes.values()})
     for dc in (*by_dc, *leaders):
         if dc not in dcs:
@@ -195,14 +254,28 @@ def check_policy(map: ClusterMap, request: SetPolicy) -> None:
                 f"no node is in datacenter {dc[:80]!r}{nearest(dc, dcs)}: add one first"
             )
     if len(set(leaders)) < len(leaders):
-        raise AdminRequestRefused("leaders: a datacenter is listed twice")
-    for count in (
-        () if request.replicas is None else (*by_dc.values(), total_replicas(request.replicas))
+        raise AdminRequestRefused(f"{prefix}leaders: a datacenter is listed twice")
+    for count in () if replicas is None else (*by_dc.values(), total_replicas(replicas)):
+        check_range(f"{prefix}replicas", count, 1, limits.VOTERS_MAX)
+
+
+def check_policy(map: ClusterMap, request: SetPolicy) -> None:
+    """Refuse a change of the cluster's policy if a value is out of range or names no datacenter."""
+    _check_placement(map, "", request.replicas, request.leaders)
+    _check_reset(request, ["cell_leaders"])
+    for key, value in (
+        ("lock-replicas", request.cell_replicas),
+        ("lock-leaders", request.cell_leaders),
     ):
-        check_range("replicas", count, 1, limits.VOTERS_MAX)
-    if request.cell_replicas and CELL_GROUP not in map.groups:
-        raise AdminRequestRefused("lock-replicas: this cluster has no lock service")
-    check_range("lock-replicas", request.cell_replicas, 0, limits.VOTERS_MAX)
+        if value and CELL_GROUP not in map.groups:
+            raise AdminRequestRefused(f"{key}: this cluster has no lock service")
+    if request.cell_leaders is not None:
+        check_level(map, "lock-leaders")
+    by_dc = request.cell_replicas if isinstance(request.cell_replicas, dict) else None
+    if by_dc is not None:
+        check_level(map, "lock-replicas by datacenter")
+    _check_placement(map, "lock-", by_dc, request.cell_leaders)
+    check_range("lock-replicas", total_replicas(request.cell_replicas or 0), 0, limits.VOTERS_MAX)
     if request.rate is not None and not 100_000 <= request.rate <= 10**12:
         raise AdminRequestRefused("rate: use 100kB/s to 1TB/s")
     check_range("moves", request.moves, 1, 64)
@@ -212,20 +285,48 @@ def check_policy(map: ClusterMap, request: SetPolicy) -> None:
 
 
 def check_enough_nodes(map: ClusterMap) -> None:
-    """Refuse a cluster map with too few eligible nodes for its configured number of replicas."""
-    nodes, policy = goal.eligible_nodes(map), map.policy
-    cell = policy.cell_replicas if CELL_GROUP in map.groups else 0
-    for what, key, replicas in (
-        ("each shard", "replicas", policy.replicas),
-        (title(CELL_GROUP), "lock-replicas", cell),
-    ):
-        for dc, missing in goal.shortage(replicas, nodes).items():
-            there = [node.name for node in nodes if dc in (None, node.dc)]
-            count = len(there) + missing
+    """Refuse a cluster map with too few eligible nodes for the replicas of any group."""
+    _check_nodes(map, "each shard", map.policy.replicas, "replicas", "")
+    for group in filter(None, [*map.databases.values(), map.groups.get(CELL_GROUP)]):
+        prefix, option = _wording(group)
+        _check_nodes(map, group.title, map.replicas_of(group.number), f"{prefix}replicas", option)
+
+
+def _wording(group: GroupDescriptor) -> tuple[str, str]:
+    """Return the prefix of a database's or the lock service's settings, and the option for it."""
+    return ("", f" --db {group.database.number}") if group.database else ("lock-", "")
+
+
+def _check_nodes(
+    map: ClusterMap, what: str, replicas: int | dict[str, int], key: str, option: str
+) -> None:
+    """Refuse a cluster map with too few eligible nodes for these replicas of `what`."""
+    nodes = goal.eligible_nodes(map)
+    for dc, missing in goal.shortage(replicas, nodes).items():
+        there = [node.name for node in nodes if dc in (None, node.dc)]
+        count = len(there) + missing
+        raise AdminRequestRefused(
+            f"{what} needs {count} node{'s' * (count > 1)}{f' in {dc}' if dc else ''}, but "
+            f"{f'only {listed(there)}' if there else 'none'} could hold it: "
+            f"add {missing} first, or lower {key} with `ringleader cluster set{option}`"
+        )
+
+
+def check_group_policy(map: ClusterMap, number: int) -> None:
+    """Refuse the policy of a database or the lock service if the cluster cannot meet it.
+
+    Each datacenter in the group's own leaders needs a replica. The cluster's leaders need none.
+    """
+    group, replicas = map.groups[number], map.replicas_of(number)
+    prefix, option = _wording(group)
+    _check_nodes(map, group.title, replicas, f"{prefix}replicas", option)
+    leaders = group.database.policy.leaders if group.database else map.policy.cell_leaders
+    dcs = {node.dc for node in goal.eligible_nodes(map) if map.allows(number, node.name)}
+    for at, dc in enumerate(leaders or ()):
+        if dc not in dcs or 0 < total_replicas(replicas) <= at:
             raise AdminRequestRefused(
-                f"{what} needs {count} node{'s' * (count > 1)}{f' in {dc}' if dc else ''}, but "
-                f"{f'only {listed(there)}' if there else 'none'} could hold it: "
-                f"add {missing} first, or lower {key} with `ringleader cluster set`"
+                f"{group.title} cannot be led from {dc}, where it would have no replica: change "
+                f"{prefix}replicas or {prefix}leaders with `ringleader cluster set{option}`"
             )
 
 
@@ -237,7 +338,7 @@ def check_gone(map: ClusterMap, name: str, observed: Observations) -> None:
     if name not in observed.down:
         raise AdminRequestRefused(f"{name} is up: remove it without --gone, or stop it first")
     for number, group in map.groups.items():
-        if name in group.nodes and len(group.nodes) == 2:
+        if name in group.nodes and len(group.nodes) == 2 and goal.holds_data(group):
             (other,) = set(group.nodes) - {name}
             if (
                 map.nodes[other].is_gone
@@ -245,7 +346,7 @@ def check_gone(map: ClusterMap, name: str, observed: Observations) -> None:
                 or number in observed.damaged_groups
             ):
                 raise AdminRequestRefused(
-                    f"{name} may have the only copy of {title(number)}: first check the other "
+                    f"{name} may have the only copy of {group.title}: first check the other "
                     f"replica, on {other}"
                 )
 
@@ -264,7 +365,8 @@ def check_majorities(old: ClusterMap, new: ClusterMap, observed: Observations) -
         before = goal.planned_nodes(old.groups[number]) if number in old.groups else ()
         if group.goal and set(group.goal) != set(before):
             for nodes, verb in ((group.nodes, "has"), (group.goal, "would have")):
-                if not goal.has_quorum(new, nodes, observed):
+                is_needed = verb != "has" or goal.holds_data(group)
+                if is_needed and not goal.has_quorum(new, nodes, observed):
                     down = sorted(name for name in nodes if name in observed.down)
                     remedy = f"first start {listed(down)}"
                     if (verb, len(nodes), len(down)) == ("has", 2, 1):
@@ -272,5 +374,5 @@ def check_majorities(old: ClusterMap, new: ClusterMap, observed: Observations) -
                             f", or run `ringleader cluster remove {down[0]} --gone` if it is lost "
                             "for good"
                         )
-                    raise AdminRequestRefused(f"{title(number)} {verb} no majority: {remedy}")
+                    raise AdminRequestRefused(f"{group.title} {verb} no majority: {remedy}")
         yield from yield_point(at)
