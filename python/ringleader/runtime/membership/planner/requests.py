@@ -222,7 +222,7 @@ class AdminEnvelope(Struct, frozen=True):
     rotations: int | None = None
 
 
-class PlannedMove(Struct, frozen=True, gc=False, omit_defaults=True):
+class PlannedMove(Struct, frozen=True, gc=False):
     """One planned move of a group's replica from the node `source` to the node `target`.
 
     An empty source adds a replica, and an empty target drops one. `bytes` is the size of the copy.
