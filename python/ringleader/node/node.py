@@ -9,6 +9,7 @@ from ringleader.node.backup.source import BackupSource
 from ringleader.node.console import locks as console_locks
 from ringleader.node.console.site import Console
 from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.runtime import Runtime
 from ringleader.runtime.service import Service, ServiceContext
@@ -72,6 +73,10 @@ class _BackupService(Service):
             node.registry.serving, node.locks, node.admission.disks.restored
         )
         node.store.backups = self._source
+
+    def use_map(self, map: ClusterMap) -> None:
+        """Take the policies that a backup saves from a newer cluster map."""
+        self._source.map = map
 
     def poll(self) -> None:
         """End the backup transfers whose clients have left, or that have waited too long."""

@@ -21,7 +21,7 @@ from ringleader.runtime.datadir import disks, identity, level, prior_cluster
 from ringleader.runtime.datadir.disks import Disks
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
-from ringleader.runtime.membership.map import map_file
+from ringleader.runtime.membership.map import map_file, restored
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, title
 from ringleader.runtime.membership.map.effective import config_at_start, stored_map
 from ringleader.runtime.membership.map.interfaces import AgentState
@@ -62,6 +62,7 @@ class Admission:
         written: the settings from the cluster file or `node.toml`, without the cluster map.
         config: the settings with the newest cluster map applied.
         specs: this node's groups at its start, by number.
+        restored: the groups that a restore has placed, which start only once there is a map.
         has_adopted_map: whether the membership agent, not the cluster file, decides on replicas.
         is_stopped: whether the node is stopping or its disk has failed; it then does not begin to
             vote.
@@ -90,6 +91,10 @@ class Admission:
         services.check_groups(config)
         config.check_identity(directory, name)
         self.specs = {spec.number: spec for spec in config.groups_of(name)}
+        self.restored = restored.read(directory)
+        if not config.epoch:
+            for group in self.restored.groups:
+                self.specs.pop(group.number, None)
         services.open(written, name, directory)
         for advice in durable.tighten(durable.everything(directory, directory / "log")):
             logger.warning("permissions of the data directory", advice=advice)

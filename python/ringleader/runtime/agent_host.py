@@ -131,11 +131,26 @@ class AgentHost:
 
     def start(self) -> None:
         """Start the replicas that `map.json` lists, and bring the file `admin.key` up to date."""
+        self._offer_restored_replicas()
         self.agent.start()
         if self._admission.has_adopted_map:
             identity.update(self._admission.directory, {identity.MAPPED: True})
             self._write_key(self.agent.map)
             self._write_marker(self.agent.map)
+
+    def _offer_restored_replicas(self) -> None:
+        """Have the agent start the replicas that a restore has placed here, once it has a map.
+
+        A directory that replaces a lost one never starts them, as it may have forgotten their votes.
+        """
+        admission = self._admission
+        if not admission.has_adopted_map or not admission.restored.groups:
+            return
+        if admission.has_lost_disk:
+            identity.update(admission.directory, {identity.RESTORED_GROUPS: None})
+        else:
+            logged = self._registry.wal.groups
+            self.agent.replicas.restored = admission.restored.replicas_on(self.name, logged)
 
     async def close(self) -> None:
         """Wait for the last write of `map.json`, as another process may use the directory next."""
@@ -293,9 +308,8 @@ class AgentHost:
             seen = {name: id for name, id in own.seen.items() if id != disks.UNKNOWN}
             key = self.make_admin_key()
             ids = seen | {self.name: own.id}
-            self.agent.bootstrap(
-                bootstrap.initial_map(self._admission.written, ids, key, self.active_level())
-            )
+            map = bootstrap.initial_map(self._admission.written, ids, key, self.active_level())
+            self.agent.bootstrap(self._admission.restored.added_to(map))
         if len(self._initial_members) == 2 and MAP_GROUP not in self.agent.replicas.held:
             # If one of two initial members lost its disk this early, the other bootstraps alone.
             for name in set(self._initial_members) - {self.name}:
@@ -423,7 +437,8 @@ class AgentHost:
             self._is_outgrown |= has_grown
             self.warn_of_ignored_settings(admission.written)
         reserved, replicas = admission.services.reserved_group, self.agent.replicas
-        if reserved and reserved.number in map.groups and reserved.number not in replicas.held:
+        known = replicas.held.keys() | replicas.restored.keys()
+        if reserved and reserved.number in map.groups and reserved.number not in known:
             may_vote = admission.has_adopted_map and not admission.has_lost_disk
             reserved.join(map, replicas, may_vote=may_vote)
         is_in_file = reserved and reserved.is_bootstrapped and not admission.written.is_local

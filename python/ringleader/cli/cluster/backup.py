@@ -19,7 +19,7 @@ from ringleader.cli.cluster.options import cluster_directory, config_option, dir
 from ringleader.cli.files.atomic import signals_unwind
 from ringleader.cli.progress import working
 from ringleader.errors import SettingError
-from ringleader.limits import CELL_GROUP
+from ringleader.limits import CELL_GROUP, DATABASES
 
 if TYPE_CHECKING:
     from ringleader.node.backup.salvage import KnownLayout
@@ -34,6 +34,14 @@ LOSS_WARNING = (
 _PATH = click.Path(path_type=Path)
 _file = click.argument("path", metavar="FILE", type=click.Path(dir_okay=False, path_type=Path))
 _no_locks = click.option("--no-locks", is_flag=True, help="Leave out the lock service.")
+_databases = click.option(
+    "--db",
+    "databases",
+    multiple=True,
+    type=click.IntRange(0, DATABASES - 1),
+    metavar="N",
+    help="Include only this database. Repeat it for several databases.",
+)
 
 
 @click.command()
@@ -57,7 +65,15 @@ _no_locks = click.option("--no-locks", is_flag=True, help="Leave out the lock se
     metavar="SECONDS",
     help="How long to retry a shard that no replica can serve.",
 )
+@_databases
 @_no_locks
+@click.option(
+    "--copy-of",
+    type=_PATH,
+    metavar="FILE",
+    help="Copy this backup, without the data that may not be stored in the datacenter --for-dc.",
+)
+@click.option("--for-dc", metavar="DC", help="With --copy-of: the datacenter that gets the copy.")
 @click.option(
     "--from-dir",
     "directories",
@@ -77,12 +93,13 @@ _no_locks = click.option("--no-locks", is_flag=True, help="Leave out the lock se
     "--fill-from",
     type=_PATH,
     metavar="FILE",
-    help="With --from-dir: take the shards that no DIR holds from this older backup.",
+    help="With --from-dir: take the shards and databases that no DIR holds from this older backup.",
 )
 @click.option(
     "--allow-empty",
     is_flag=True,
-    help="With --from-dir: leave the shards empty that no DIR holds. Their keys are lost.",
+    help="With --from-dir: leave the shards and databases empty that no DIR holds. Their keys "
+    "are lost.",
 )
 @json_option
 def backup(
@@ -92,7 +109,10 @@ def backup(
     verify: bool,
     prefer: tuple[str, ...],
     patience: int,
+    databases: tuple[int, ...],
     no_locks: bool,
+    copy_of: Path | None,
+    for_dc: str | None,
     directories: tuple[Path, ...],
     accept_loss: bool,
     fill_from: Path | None,
@@ -104,6 +124,10 @@ def backup(
     Each shard is saved as of one moment, with every write that was acknowledged before the backup
     began. Different shards have different moments. FILE appears only after it has been read back,
     which needs enough memory for one shard. Only its owner can read FILE, but it is not encrypted.
+
+    Each database from 1 on is saved like a shard, together with its policy. Its data goes straight
+    from a replica to this machine. To keep it out of other datacenters during a restore, give their
+    nodes a copy that you make with --copy-of and --for-dc.
 
     The cluster file gives the addresses, the password and tls.ca. Saving the lock service needs the
     password in locks.super_file, unless there is none and no znode has an ACL. The original cluster
@@ -117,7 +141,11 @@ def backup(
     """
     if (accept_loss or fill_from or allow_empty) and not directories:
         raise click.UsageError("--accept-loss, --fill-from and --allow-empty need --from-dir.")
-    sources = {"--from-dir": directories or None, "--verify": verify or None}
+    if (copy_of is None) != (for_dc is None):
+        raise click.UsageError("--copy-of and --for-dc need each other.")
+    if (databases and verify) or (copy_of and (databases or no_locks)):
+        raise click.UsageError("--verify and --copy-of take a whole file: leave out the selection.")
+    sources = {"--from-dir": directories or None, "--verify": verify or None, "--copy-of": copy_of}
     directory = cluster_directory(directory, file, sources)
     from ringleader.cli.cluster.download import Download, GroupUnavailableError
     from ringleader.cli.cluster.finding import cluster_of
@@ -130,13 +158,22 @@ def backup(
         if verify:
             saved = BackupFile(path)  # objects cannot be loaded without their class
             (saved if saved.service else Backup(path)).verify(report)
+        elif copy_of and for_dc is not None:
+            original = Backup(copy_of)
+            with writing(path) as writer:
+                writer.copy(original, original.excluded_from(for_dc), report)
         elif not directories:
             config = (
                 cluster_of(directory, None, secrets=True) if file is None else _client_config(file)
             )
             with writing(path) as writer:
                 download = Download(
-                    config, writer, with_locks=not no_locks, prefer=prefer, timeout_s=patience
+                    config,
+                    writer,
+                    with_locks=not no_locks,
+                    prefer=prefer,
+                    timeout_s=patience,
+                    databases=databases,
                 )
                 try:
                     asyncio.run(download.run(report))
@@ -152,6 +189,7 @@ def backup(
                     with_locks=not no_locks,
                     older=Backup(fill_from) if fill_from else None,
                     allow_empty=allow_empty,
+                    databases=databases,
                     read_map=read_map,
                 )
                 if writer.doubtful and not accept_loss:
@@ -170,7 +208,17 @@ def backup(
 @click.option("--node", "name", required=True, metavar="NAME", help="Name of this node.")
 @click.option("--dir", "directory", type=_PATH, metavar="DIR", help="Data directory, as for serve.")
 @click.option("--token", type=int, help="The number that the restore of the first node printed.")
+@_databases
 @_no_locks
+@click.option(
+    "--reset-placement",
+    "reset",
+    multiple=True,
+    type=click.Choice([*map(str, range(1, DATABASES)), "locks"]),
+    metavar="N|locks",
+    help="Place this database, or the lock service, by the cluster file instead of by its saved "
+    "policy. Repeat it for several.",
+)
 @json_option
 def restore(
     path: Path,
@@ -178,7 +226,9 @@ def restore(
     name: str,
     directory: Path | None,
     token: int | None,
+    databases: tuple[int, ...],
     no_locks: bool,
+    reset: tuple[str, ...],
     as_json: bool,
 ) -> None:
     """Create a node's data directory from a backup.
@@ -191,6 +241,9 @@ def restore(
 
     All nodes need the same --token: the time of the restore, as `date +%s` prints it. On the first
     node you can leave it out, and the command prints one. Never use a token for a second restore.
+
+    Each database is written only on the nodes that its saved policy allows. If the cluster file
+    cannot meet a policy, nothing is written. Give all nodes the same options.
 
     Keys expire at their original times. In the lock service, all sessions end, and new zxids (lock
     generations) are higher than all earlier ones, if the clock is right. The versions and sequence
@@ -205,19 +258,24 @@ def restore(
     config.node(name)
     if no_locks and config.locks:
         raise SettingError(f"{file}: has [locks]: remove that, or --no-locks")
-    if CELL_GROUP in saved.parts and not config.locks and not no_locks:
+    if saved.has_locks and not config.locks and not no_locks:
         raise SettingError(f"{path}: holds a lock service: add [locks] to {file}, or --no-locks")
     directory = directory or config.directory(name)
     token = int(time.time()) if token is None else token
     with durable.removed_if_empty(directory), reporting() as report:
-        restoring.restore(saved, config, name, directory, token, report)
+        keys = [int(each) if each.isdigit() else each for each in reset]
+        restoring.restore(
+            saved, config, name, directory, token, report, databases=databases, reset=keys
+        )
     if as_json:
         own = {"node": name, "directory": str(directory), "token": token}
         print_json(_summary(saved) | own)
         return
     click.echo(f"{_describe(saved)}\nRestored {name} in {directory}.")
     if len(config.nodes) > 1:
-        click.echo(f"Restore every other node with --token {token}, then start them all.")
+        options = "".join(f" --db {each}" for each in databases)
+        options += "".join(f" --reset-placement {each}" for each in reset)
+        click.echo(f"Restore every other node with --token {token}{options}, then start them all.")
     if config.locks:
         click.echo(
             f"Clients may rely on their locks for {config.locks.timeout_ms_max / 1000:g} s after "
@@ -256,8 +314,7 @@ def read_map(directory: Path) -> KnownLayout | None:
     A backup from stopped nodes uses this to tell current replicas from former ones. The result is
     None if the directory has no map.
     """
-    from ringleader.node.backup.salvage import KnownLayout
-    from ringleader.runtime.config.outline import GroupOutline
+    from ringleader.node.backup.salvage import KnownLayout, outline_of
     from ringleader.runtime.datadir import identity, replica_ids
     from ringleader.runtime.membership.map import map_file
     from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
@@ -265,13 +322,7 @@ def read_map(directory: Path) -> KnownLayout | None:
     if (state := map_file.read(directory)) is None or (map := state.map) is None:
         return None
     name = identity.read(directory)["node"]
-    places = {
-        number: GroupOutline(
-            tuple(each.member for each in it.replicas), (it.start, it.stop), it.generation
-        )
-        for number, it in map.groups.items()
-        if number != MAP_GROUP
-    }
+    places = {number: outline_of(it) for number, it in map.groups.items() if number != MAP_GROUP}
     coming = {
         it.number: [
             each.member for each in map.with_move_routed(it.number).groups[it.number].replicas
@@ -283,7 +334,7 @@ def read_map(directory: Path) -> KnownLayout | None:
         for n, it in state.held.items()
         if not it.is_discarded
     }
-    return KnownLayout(map.epoch, map.head.admin_key, places, coming, members)
+    return KnownLayout(map.epoch, map.head.admin_key, places, coming, members, map)
 
 
 def _client_config(file: str) -> ClusterConfig:
@@ -307,7 +358,20 @@ def reporting() -> Iterator[ReportProgress]:
 
 def _summary(saved: BackupFile) -> dict[str, Any]:
     """Return the description of a backup file that --json prints."""
+    import msgspec
+
+    from ringleader.runtime.backup.file import DATABASE_GROUPS
+
     manifest, cell = saved.manifest, saved.parts.get(CELL_GROUP)
+    databases = [
+        {
+            "number": number,
+            "keys": part.count if (part := saved.parts.get(DATABASE_GROUPS + number)) else None,
+            **msgspec.structs.asdict(policy),
+        }
+        for number, policy in sorted(manifest.policies.databases.items())
+    ]
+    locks = manifest.policies.locks
     return {
         "file": str(saved.path),
         "id": saved.id.hex(),
@@ -317,28 +381,52 @@ def _summary(saved: BackupFile) -> dict[str, Any]:
         "shards": manifest.shards,
         "keys": sum(part.count for part in manifest.parts if part is not cell),
         "znodes": cell.count if cell else None,
+        "databases": databases,
+        "lock_placement": msgspec.structs.asdict(locks) if locks else None,
+        "omitted": list(manifest.omitted),
         "doubtful": manifest.doubtful,
         "parts": [{key: getattr(it, key) for key in it.__struct_fields__} for it in manifest.parts],
     }
 
 
 def _describe(saved: BackupFile) -> str:
-    """Describe a verified backup file in one line, and add a warning if it may lack writes."""
+    """Describe a verified backup file and its databases, and warn if it may lack writes."""
     from ringleader.cli.cluster.screens import counted
 
     facts = _summary(saved)
     locks = "no lock service" if facts["znodes"] is None else counted(facts["znodes"], "znode")
+    if CELL_GROUP in facts["omitted"]:
+        locks = "znodes left out"
     items = counted(facts["keys"], "object" if saved.service else "key")
-    content = f"{items} in {counted(facts['shards'], 'shard')}"
+    places = [counted(facts["shards"], "shard")] if facts["shards"] else []
+    places += [counted(len(facts["databases"]), "database")] if facts["databases"] else []
+    content = f"{items} in {' and '.join(places)}"
     if not saved.service:
         content += f", {locks}"
     message = (
         f"{saved.path}: verified: {facts['cluster']} at {facts['began']}, "
         f"{content}, {facts['bytes']:,} bytes."
     )
+    for each in facts["databases"]:
+        keys = "keys left out" if each["keys"] is None else counted(each["keys"], "key")
+        message += f"\n  database {each['number']}: {', '.join([keys, *_settings(each)])}"
+    if settings := [*_settings(facts["lock_placement"] or {})]:
+        message += f"\n  the lock service: {', '.join(settings)}"
     return (
         f"{message}\nwarning: {_loss_warning(facts['doubtful'])}" if facts["doubtful"] else message
     )
+
+
+def _settings(policy: dict[str, Any]) -> Iterator[str]:
+    """Yield the settings of a saved policy, in the words of `ringleader cluster set`."""
+    if isinstance(replicas := policy.get("replicas"), dict):
+        replicas = ",".join(f"{dc}={count}" for dc, count in replicas.items())
+    if replicas:
+        yield f"replicas {replicas}"
+    if leaders := policy.get("leaders"):
+        yield f"leaders {','.join(leaders)}"
+    if memory := policy.get("memory_bytes"):
+        yield f"memory {memory:,} bytes"
 
 
 def _loss_warning(groups: list[int]) -> str:

@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Collection
 from contextlib import closing, suppress
 from typing import Any
+
+import msgspec
 
 from ringleader.cli.cluster.resp import RespConnection, RespError, describe_error, tls
 from ringleader.errors import FormatError, SettingError, StorageError
 from ringleader.limits import CELL_GROUP
+from ringleader.node.backup.file import check_selection, new_store
+from ringleader.node.backup.source import count_open_databases
 from ringleader.runtime.backup.file import BackupWriter, ReportProgress, name_of
+from ringleader.runtime.backup.policies import Policies
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.layout import ShardLayout
@@ -26,12 +32,19 @@ class GroupUnavailableError(Exception):
     """
 
 
+class _WithPolicies(msgspec.Struct):
+    """What a node's reply to CLUSTER BACKUP LAYOUT has beside the outline."""
+
+    policies: Policies = Policies()
+
+
 class Download:
-    """Copies a snapshot of every shard, and of the lock service, from a cluster into a backup file.
+    """Copies snapshots of a cluster's shards, databases and lock service into a backup file.
 
     The download follows replicas that move and shards that split, also while it runs.
 
     Args:
+        databases: the numbers of the databases to copy. If it is empty, all are copied.
         prefer: the nodes to read from where possible.
         timeout_s: how long to retry a group after all its replicas have failed once.
     """
@@ -44,17 +57,20 @@ class Download:
         with_locks: bool,
         prefer: tuple[str, ...],
         timeout_s: float,
+        databases: Collection[int] = (),
     ) -> None:
         self._config = config
         self._file_nodes = {node.name: node for node in config.nodes}
         self._cluster_id = config.identity().cluster_id
         self._writer = writer
         self._with_locks = with_locks
+        self._databases = databases
         self._timeout_s = timeout_s
         self._tls = tls(config.tls.ca if config.tls.clients else None)
         #: Nodes are tried in the order of their ranks, lowest first. A failure raises the rank.
         self._ranks = dict.fromkeys(prefer, -1)
         self._restored: bytes | None = None
+        self._has_layout = self._has_policies = False
 
     async def run(self, report: ReportProgress) -> None:
         """Download the snapshot of every group, one after the other, and write it
@@ -68,38 +84,63 @@ class Download:
         await self._refresh()
         for name in self._ranks:
             self._config.node(name)
-        while True:
-            cell = self._config.cell if self._with_locks else None
-            specs = [*self._config.layout.shards, *filter(None, [cell])]
-            if self._writer.done == len(specs):
-                return
+        self._check_selection()
+        while missing := self._writer.missing(specs := self._wanted()):
             report("copying", self._writer.done, len(specs))
-            await self._copy_group(specs[self._writer.done])
+            if (spec := missing[0]).database and not spec.is_open:
+                self._writer.begin()
+                self._writer.add(new_store().snapshot())
+                self._writer.end(self._writer.group_of(spec), "(not open)", 0, 0)
+            else:
+                await self._copy_group(spec)
+
+    def _check_selection(self) -> None:
+        """Refuse to go on if a selected database is unknown."""
+        if any(self._databases) and not self._has_layout:
+            raise GroupUnavailableError(
+                "no backup was made: no node tells which databases there are: check the addresses "
+                f"and the password in {self._config.path}"
+            )
+        check_selection(self._databases, [0, *self._config.layout.databases], "the cluster")
+
+    def _selected(self, specs: Collection[ShardLayout]) -> list[ShardLayout]:
+        """Return those of these groups that belong to the selected databases."""
+        return [it for it in specs if not self._databases or it.database in self._databases]
+
+    def _wanted(self) -> list[ShardLayout]:
+        """Return the groups that the backup should have, with the shards of database 0 first."""
+        layout, cell = self._config.layout, self._config.cell if self._with_locks else None
+        stores = self._selected([*layout.slot_shards, *layout.databases.values()])
+        return [*stores, cell] if cell else stores
 
     async def _refresh(self) -> bool:
         """Ask all nodes where the replicas of the shards and the lock service are, and return
         whether that has changed."""
         before = self._config
-        for found in await asyncio.gather(*map(self._outline, before.nodes)):
-            is_ours = found and (not self._config.epoch or found.cluster_id == self._cluster_id)
-            if found and is_ours and found.is_newer(self._config):
+        answers = await asyncio.gather(*map(self._outline, before.nodes))
+        for found, policies in filter(None, answers):
+            self._has_layout = True
+            is_ours = not self._config.epoch or found.cluster_id == self._cluster_id
+            is_first = not self._has_policies and found.epoch == self._config.epoch > 0
+            if is_ours and (is_first or found.is_newer(self._config)):
+                self._writer.policies, self._has_policies = policies, True
                 self._config, self._cluster_id = found.apply_to(before), found.cluster_id
-        self._writer.use(self._config.layout.shards)
+        self._writer.use(self._selected(self._config.layout.slot_shards))
         return (self._config.layout, self._config.cell) != (before.layout, before.cell)
 
-    async def _outline(self, node: NodeConfig) -> outline.Outline | None:
-        """Ask one node which shards exist and where their replicas are, and return None if that
-        fails.
+    async def _outline(self, node: NodeConfig) -> tuple[outline.Outline, Policies] | None:
+        """Ask one node for the groups, their replicas and their policies. Return None if that fails.
 
         The failure is not reported here. If the backup needs a snapshot from this node, that
         download meets the failure again.
         """
-        with suppress(OSError, RespError, FormatError):
+        with suppress(OSError, RespError, FormatError, msgspec.DecodeError):
             connection = await self._open(node.name, _LAYOUT_TIMEOUT_S)
             with closing(connection):
                 asking = connection.call(b"CLUSTER", b"BACKUP", b"LAYOUT")
                 if isinstance(data := await asyncio.wait_for(asking, _LAYOUT_TIMEOUT_S), bytes):
-                    return outline.decode(data)
+                    found = outline.decode(data)
+                    return found, msgspec.json.decode(data, type=_WithPolicies).policies
         return None
 
     async def _open(self, name: str, seconds: float) -> RespConnection:
@@ -122,7 +163,7 @@ class Download:
         return await at(now)
 
     async def _copy_group(self, spec: ShardLayout) -> None:
-        """Download the snapshot of one shard, or of the lock service, from any of its replicas.
+        """Download the snapshot of one group from any of its replicas.
 
         Return without a snapshot if replicas have moved or shards have split meanwhile.
         """
@@ -147,8 +188,10 @@ class Download:
             until_s = until_s or time.monotonic() + self._timeout_s
             await asyncio.sleep(_PAUSE_S)
         details = "; ".join(f"{name}: {why}" for name, why in sorted(failures.items()))
+        title = name_of(self._writer.group_of(spec) if spec.database else spec.number)
+        advice = ". To save the other databases, select them with --db" if spec.database else ""
         raise GroupUnavailableError(
-            f"no backup was made: no replica serves {name_of(spec.number)} ({details})"
+            f"no backup was made: no replica serves {title} ({details}){advice}"
         )
 
     async def _copy_from(self, name: str, spec: ShardLayout) -> None:
@@ -161,12 +204,13 @@ class Download:
             return await asyncio.wait_for(connection.call(b"CLUSTER", b"BACKUP", *args), seconds)
 
         try:
-            password = config.super_password.encode() if group == CELL_GROUP else b""
-            index, count = self._checked(name, spec, await call(b"%d" % group, password))
+            known = b"%d" % (count_open_databases(config) if self._has_policies else 0)
+            word = config.super_password.encode() if group == CELL_GROUP else known
+            index, count = self._checked(name, spec, await call(b"%d" % group, word))
             self._writer.begin()
             while piece := await call(b"NEXT"):
                 self._writer.add(piece)
-            self._writer.end(group, name, index, count)
+            self._writer.end(self._writer.group_of(spec), name, index, count)
         finally:
             connection.close()
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from pathlib import Path
 
-from ringleader.errors import FormatError
+from ringleader.errors import FormatError, SettingError
 from ringleader.limits import CELL_GROUP
-from ringleader.runtime.backup.file import BackupFile
+from ringleader.runtime.backup.file import DATABASE_GROUPS, BackupFile
 from ringleader.runtime.datadir.level import NEWEST
 from ringleader.services.locks.hosting.group import CellMachine
 from ringleader.services.store.machine.keys import sweeping
@@ -28,6 +29,13 @@ def machine_of(group: int) -> Store | CellMachine:
     return CellMachine() if group == CELL_GROUP else new_store()
 
 
+def check_selection(selected: Collection[int], present: Collection[int], owner: str) -> None:
+    """Refuse a selection of databases that names one which `owner`, a cluster or a file, lacks."""
+    for number in sorted(set(selected).difference(present)):
+        has = ", ".join(map(str, sorted(present))) or "none"
+        raise SettingError(f"--db {number}: {owner} has no such database: it has {has}")
+
+
 class Backup(BackupFile):
     """A backup file of the store and any lock service, which is open for reading.
 
@@ -43,6 +51,13 @@ class Backup(BackupFile):
                 f"{path}: a backup of replicated objects, not of the store: restore it in your "
                 f"program, with replicate(..., restore={str(path)!r})"
             )
+
+    def excluded_from(self, dc: str) -> list[int]:
+        """Return the groups whose own policies allow no replica in a datacenter."""
+        policies = self.manifest.policies
+        replicas = {DATABASE_GROUPS + n: it.replicas for n, it in policies.databases.items()}
+        replicas[CELL_GROUP] = policies.locks.replicas if policies.locks else None
+        return [group for group, it in replicas.items() if isinstance(it, dict) and dc not in it]
 
     def load(self, group: int) -> int:
         """Load a group's snapshot as a node would, and return its number of keys or znodes."""

@@ -1,28 +1,32 @@
 """Creates a node's data directory from a backup of the store and the lock service.
 
 Restored nodes bootstrap a new cluster, whose logs begin with the backup's snapshots. Each node does
-this alone, so the result depends only on the backup, the cluster file, and the *token*, which is
-the time of the restore. Nodes compare a hash of the backup and the token before they trust each
-other.
+this alone, so the result depends only on the backup, the cluster file, the options and the *token*,
+which is the time of the restore. Nodes compare a hash of these before they trust each other.
 """
 
 from __future__ import annotations
 
 import hashlib
 import time
+from collections.abc import Collection
 from pathlib import Path
 from typing import Final
+
+import msgspec
 
 from ringleader.consensus.ready import BytesSource, SnapshotSource
 from ringleader.errors import OutputExists, SettingError
 from ringleader.limits import CELL_GROUP, RESTORE_AGE_S_MAX, RESTORE_SKEW_S_MAX
-from ringleader.node.backup.file import Backup
+from ringleader.node.backup.file import Backup, check_selection, new_store
 from ringleader.node.backup.gather import from_backup
-from ringleader.runtime.backup.file import ReportProgress
-from ringleader.runtime.backup.restore import write_directory
+from ringleader.runtime.backup.file import DATABASE_GROUPS, ReportProgress, name_of
+from ringleader.runtime.backup.policies import Policies, place
+from ringleader.runtime.backup.restore import groups_on, write_directory
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.datadir import identity
+from ringleader.runtime.membership.map.cluster_map import DatabasePolicy
 from ringleader.services.locks import commands
 from ringleader.services.locks.machine import CellStateMachine, RecordedDeadlines
 
@@ -38,15 +42,35 @@ def restore(
     directory: Path,
     token: int,
     report: ReportProgress,
+    *,
+    databases: Collection[int] = (),
+    reset: Collection[int | str] = (),
 ) -> None:
     """Verify the backup, and write the directory of node `name`. A failure leaves it empty.
 
+    The directory gets only the groups that the policies place on this node.
+
+    Args:
+        databases: the numbers of the databases to restore. If it is empty, all are restored.
+        reset: the databases, and "locks", that follow the new cluster's placement instead of theirs.
+
     Raises:
-        SettingError: the cluster file or the token does not fit the backup.
+        SettingError: the cluster file, an option or the token does not fit the backup.
         FormatError: the backup is damaged.
         OSError: the directory is not empty, or cannot be written.
     """
-    _check(backup, config, directory, token)
+    check_selection(databases, backup.databases, str(backup.path))
+    has_shards = 0 in (databases or backup.databases)
+    if has_shards:
+        _check_shards(backup, config)
+    _check(backup, directory, token)
+    placed = place(_policies(backup, databases, reset), config)
+    for group in map(_group_of, groups_on(name, config, placed)):
+        if group in backup.manifest.omitted:
+            raise SettingError(
+                f"{backup.path}: this copy lacks {name_of(group)}, which {name} must hold: use the "
+                f"original, or a copy for {config.node(name).dc}"
+            )
     backup.verify(report)
     sources = dict(backup.sources)
     cell = config.cell.replicas if config.cell else ()
@@ -54,24 +78,50 @@ def restore(
         sources[CELL_GROUP] = BytesSource(cell_without_sessions(sources.get(CELL_GROUP), token))
 
     def source_of(spec: ShardLayout) -> tuple[int, SnapshotSource]:
-        part, source = backup.parts.get(spec.number), sources[spec.number]
-        if backup.manifest.slots and spec.number != CELL_GROUP:
+        if spec.slots and not has_shards:
+            return 1, BytesSource(new_store().snapshot())
+        part, source = backup.parts.get(_group_of(spec)), sources[_group_of(spec)]
+        if backup.manifest.slots and spec.slots:
             source = BytesSource(from_backup(spec.slots, backup).snapshot())
         return max(1, part.index if part else 0), source
 
-    mark = hashlib.sha256(backup.id + " ".join([str(token), *sorted(cell)]).encode()).digest()
-    write_directory(config, name, directory, mark[:16], source_of, report)
+    mark = hashlib.sha256(backup.id + " ".join([str(token), *sorted(cell)]).encode())
+    if placed.groups or not has_shards:
+        mark.update(msgspec.json.encode([placed, has_shards], order="sorted"))
+    write_directory(config, name, directory, mark.digest()[:16], source_of, report, placed)
 
 
-def _check(backup: Backup, config: ClusterConfig, directory: Path, token: int) -> None:
-    """Refuse a restore if the cluster file has another number of shards than the backup, the target
-    directory is not empty, or `token`, the time at which the restore began, is implausible."""
+def _group_of(spec: ShardLayout) -> int:
+    """Return the number that a group of the new cluster has in the backup."""
+    return DATABASE_GROUPS + spec.database if spec.database else spec.number
+
+
+def _policies(backup: Backup, databases: Collection[int], reset: Collection[int | str]) -> Policies:
+    """Return the policies with which the selected databases and the lock service are restored."""
+    saved = backup.manifest.policies
+    for each in reset:
+        if each != "locks" and each not in saved.databases:
+            raise SettingError(f"--reset-placement {each}: {backup.path} has no such database")
+    policies = {
+        number: DatabasePolicy(memory_bytes=policy.memory_bytes) if number in reset else policy
+        for number, policy in saved.databases.items()
+        if not databases or number in databases
+    }
+    return Policies(policies, None if "locks" in reset else saved.locks)
+
+
+def _check_shards(backup: Backup, config: ClusterConfig) -> None:
+    """Refuse a cluster file that has another number of shards than the backup."""
     if config.shards != backup.manifest.shards:
         raise SettingError(
             f"{backup.path}: has {backup.manifest.shards} shards, but {config.path} has "
             f"{config.shards}: a restore cannot change their number: "
             f"write shards = {backup.manifest.shards}"
         )
+
+
+def _check(backup: Backup, directory: Path, token: int) -> None:
+    """Refuse a target directory that is not empty, and a token that is no plausible time."""
     if not -RESTORE_SKEW_S_MAX <= int(time.time()) - token <= RESTORE_AGE_S_MAX:
         raise SettingError(
             f"--token {token}: not a time within the last day.  Begin a new restore without "

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -25,14 +25,18 @@ from ringleader.errors import (
     StorageError,
 )
 from ringleader.limits import CELL_GROUP, SHARDS_MAX
-from ringleader.node.backup.file import Backup, machine_of
+from ringleader.node.backup.file import Backup, check_selection, machine_of
 from ringleader.node.backup.gather import PendingSplits, from_backup
 from ringleader.runtime.backup.file import BackupWriter, ReportProgress, name_of
+from ringleader.runtime.backup.policies import Policies
+from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.config.outline import GroupOutline
 from ringleader.runtime.config.slots import shard_ranges
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.datadir.replica_ids import node_of
+from ringleader.runtime.membership.map import restored
+from ringleader.runtime.membership.map.cluster_map import EMPTY, ClusterMap, GroupDescriptor
 from ringleader.services.store.machine.store import Store
 from ringleader.storage.directory import locked
 from ringleader.storage.examine import ExaminedDisk
@@ -45,9 +49,11 @@ class KnownLayout(NamedTuple):
     Attributes:
         epoch, key: the version and the admin key of its cluster map, or 0 and b"" without a map.
             Two clusters have different keys.
-        places: the placement of the shards and of any lock service. Their replicas are member ids.
+        places: the placement of the shards, the databases and any lock service. Their replicas are
+            member ids.
         coming: for each group that is moving a replica, its members after that move.
         members: the directory's own member id in each group where it may have voted.
+        map: the map, for what it says of databases and policies.
     """
 
     epoch: int
@@ -55,6 +61,17 @@ class KnownLayout(NamedTuple):
     places: Mapping[int, GroupOutline]
     coming: Mapping[int, Sequence[str]]
     members: Mapping[int, str]
+    map: ClusterMap = EMPTY
+
+
+def outline_of(group: GroupDescriptor) -> GroupOutline:
+    """Return the placement of a group of the cluster map, with member ids as its replicas."""
+    members = tuple(each.member for each in group.replicas)
+    database = group.database
+    more: dict[str, Any] = (
+        {"database": database.number, "is_open": database.is_open} if database else {}
+    )
+    return GroupOutline(members, (group.start, group.stop), group.generation, **more)
 
 
 class _Survivor:
@@ -89,13 +106,7 @@ class _Survivor:
                     f"{directory}: {error}.  Leave out this directory; `ringleader wal verify` "
                     "tells more"
                 ) from error
-        # A shard that was split off gets its keys with its first snapshot, after its first entry.
-        children = range(self.cluster.shards, SHARDS_MAX)
-        self.groups = {
-            n: each.recovered()
-            for n, each in recovery.groups.items()
-            if each.log.last and (each.snapshot or n not in children)
-        }
+        self.groups = {n: each.recovered() for n, each in recovery.groups.items() if each.log.last}
         self.initial = self._initial_layout()
         self.known = read_map(directory) or self.initial
 
@@ -106,7 +117,25 @@ class _Survivor:
         if identity.CELL in self.fields:
             places[CELL_GROUP] = GroupOutline(tuple(self.fields[identity.CELL]))
         whole = self.groups.keys() - self.refetch.shards
-        return KnownLayout(0, b"", places, {}, dict.fromkeys(whole, self.name))
+        placed = restored.read(self.directory)
+        places |= {group.number: outline_of(group) for group in placed.groups}
+        members = dict.fromkeys(whole, self.name) | {
+            it.number: own.member for it in placed.groups if (own := it.on(self.name))
+        }
+        return KnownLayout(0, b"", places, {}, members, placed.added_to(EMPTY))
+
+    def holds(self, spec: ShardLayout, map: ClusterMap) -> bool:
+        """Return whether this directory's log has a part of a group's history."""
+        if (replica := self.groups.get(spec.number)) is None:
+            return False
+        if spec.database and (database := map.groups[spec.number].database):
+            # A database may have begun several times before it opened, each time with new terms.
+            member = self.known.members.get(spec.number) or self.initial.members.get(
+                spec.number, ""
+            )
+            return int(member.partition("#")[2] or 0) >= database.first_replica_id
+        # A shard that was split off gets its keys with its first snapshot, after its first entry.
+        return bool(replica.snapshot) or spec.number not in range(self.cluster.shards, SHARDS_MAX)
 
     def is_same_cluster(self, other: _Survivor) -> bool:
         """Return whether two directories share one history, as far as their identities tell."""
@@ -128,12 +157,14 @@ def salvage(
     with_locks: bool,
     older: Backup | None,
     allow_empty: bool,
+    databases: Collection[int] = (),
     read_map: Callable[[Path], KnownLayout | None] = lambda directory: None,
 ) -> str:
     """Write a backup of all groups from stopped nodes' directories; return the cluster's name.
 
     A group that has no replica in these directories is taken from the earlier backup `older`.
-    Failing that, it is written as empty if `allow_empty` is set.
+    Failing that, it is written as empty if `allow_empty` is set. `databases` selects databases, and
+    all are saved if it is empty.
 
     Raises:
         RingleaderError, OSError: a directory is in use, damaged or foreign, or a group is missing.
@@ -154,48 +185,68 @@ def salvage(
     # A new cell may not be in the map yet.
     places = {n: it for each in survivors for n, it in each.initial.places.items()}
     places.update(known.places)
-    specs = [it.spec(n) for n, it in sorted(places.items()) if with_locks or n != CELL_GROUP]
-    shards = [spec for spec in specs if spec.number != CELL_GROUP]
+    specs = [it.spec(n) for n, it in sorted(places.items())]
+    specs.sort(key=lambda spec: not spec.slots)  # the shards of database 0 come first
+    check_selection(databases, {spec.database for spec in specs}, "the cluster")
     if older is not None:
-        was = older.manifest
-        if was.cluster != cluster.cluster or not cluster.shards <= was.shards <= len(shards):
+        was, most = older.manifest, sum(bool(spec.slots) for spec in specs)
+        if was.cluster != cluster.cluster or not (
+            was.shards == 0 or cluster.shards <= was.shards <= most
+        ):
             raise SettingError(
                 f"{older.path}: is a backup of another cluster; "
                 "give --fill-from a backup of this cluster"
             )
         older.verify(report)
-    writer.use(shards)
+    specs = [
+        spec
+        for spec in specs
+        if (
+            with_locks
+            if spec.number == CELL_GROUP
+            else spec.database in (databases or [spec.database])
+        )
+    ]
+    writer.use([spec for spec in specs if spec.slots])
+    writer.policies = Policies.of(known.map)
     splits, lost = PendingSplits(cluster.shards), []
     for done, spec in enumerate(specs):
         report("copying", done, len(specs))
         group, index, machine = spec.number, 0, machine_of(spec.number)
-        holders = [each for each in survivors if group in each.groups]
+        holders, saved_as = (
+            [it for it in survivors if it.holds(spec, known.map)],
+            writer.group_of(spec),
+        )
         votes = {each.known.members.get(group) for each in holders}
         sets = spec.replicas, known.coming.get(group, spec.replicas)
         is_sure = all(2 * len(votes.intersection(each)) > len(each) for each in sets)
         if holders:
             source = ",".join(each.name for each in holders)
             index = replay(machine, [each.groups[group] for each in holders], cluster.consensus)
-            if isinstance(machine, Store):
+            if isinstance(machine, Store) and spec.slots:
                 is_sure &= machine.generation <= spec.generation
                 machine = splits.keys_of_shard(spec, machine)
         elif (half := splits.keys_from_parent(spec)) is not None:
             source, machine = "(before a split)", half
-        elif older is not None and spec.slots:
+        elif older is not None and older.slots and spec.slots:
             source, machine = "(older backup)", from_backup(spec.slots, older)
-        elif older is not None and group in older.parts:
+        elif older is not None and saved_as in older.parts:
             source = "(older backup)"
-            machine.restore(older.sources[group])
+            machine.restore(older.sources[saved_as])
+        elif spec.database and not spec.is_open:
+            source = "(not open)"
         else:
             source = "(lost)"
-            lost.append(f"{name_of(group)} ({', '.join(map(node_of, spec.replicas))})")
+            lost.append(
+                f"{name_of(saved_as if spec.database else group)} ({', '.join(map(node_of, spec.replicas))})"
+            )
         if not is_sure:
-            writer.doubtful.append(group)
+            writer.doubtful.append(saved_as)
         writer.begin()
         with contextlib.closing(machine.cut()) as cut:
             for piece in iter(cut.read, b""):
                 writer.add(piece)
-        writer.end(group, source, index, machine.count)
+        writer.end(saved_as, source, index, machine.count)
         del machine
     if lost and not allow_empty:
         raise SettingError(

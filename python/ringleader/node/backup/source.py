@@ -1,11 +1,15 @@
 """Serves snapshots of a node's replicas to `ringleader backup`, over the Redis port.
 
-    CLUSTER BACKUP group [password of "super"]  ->  [cluster, restore, has a cell, index, count,
-                                                     generation]
-    CLUSTER BACKUP NEXT                         ->  the snapshot's next piece; empty at its end
-    CLUSTER BACKUP LAYOUT                       ->  where the groups are (`config.outline`)
+    CLUSTER BACKUP group [word]  ->  [cluster, restore, has a cell, index, count, generation]
+    CLUSTER BACKUP NEXT          ->  the snapshot's next piece; empty at its end
+    CLUSTER BACKUP LAYOUT        ->  where the groups are (`config.outline`), and their policies
 
-`runtime.backup.transfers` takes the snapshots and encodes their pieces.
+For the lock service, the word is the password of "super". For any other group, it is the number of
+open databases that the client knows of. A client that knows too few is refused, so neither an
+earlier release nor an outdated layout leaves out a database unnoticed.
+
+`runtime.backup.transfers` takes the snapshots and encodes their pieces. A node serves only its own
+replicas, from memory, so a backup writes to no disk but the client's.
 """
 
 from __future__ import annotations
@@ -16,14 +20,17 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
+import msgspec
+
 from ringleader.limits import BACKUP_PIECE_BYTES, CELL_GROUP
-from ringleader.runtime.backup.file import name_of
+from ringleader.runtime.backup.policies import Policies
 from ringleader.runtime.backup.transfers import SnapshotTransfers
 from ringleader.runtime.base.replies import CommandError, Reply
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.routing import Origin, ReplyWaiter
+from ringleader.runtime.membership.map.cluster_map import EMPTY
 from ringleader.services.locks.cell import Cell
 from ringleader.services.locks.hosting.service import LockService
 from ringleader.services.locks.tree import CONFIG
@@ -32,10 +39,12 @@ from ringleader.services.locks.tree import CONFIG
 class BackupSource:
     """Answers a node's CLUSTER BACKUP commands, with one transfer per client connection.
 
-    `restored` identifies the restore that the cluster began with, or is empty.
+    `restored` identifies the restore that the cluster began with, or is empty. The attribute `map`
+    is the newest cluster map.
     """
 
     def __init__(self, groups: Mapping[int, Replica], locks: LockService, restored: bytes) -> None:
+        self.map = EMPTY
         self._locks = locks
         self._restored = restored
         self._transfers = SnapshotTransfers(groups.get, lambda: locks.config, lambda: locks.wake())
@@ -46,10 +55,17 @@ class BackupSource:
 
     def layout(self) -> bytes:
         """Return the encoded placement of all groups, from which the client chooses its sources."""
-        return outline.encode(self._config)
+        policies = msgspec.json.encode(Policies.of(self.map))
+        return outline.encode(self._config).removesuffix(b"}") + b',"policies":%b}' % policies
 
     def begin(self, origin: Origin, group: int, password: bytes, waiter: ReplyWaiter) -> Reply:
         """Start a backup of one group for a client, as `SnapshotTransfers.begin` does."""
+        known = int(password) if password.isdigit() and len(password) < 3 else 0
+        if group != CELL_GROUP and known < count_open_databases(self._config):
+            raise CommandError(
+                "TRYAGAIN the cluster has databases that this backup would miss: make it with the "
+                "release that the nodes run"
+            )
         return self._transfers.begin(origin, group, waiter, partial(self._describe, password))
 
     def _describe(self, password: bytes, replica: Replica) -> Reply:
@@ -63,7 +79,7 @@ class BackupSource:
         cluster = self._config.identity().cluster_id
         has_cell = int(self._locks.lock_membership.is_bootstrapped)
         index = replica.status().applied
-        self._locks.logger.info("serving a backup", of=name_of(replica.number), index=index)
+        self._locks.logger.info("serving a backup", of=self.map.title(replica.number), index=index)
         generation = 0 if replica.number == CELL_GROUP else machine.generation
         return [cluster, self._restored, has_cell, index, machine.count, generation]
 
@@ -75,6 +91,11 @@ class BackupSource:
     def poll(self) -> None:
         """End the transfers whose clients have left, or that have waited too long."""
         self._transfers.poll()
+
+
+def count_open_databases(config: ClusterConfig) -> int:
+    """Return how many databases beside 0 may hold keys, according to these settings."""
+    return sum(spec.is_open for spec in config.layout.databases.values())
 
 
 def _may_back_up(cell: Cell, password: bytes) -> bool:

@@ -10,18 +10,20 @@ import hashlib
 import os
 import struct
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Annotated, Final, TypeAlias
 
 import msgspec
 from msgspec import Meta
+from msgspec.structs import replace
 
 from ringleader import _atomic
 from ringleader.consensus.ready import SnapshotSource
 from ringleader.errors import FormatError, OutputExists, StorageError, VersionError
 from ringleader.limits import BACKUP_MANIFEST_BYTES_MAX, BACKUP_PIECE_BYTES, CELL_GROUP, SHARDS_MAX
+from ringleader.runtime.backup.policies import Policies
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.config.slots import covers_all_slots, shard_ranges
 from ringleader.runtime.datadir.identity import service_of
@@ -30,7 +32,10 @@ from ringleader.storage.directory import FileReader
 
 MAGIC: Final = b"RLBACKUP"
 #: The newest version. A file has the lowest one that can describe it (`Manifest.version`).
-VERSION: Final = 3
+VERSION: Final = 4
+#: In a backup, database N is the group with this number plus N. The shards of database 0 are
+#: numbered without gaps. In a cluster, both kinds have the numbers of one sequence.
+DATABASE_GROUPS: Final = CELL_GROUP
 _HEAD: Final = MAGIC + b"\x01"
 #: The manifest's length and SHA-256.
 _TAIL: Final = struct.Struct("<I32s")
@@ -60,30 +65,42 @@ class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         cluster: the cluster's name, with that of its service (`identity.qualified_name`).
+        shards: the number of database 0's shards, or 0 if that database is left out.
         began: when the backup began, in seconds since 1970.
         doubtful: the groups that may lack acknowledged writes.
         parts: the snapshots, in the order of the file.
         slots: the start and stop of each shard's slots, if any shard was split.
+        policies: those of the saved databases, and of the lock service.
+        original: the id of the backup of which this file is a copy for one datacenter.
+        omitted: the groups of the original whose snapshots this copy lacks.
     """
 
     cluster: str
-    shards: Annotated[int, Meta(ge=1, le=SHARDS_MAX)]
+    shards: Annotated[int, Meta(ge=0, le=SHARDS_MAX)]
     began: Annotated[int, Meta(ge=0, lt=2**35)]
     doubtful: list[int]
     parts: list[GroupSnapshot]
     slots: tuple[tuple[_Natural, _Natural], ...] = ()
+    policies: Policies = Policies()
+    original: str = ""
+    omitted: tuple[_Natural, ...] = ()
 
     @property
     def version(self) -> int:
-        """The version of the file: 3 for another service than the store, 2 after a split, else 1.
+        """The lowest version of the file that no release would misread.
 
-        Releases that know only the store read up to version 2, so they refuse other services' data.
+        It is 4 if the file has other databases than just 0 or is a copy, 3 for another service than
+        the store, 2 after a split, and otherwise 1.
         """
+        if self.policies.databases or self.original or self.omitted or not self.shards:
+            return 4
         return 3 if service_of(self.cluster) else 2 if self.slots else 1
 
 
 def name_of(group: int) -> str:
-    """Return a group's name for messages: "shard 3", or "the lock service"."""
+    """Return the name of a backup's group: "shard 3", "database 2" or "the lock service"."""
+    if group > DATABASE_GROUPS:
+        return f"database {group - DATABASE_GROUPS}"
     return "the lock service" if group == CELL_GROUP else f"shard {group}"
 
 
@@ -109,9 +126,10 @@ class _Range:
 class BackupFile:
     """A backup file that is open for reading, and whose manifest has been checked.
 
-    `id` is the hash of the manifest. `parts`, `sources` and `slots` map a group's number to its
-    manifest entry, its snapshot and its slots. `service` names the owner of the shards, and is ""
-    for the store. Each service has a subclass that refuses other files and overrides `load`.
+    `id` is the hash of the manifest, or the id of the original if the file is a copy. `parts`,
+    `sources` and `slots` map a group's number to its manifest entry, its snapshot and its slots.
+    `service` names the owner of the shards, and is "" for the store. Each service has a subclass
+    that refuses other files and overrides `load`.
 
     Raises:
         FormatError: the file is no backup, or its manifest is damaged.
@@ -137,7 +155,8 @@ class BackupFile:
             raise FormatError(f"{path}: cut short or damaged: its manifest is not intact")
         try:
             self.manifest = manifest = msgspec.json.decode(text, type=Manifest)
-        except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+            self.id = bytes.fromhex(manifest.original) or self.id
+        except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise FormatError(f"{path}: invalid manifest: {error}") from None
         self.service = service_of(manifest.cluster)
         self.parts = {part.group: part for part in manifest.parts}
@@ -147,16 +166,27 @@ class BackupFile:
             self.sources[part.group] = _Range(reader, start, part.bytes)
             start += part.bytes
         groups, shards = [part.group for part in manifest.parts], [*range(manifest.shards)]
-        ends = manifest.slots or [(first, last + 1) for first, last in shard_ranges(len(shards))]
+        even = shard_ranges(len(shards)) if shards else ()
+        ends = manifest.slots or [(first, last + 1) for first, last in even]
+        databases = sorted(DATABASE_GROUPS + number for number in manifest.policies.databases)
+        others = sorted([*groups[len(shards) :], *manifest.omitted])
+        self.has_locks = CELL_GROUP in others
         self.slots = {number: range(*each) for number, each in enumerate(ends)}
         if (
             start != end - size
-            or groups not in (shards, [*shards, CELL_GROUP])
+            or groups[: len(shards)] != shards
+            or others not in (databases, [CELL_GROUP, *databases])
             or head[-1] != manifest.version
-            or (self.service and (manifest.slots or groups != shards))
-            or not (len(ends) == len(shards) and covers_all_slots(self.slots.values()))
+            or (self.service and (manifest.slots or others or manifest.version != 3))
+            or len(ends) != len(shards)
+            or (shards and not covers_all_slots(self.slots.values()))
         ):
             raise FormatError(f"{path}: damaged: its manifest does not match its content")
+
+    @property
+    def databases(self) -> list[int]:
+        """The numbers of the databases that the backup describes, including 0."""
+        return [0] * bool(self.manifest.shards) + sorted(self.manifest.policies.databases)
 
     def load(self, group: int) -> int | None:
         """Load a group's snapshot as a node would, and return its number of items.
@@ -189,16 +219,21 @@ class BackupFile:
 class BackupWriter:
     """Writes a backup into `file`, which the caller will rename to `path`.
 
-    Call `begin`, `add` and `end` for each group in order, and then `finish`, which reads the file
-    back as a `reader`.
+    Call `begin`, `add` and `end` for each group, with the shards first and in order. Then call
+    `finish`, which reads the file back as a `reader`.
+
+    Attributes:
+        policies: the cluster's policies. The manifest gets those of the groups that are written.
     """
 
     def __init__(self, path: Path, file: IO[bytes], reader: type[BackupFile]) -> None:
         self.doubtful: list[int] = []
+        self.policies = Policies()
         self._path, self._file, self._reader = path, file, reader
         self._began = int(time.time())
         self._parts: list[GroupSnapshot] = []
         self._shards: Sequence[ShardLayout] = ()
+        self._numbers: dict[int, int] = {}
         self._start = file.write(_HEAD)
         self._digest = hashlib.sha256()
 
@@ -207,8 +242,19 @@ class BackupWriter:
         """Return the number of groups whose snapshots are complete."""
         return len(self._parts)
 
+    def group_of(self, spec: ShardLayout) -> int:
+        """Return the number that a group of the cluster has in the backup."""
+        if spec.database:
+            return DATABASE_GROUPS + spec.database
+        return self._numbers.get(spec.number, spec.number)
+
+    def missing(self, specs: Sequence[ShardLayout]) -> list[ShardLayout]:
+        """Return those of these groups whose snapshots are not complete."""
+        written = {part.group for part in self._parts}
+        return [spec for spec in specs if self.group_of(spec) not in written]
+
     def use(self, shards: Sequence[ShardLayout]) -> None:
-        """Set the current layout of shards, and drop the snapshots that a split has outdated.
+        """Set the current shards of database 0, and drop the snapshots that a split has outdated.
 
         The file is written in order. So this drops the snapshot of the first shard that was split
         since the last call, and all snapshots written after it.
@@ -217,6 +263,7 @@ class BackupWriter:
             if old.slots != new.slots:
                 del self._parts[at:]
         self._shards, self._start = shards, len(_HEAD) + sum(part.bytes for part in self._parts)
+        self._numbers = {shard.number: at for at, shard in enumerate(shards)}
 
     def begin(self) -> None:
         """Begin the next group's snapshot, and drop the bytes of one that was not ended."""
@@ -244,10 +291,37 @@ class BackupWriter:
 
     def finish(self, cluster: str, report: ReportProgress) -> None:
         """Write the manifest, make the file durable, and verify it by reading it back."""
-        shards = sum(part.group != CELL_GROUP for part in self._parts)
+        shards = sum(part.group < CELL_GROUP for part in self._parts)
         is_split = any(it.generation for it in self._shards)
         slots = tuple((it.slots.start, it.slots.stop) for it in self._shards if is_split)
-        manifest = Manifest(cluster, shards, self._began, self.doubtful, self._parts, slots)
+        groups, known = {part.group for part in self._parts}, self.policies
+        policies = Policies(
+            {n: it for n, it in known.databases.items() if DATABASE_GROUPS + n in groups},
+            known.locks if CELL_GROUP in groups else None,
+        )
+        self._finish(
+            Manifest(cluster, shards, self._began, self.doubtful, self._parts, slots, policies),
+            report,
+        )
+
+    def copy(self, source: BackupFile, omitted: Collection[int], report: ReportProgress) -> None:
+        """Write and finish a copy of a backup, without the snapshots of some groups.
+
+        The copy keeps all policies, so it belongs to the same restore as its original.
+        """
+        parts = [part for part in source.manifest.parts if part.group not in omitted]
+        for done, part in enumerate(parts):
+            report("copying", done, len(parts))
+            self.begin()
+            for piece in pieces(source.sources[part.group]):
+                self.add(piece)
+            self.end(part.group, part.node, part.index, part.count)
+        lacks = tuple(sorted({*source.manifest.omitted, *omitted}))
+        manifest = replace(source.manifest, parts=parts, original=source.id.hex(), omitted=lacks)
+        self._finish(manifest, report)
+
+    def _finish(self, manifest: Manifest, report: ReportProgress) -> None:
+        """Write this manifest, make the file durable, and verify it by reading it back."""
         self._file.seek(len(MAGIC))
         self.add(bytes([manifest.version]))
         self.begin()

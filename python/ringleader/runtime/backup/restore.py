@@ -14,6 +14,8 @@ from collections.abc import Callable
 from itertools import count
 from pathlib import Path
 
+import msgspec
+
 from ringleader.consensus.membership import Membership
 from ringleader.consensus.paxos.ballot import next_ballot
 from ringleader.consensus.ready import HardState, Ready, Snapshot, SnapshotChunk, SnapshotSource
@@ -22,6 +24,8 @@ from ringleader.runtime.backup.file import ReportProgress, pieces
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.datadir import identity
+from ringleader.runtime.membership.map.effective import layout_of
+from ringleader.runtime.membership.map.restored import RestoredGroups
 from ringleader.storage import durable, examine
 from ringleader.storage.directory import Directory
 from ringleader.storage.snapshot import Received
@@ -35,6 +39,7 @@ def write_directory(
     mark: bytes,
     source_of: Callable[[ShardLayout], tuple[int, SnapshotSource]],
     report: ReportProgress = lambda step, done, count: None,
+    placed: RestoredGroups = RestoredGroups(),  # noqa: B008
 ) -> None:
     """Write the log and the identity of node `name` into an empty directory.
 
@@ -43,12 +48,14 @@ def write_directory(
     Args:
         mark: the 16 bytes that identify the restore.
         source_of: returns the log index, at least 1, and the snapshot with which a group begins.
+        placed: the groups that are placed by their policies, instead of by the cluster file.
 
     Raises:
         OSError: the directory has a log already, or cannot be written.
     """
     term = 1 if config.consensus == "raft" else next_ballot(0, 0)
-    specs, log = config.groups_of(name), directory / "log"
+    specs, log = groups_on(name, config, placed), directory / "log"
+    voters = {it.number: [each.member for each in it.replicas] for it in placed.groups}
     durable.make_directory(directory)
     log.mkdir(durable.DIRECTORY_MODE)  # of two restores at once, one fails here
     try:
@@ -58,7 +65,7 @@ def write_directory(
             for done, spec in enumerate(specs):
                 report("restoring", done, len(specs))
                 index, source = source_of(spec)
-                members = Membership(spec.replicas)
+                members = Membership(tuple(voters.get(spec.number, spec.replicas)))
                 snapshot = Snapshot(index, term, members, source, _checksum(source))
                 _install(wal, disk, spec.number, snapshot)
             wal.mark()
@@ -66,11 +73,18 @@ def write_directory(
         examine.verify(log)
         # The identity is written last, because no node starts on a log without an identity.
         cell = config.cell.replicas if config.cell else ()
-        config.identity().claim_restored(directory, name, mark, cell)
+        config.identity().claim_restored(directory, name, mark, cell, msgspec.to_builtins(placed))
     except BaseException:
         (directory / identity.FILE_NAME).unlink(missing_ok=True)
         shutil.rmtree(log, ignore_errors=True)
         raise
+
+
+def groups_on(name: str, config: ClusterConfig, placed: RestoredGroups) -> list[ShardLayout]:
+    """Return the groups of which a restore writes a replica on this node."""
+    numbers = {group.number for group in placed.groups}
+    by_file = [spec for spec in config.groups_of(name) if spec.number not in numbers]
+    return by_file + [layout_of(group) for group in placed.groups if name in group.nodes]
 
 
 def _checksum(source: SnapshotSource) -> int:

@@ -14,7 +14,6 @@ from typing import Any
 
 from ringleader.errors import SnapshotRefused
 from ringleader.limits import BACKUP_IDLE_S, BACKUPS_MAX
-from ringleader.runtime.backup.file import name_of
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.groups.replica import Replica
@@ -93,7 +92,7 @@ class SnapshotTransfers:
         if len(self._transfers) >= BACKUPS_MAX:
             raise CommandError(f"TRYAGAIN this node serves {BACKUPS_MAX} backups already")
         if (replica := self._replica_of(group)) is None:
-            raise CommandError(f"TRYAGAIN this node runs no replica of {name_of(group)}")
+            raise CommandError("TRYAGAIN this node runs no replica of that group")
         until_s = self._loop.time() + self._config().limits.patience_ms / 1000
         transfer = self._transfers[origin] = _Transfer(waiter, until_s)
         # Ask in the next turn, because a waiter must not be resolved before PENDING is returned.

@@ -49,6 +49,8 @@ INITIAL_DISKS = "founders"
 CELL = "cell"
 #: Identifies the restore that the cluster began with (`runtime.backup.restore`).
 RESTORED = "restored"
+#: The groups that this restore placed by their policies (`runtime.membership.map.restored`).
+RESTORED_GROUPS = "restored_groups"
 #: Set once the directory has a `map.json`, so that its loss is noticed.
 MAPPED = "mapped"
 #: The label of the secret with which the node joined (`runtime.membership.standalone`).
@@ -161,16 +163,20 @@ class Identity:
                 f"`split`{first}"
             )
 
-    def claim_restored(self, folder: Path, node: str, mark: bytes, cell: Sequence[str]) -> None:
+    def claim_restored(
+        self, folder: Path, node: str, mark: bytes, cell: Sequence[str], groups: object = None
+    ) -> None:
         """Write `identity.json` for a data directory whose log was restored from a backup.
 
         Args:
             mark: identifies the restore. All nodes of the restored cluster have the same one.
             cell: the names of the lock service's nodes; empty if there is no lock service.
+            groups: the value of `RESTORED_GROUPS`, if there are such groups.
         """
         fields = {**self._fields(), "node": node, **_new_disk(), RESTORED: mark.hex(), _LOG: 0}
         # The level keeps out releases that would ignore the mark.
         fields |= {"format": LEVEL_FORMAT, _LEVEL: NEWEST}
+        fields |= {RESTORED_GROUPS: groups} if groups else {}
         checksummed.write(folder / FILE_NAME, {**fields, CELL: sorted(cell)} if cell else fields)
 
     def log_identity(self, node: str, incarnation: int) -> LogIdentity:

@@ -84,6 +84,7 @@ class LocalReplicas:
         saved: the map and the list of replicas that are durable.
         held: the replicas on this disk, by group. It may be ahead of `saved`.
         drivers: the replicas that are running, by group.
+        restored: the replicas whose logs a restore has written. They are held from the next map on.
     """
 
     def __init__(
@@ -98,6 +99,7 @@ class LocalReplicas:
         self.saved = state
         self.held = dict(state.held)
         self.drivers: dict[int, Driver] = {}
+        self.restored: dict[int, LocalReplica] = {}
         self._map = state.map
         self._boot = boot
         self._send = send
@@ -116,6 +118,11 @@ class LocalReplicas:
     def use(self, map: ClusterMap) -> None:
         """Save a newer cluster map, and start the replicas of new databases and missed splits."""
         old, self._map = self._map, map
+        while self.restored:
+            number, replica = self.restored.popitem()
+            if number not in self.held:
+                self.held[number] = replica
+                self._after_save.append(partial(self._begin, number))
         if old and len(map.groups) > len(old.groups):
             self._note_children(old, map)
         self._begin_children()

@@ -1,0 +1,57 @@
+"""Records the groups that a restore has placed by their policies, instead of by the cluster file.
+
+These are the databases, and a lock service with a placement of its own. Every restored directory
+has the same record, so the first map has these groups whichever node proposes it. Their replicas
+start as soon as their node has a map.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from ringleader.limits import CELL_GROUP
+from ringleader.runtime.datadir import identity
+from ringleader.runtime.membership.map.cluster_map import ClusterMap, GroupDescriptor, Policy
+from ringleader.runtime.membership.map.interfaces import LocalReplica
+
+
+class RestoredGroups(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The groups that a restored cluster has from its first map on, beside those of its file.
+
+    Attributes:
+        policy: the policy of the first map, if it differs from that of the cluster file.
+    """
+
+    groups: tuple[GroupDescriptor, ...] = ()
+    policy: Policy | None = None
+
+    @property
+    def cell(self) -> GroupDescriptor | None:
+        """The lock service's group, or None if the cluster file places it."""
+        return next((group for group in self.groups if group.number == CELL_GROUP), None)
+
+    def added_to(self, map: ClusterMap) -> ClusterMap:
+        """Return the first map of the restored cluster, given the map of its cluster file."""
+        head = replace(map.head, cell_initial_members=self.cell.nodes) if self.cell else map.head
+        return replace(map, head=head, policy=self.policy or map.policy).with_groups(*self.groups)
+
+    def replicas_on(self, node: str, logged: Container[int]) -> dict[int, LocalReplica]:
+        """Return the replicas that were restored on a node, of the groups that its log has."""
+        return {
+            group.number: LocalReplica(own.replica_id, tuple(it.member for it in group.replicas))
+            for group in self.groups
+            if (own := group.on(node)) and group.number in logged
+        }
+
+
+def read(directory: Path) -> RestoredGroups:
+    """Return the record in a data directory, which is empty if there is none.
+
+    Raises the same errors as `identity.read`.
+    """
+    fields = identity.read(directory).get(identity.RESTORED_GROUPS, {})
+    return msgspec.convert(fields, RestoredGroups)
