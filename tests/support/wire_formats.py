@@ -21,7 +21,7 @@ from ringleader.runtime.backup import file as backup_file
 from ringleader.runtime.config import outline
 from ringleader.runtime.datadir import addresses
 from ringleader.runtime.membership import admin_server, joining, report, standalone
-from ringleader.runtime.membership.map import changes, cluster_map, interfaces, map_file
+from ringleader.runtime.membership.map import changes, cluster_map, interfaces, map_file, restored
 from ringleader.runtime.membership.moves import messages
 from ringleader.runtime.membership.planner import requests
 from ringleader.runtime.peers import admin, codec
@@ -75,6 +75,7 @@ JSON: dict[str, Any] = {
     "addresses file": addresses.AddressRecord,
     "admin key file": admin._File,
     "backup manifest": backup_file.Manifest,
+    "restored groups": restored.RestoredGroups,
     "cluster outline": outline.Outline,
     "node status": console_gather.StatusSample,
 }

@@ -141,7 +141,7 @@ class AgentHost:
     def _offer_restored_replicas(self) -> None:
         """Have the agent start the replicas that a restore has placed here, once it has a map.
 
-        A directory that replaces a lost one never starts them, as it may have forgotten their votes.
+        A directory that replaces a lost one never starts them, as it has forgotten their votes.
         """
         admission = self._admission
         if not admission.has_adopted_map or not admission.restored.groups:

@@ -129,7 +129,7 @@ class Download:
         return (self._config.layout, self._config.cell) != (before.layout, before.cell)
 
     async def _outline(self, node: NodeConfig) -> tuple[outline.Outline, Policies] | None:
-        """Ask one node for the groups, their replicas and their policies. Return None if that fails.
+        """Ask one node for the groups, their replicas and policies. Return None if that fails.
 
         The failure is not reported here. If the backup needs a snapshot from this node, that
         download meets the failure again.

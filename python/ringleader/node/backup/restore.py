@@ -52,7 +52,7 @@ def restore(
 
     Args:
         databases: the numbers of the databases to restore. If it is empty, all are restored.
-        reset: the databases, and "locks", that follow the new cluster's placement instead of theirs.
+        reset: the databases, and "locks", that are placed by the cluster file instead.
 
     Raises:
         SettingError: the cluster file, an option or the token does not fit the backup.

@@ -27,7 +27,7 @@ from ringleader.errors import (
 from ringleader.limits import CELL_GROUP, SHARDS_MAX
 from ringleader.node.backup.file import Backup, check_selection, machine_of
 from ringleader.node.backup.gather import PendingSplits, from_backup
-from ringleader.runtime.backup.file import BackupWriter, ReportProgress, name_of
+from ringleader.runtime.backup.file import BackupWriter, ReportProgress
 from ringleader.runtime.backup.policies import Policies
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.config.outline import GroupOutline
@@ -237,9 +237,7 @@ def salvage(
             source = "(not open)"
         else:
             source = "(lost)"
-            lost.append(
-                f"{name_of(saved_as if spec.database else group)} ({', '.join(map(node_of, spec.replicas))})"
-            )
+            lost.append(f"{known.map.title(group)} ({', '.join(map(node_of, spec.replicas))})")
         if not is_sure:
             writer.doubtful.append(saved_as)
         writer.begin()

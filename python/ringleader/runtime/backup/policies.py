@@ -72,6 +72,8 @@ def place(policies: Policies, config: ClusterConfig) -> RestoredGroups:
     """
     map, observed = initial_map(config, {}, b"", NEWEST), goal.Observations()
     locks = policies.locks if config.locks else None
+    if locks == LockPolicy(follows=True) and isinstance(config.replicas, int):
+        locks = None  # there are no datacenters to follow, so the cluster file places it
     _check(replace(policies, locks=locks), map, config.path)
     groups, policy = [], None
     if locks and config.locks:
