@@ -94,7 +94,9 @@ class Load:
         clients_of: Sequence[str] | None = None,
         ballast_bytes: int = 0,
         password: str = "",
+        db: int = 0,
     ) -> None:
+        self.db = db
         self.password = password
         self.cluster = cluster
         self.seed = seed
@@ -209,6 +211,11 @@ class Load:
                     await link.send([("AUTH", self.password)])
                     if await link.reply() != b"OK":  # a node that is stopping
                         raise ConnectionError("AUTH was refused")
+            if self.db:
+                async with asyncio.timeout(self.operation_seconds_max):
+                    await link.send([("SELECT", self.db)])
+                    if await link.reply() != b"OK":
+                        raise ConnectionError("SELECT was refused")
         except OSError:  # TimeoutError too
             sock.close()
             return None
@@ -404,7 +411,7 @@ class Load:
 
     def _lost(self, node: Node) -> list[str]:
         keys = list(self.written)
-        found = read_all(self.cluster, node.name, keys)
+        found = read_all(self.cluster, node.name, keys, db=self.db)
         return [
             f"{key} = {value!r}"
             for key, value in zip(keys, found, strict=True)
@@ -414,7 +421,7 @@ class Load:
     def _count(self, node: Node) -> None:
         for key, answers in self.answers.items():
             assert len(set(answers)) == len(answers), f"{key} answered a number twice"
-            (value,) = read_all(self.cluster, node.name, [key])
+            (value,) = read_all(self.cluster, node.name, [key], db=self.db)
             total = int(value or 0)
             assert max(answers) <= total, f"{key} is {total} at {node.name}, was {max(answers)}"
             assert len(answers) <= total <= self.attempts[key], (
@@ -425,7 +432,7 @@ class Load:
     def _read_registers(self, node: Node) -> None:
         keys = list(dict.fromkeys(op.key for op in self.history))
         invoked = time.monotonic()
-        values = read_all(self.cluster, node.name, [str(key) for key in keys])
+        values = read_all(self.cluster, node.name, [str(key) for key in keys], db=self.db)
         returned = time.monotonic()
         for key, value in zip(keys, values, strict=True):
             self.history.append(Operation("the end", key, ("get",), value, invoked, returned))
@@ -472,14 +479,16 @@ class _Link:
             self._sock.close()
 
 
-def read_all(cluster: Cluster, name: str, keys: Sequence[str], seconds: float = 30.0) -> list[Any]:
+def read_all(
+    cluster: Cluster, name: str, keys: Sequence[str], seconds: float = 30.0, db: int = 0
+) -> list[Any]:
     """The values of these keys, linearizable, through one node; tries again what is refused."""
     values: dict[str, Any] = {}
     missing = list(dict.fromkeys(keys))
     until = time.monotonic() + seconds
     while missing:
         refused: list[str] = []
-        with cluster.connect(name) as connection:
+        with cluster.connect(name, db=db) as connection:
             for at in range(0, len(missing), 200):
                 part = missing[at : at + 200]
                 connection.send(*(("GET", key) for key in part))

@@ -271,7 +271,19 @@ class Cluster:
         """The JSON of `ringleader cluster WORDS`, run on this node's directory."""
         directory = self.nodes[name].directory
         wait_until((directory / "admin.key").exists, f"{name} has a map")
-        return json.loads(_run("cluster", *words, "--dir", directory, "--json", codes=codes))
+        command = ("cluster", *words, "--dir", str(directory), "--json")
+        if self.network is None:
+            return json.loads(_run(*command, codes=codes))
+        namespace = self.network.namespace(self.nodes[name].dc)
+        done = subprocess.run(
+            [*inside(namespace), sys.executable, "-m", "ringleader", *command],
+            capture_output=True,
+            env=self._environment(self.nodes[name]),
+            pass_fds=[namespace],
+            check=False,
+        )
+        assert done.returncode in codes, done.stdout + done.stderr
+        return json.loads(done.stdout)
 
     def healthy(self, name: str) -> Any:
         """The JSON of `cluster status`, as soon as it lists no problems."""
@@ -282,10 +294,11 @@ class Cluster:
 
         return wait_until(without_problems, "the cluster is healthy")
 
-    def join(self, name: str, through: str) -> None:
+    def join(self, name: str, through: str, *, replaces: str = "") -> None:
         """Invite a node into the datacenter of `through`, and launch it.  Only on 127.0.0.1."""
         dc, directory = self.nodes[through].dc, self.directory / name
-        invited = self.admin(through, "add", name, "--dc", dc)
+        words = ("replace", replaces, name) if replaces else ("add", name, "--dc", dc)
+        invited = self.admin(through, *words)
         ports, log = free_ports(4), self.directory / f"{name}.log"
         self.nodes[name] = Node(name, dc, "127.0.0.1", *ports, directory, log, has_joined=True)
         options = ("--secret", invited["secret"], "--dir", directory, "--port", ports[0])
@@ -386,23 +399,26 @@ class Cluster:
         return socket_in(self.network.namespace(dc or node.dc))
 
     def connect(
-        self, name: str, *, seconds: float = CALL_SECONDS_MAX, dc: str | None = None
+        self, name: str, *, seconds: float = CALL_SECONDS_MAX, dc: str | None = None, db: int = 0
     ) -> Connection:
-        """A connection to the node, from its own datacenter or from `dc`."""
+        """A connection to the node, from its own datacenter or from `dc`, in database `db`."""
         node = self.nodes[name]
         sock = self.socket_to(node, dc)
         try:
             sock.settimeout(seconds)
             sock.connect((node.host, node.port))
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            connection = Connection(sock)
+            if db and isinstance(reply := connection.call("SELECT", db), Exception):
+                raise reply
         except BaseException:
             sock.close()
             raise
-        return Connection(sock)
+        return connection
 
-    def call(self, name: str, *command: Any, seconds: float = CALL_SECONDS_MAX) -> Any:
+    def call(self, name: str, *command: Any, seconds: float = CALL_SECONDS_MAX, db: int = 0) -> Any:
         """One command on a connection of its own; an error of the server is raised."""
-        with self.connect(name, seconds=seconds) as connection:
+        with self.connect(name, seconds=seconds, db=db) as connection:
             reply = connection.call(*command)
         if isinstance(reply, Exception):
             raise reply

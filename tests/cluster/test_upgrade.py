@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import re
+import subprocess
+import sys
 from pathlib import Path
 
+import hiredis
 import pytest
 from click.testing import CliRunner
 from cluster.directories import SHARDS, contents, unpack
@@ -97,6 +101,51 @@ def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, le
             "they are of format 2" if level == 1 else "install a newer release"
         ) in cluster.logs()
         print(load.tally)
+
+
+@pytest.mark.soak
+def test_the_second_release_gets_its_first_database(tmp_path: Path, consensus: str) -> None:
+    old = release(FOURTH, tmp_path / "old")
+    with Cluster(tmp_path / "c", settings={"consensus": consensus, "shards": 2}) as cluster:
+        for node in cluster.nodes.values():
+            node.release = old
+        cluster.start()
+        wait_until(lambda: levels(cluster) == {MAPPED}, "its level is in force")
+        with Load(cluster, 1, clients=3, think_seconds=0.02) as load:
+            for name, node in cluster.nodes.items():
+                load.wait_for_progress()
+                assert cluster.stop(name) == {name: 0}
+                node.release = None
+                cluster.start(name)
+                with pytest.raises(hiredis.ReplyError, match="cluster upgrade --finish"):
+                    cluster.call(name, "SET", "early", "v", db=1)
+            command = ["cluster", "set", "--db", "1", "leaders", "eu", "--dir", str(node.directory)]
+            refused = CliRunner().invoke(app, command)
+            assert refused.exit_code == 2, refused.output
+            assert "upgrade --finish" in refused.output
+
+            wait_until(lambda: upgrade(cluster, "--finish")[0] == 0, "the upgrade is finished")
+            assert cluster.call("eu-2", "SET", "first", "v", db=1, seconds=20) == b"OK"
+            with Load(cluster, 2, clients=3, think_seconds=0.02, db=1) as second:
+                second.wait_for_progress()
+                cluster.kill("eu-1")
+                cluster.start("eu-1")
+                second.wait_for_progress()
+        load.verify()
+        second.verify()
+        assert cluster.call("eu-3", "MGET", "early", "first", db=1) == [None, b"v"]
+        assert cluster.call("eu-3", "MGET", "early", "first") == [None, None]
+
+        # The earlier release cannot save a database, so it must not make a backup without it.
+        saving = ["backup", tmp_path / "backup", "--config", cluster.config, "--patience=0"]
+        done = subprocess.run(
+            [sys.executable, "-m", "ringleader", *saving],
+            env={**os.environ, "PYTHONPATH": str(old), "RINGLEADER_PURE": "1"},
+            capture_output=True,
+            check=False,
+        )
+        assert b"databases that this backup would miss" in done.stderr
+        assert not (tmp_path / "backup").exists()
 
 
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])

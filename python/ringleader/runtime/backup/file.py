@@ -155,6 +155,7 @@ class BackupFile:
             raise FormatError(f"{path}: cut short or damaged: its manifest is not intact")
         try:
             self.manifest = manifest = msgspec.json.decode(text, type=Manifest)
+            manifest.policies.check()
             self.id = bytes.fromhex(manifest.original) or self.id
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise FormatError(f"{path}: invalid manifest: {error}") from None

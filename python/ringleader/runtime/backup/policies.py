@@ -42,7 +42,8 @@ class Policies(msgspec.Struct, frozen=True, omit_defaults=True):
     databases: dict[int, DatabasePolicy] = {}
     locks: LockPolicy | None = None
 
-    def __post_init__(self) -> None:
+    def check(self) -> None:
+        """Raise ValueError if a number is out of range, so that no cluster can have written it."""
         if not all(0 < number < DATABASES for number in self.databases):
             raise ValueError(f"a database with a policy has a number from 1 to {DATABASES - 1}")
         for each in (*self.databases.values(), self.locks):
