@@ -7,14 +7,20 @@ import pytest
 from runtime.membership.agents import AgentEnvironment, World
 
 from ringleader.cli.cluster import admin_client
-from ringleader.cli.cluster.screens import job_lines
-from ringleader.cli.cluster.settings import parse_request
+from ringleader.cli.cluster.screens import job_lines, plan_lines
+from ringleader.cli.cluster.settings import parse_database_request, parse_request
 from ringleader.errors import UnreachableError
 from ringleader.node import local
 from ringleader.runtime.config.cluster import Tls
+from ringleader.runtime.datadir import level
 from ringleader.runtime.membership.agent import PERIOD_S
 from ringleader.runtime.membership.planner import admin_key
-from ringleader.runtime.membership.planner.requests import SetNode, SetPolicy
+from ringleader.runtime.membership.planner.requests import (
+    ChangePlan,
+    SetDatabase,
+    SetNode,
+    SetPolicy,
+)
 from ringleader.runtime.membership.report import ClusterStatus, JobStatus, MoveStatus
 from ringleader.runtime.peers import admin, secret
 from ringleader.services.store.splitter import StoreSplitter
@@ -117,6 +123,34 @@ def test_a_rotation_updates_the_copy_of_the_key_that_it_used(cluster, world, tmp
     assert admin._read(tmp_path / admin.FILE_NAME).key == world.map.head.rotated_key
 
 
+def test_a_database_is_created_and_changed(cluster, world):
+    assert "upgrade --finish" in cluster("set --db 2 memory 1GB", 2)
+    world.level = level.DATABASES
+    world.run(1)
+    before = world.map
+    assert "nothing was changed" in cluster("set --db 2 memory 1GB --dry-run")
+    cluster("set --db 2 replicas 4", 2)
+    cluster("set --db 2 leaders mars", 2)
+    assert world.map == before
+    made = cluster("set --db 2 memory 1GB --json")
+    assert made["url"].endswith("/2")
+    assert (made["database"]["state"], made["database"]["survives"]["nodes"]) == ("ready", 1)
+    assert "shard" not in cluster("set --db 2 replicas 1 --dry-run")
+    cluster("pause")
+    assert "paused" in cluster("set --db 2 replicas 1", 1)
+    assert "database 2  off " in cluster("status")
+    cluster("resume")
+    assert len(cluster("set --db 2 replicas 1 --json")["database"]["replicas"]) == 1
+    assert len(cluster("set --db 2 replicas default --json")["database"]["replicas"]) == 3
+    status = cluster("status --json")
+    assert (status["shards"], [node["shards"] for node in status["nodes"]]) == (2, [2, 2, 2])
+    assert status["database_policies"]["2"]["memory_bytes"] == 10**9
+
+
+def test_an_invitation_without_moves_says_so():
+    assert list(plan_lines(ChangePlan(invited="d"))) == ["once d joins: nothing moves to it"]
+
+
 def test_dry_runs_change_nothing(cluster, world):
     before = world.map
     for line in ("add d", "replace b d", "set replicas 1", "drain a", "pause", "split --shards 4"):
@@ -170,12 +204,34 @@ def test_a_job_that_is_stuck_has_no_time_left():
         ("eu-1 weight=2 peer_port 7", SetNode("eu-1", weight=2, peer_port=7)),
         ("rate zone=b", SetNode("rate", zone="b")),
         ("replicas eu=3,us=0 leaders eu,us", SetPolicy({"eu": 3}, ("eu", "us"))),
+        (
+            "lock-replicas eu=3 lock-leaders eu",
+            SetPolicy(cell_replicas={"eu": 3}, cell_leaders=("eu",)),
+        ),
+        ("lock-replicas dc=3", SetPolicy(cell_replicas={"dc": 3})),
+        (
+            "lock-leaders default lock-replicas default",
+            SetPolicy(cell_replicas=0, reset=("cell_leaders",)),
+        ),
+        ("memory weight=2", SetNode("memory", weight=2)),
         ("replicas dc=3", SetPolicy({"dc": 3})),
         ("rate=1Gbit/s repair-after never", SetPolicy(rate=125_000_000, repair_after_s=0)),
     ],
 )
 def test_settings(words, admin_request):
     assert parse_request(words.split()) == admin_request
+
+
+@pytest.mark.parametrize(
+    ("words", "admin_request"),
+    [
+        ("leaders us,eu", SetDatabase(2, leaders=("us", "eu"))),
+        ("replicas eu=3 memory 2GB", SetDatabase(2, {"eu": 3}, memory_bytes=2 * 10**9)),
+        ("replicas=default memory=none", SetDatabase(2, memory_bytes=0, reset=("replicas",))),
+    ],
+)
+def test_settings_of_a_database(words, admin_request):
+    assert parse_database_request(2, words.split()) == admin_request
 
 
 @pytest.mark.parametrize(
@@ -187,6 +243,14 @@ def test_settings(words, admin_request):
         ("set weight=2", "name the node first"),
         ("set eu-1", "say what to set"),
         ("set shards 24", "split --shards"),
+        ("set memory 2GB", "name a database with --db"),
+        ("set replicas 3 memory 2GB", "name a database with --db"),
+        ("set --db 0 leaders us", "leave out --db"),
+        ("set --db 16 leaders us", "from 1 to 15"),
+        ("set --db 1 leader us", "did you mean 'leaders'"),
+        ("set --db 1 lock-leaders us", "without --db"),
+        ("set --db 1 memory 2G", "GB for powers of 1000"),
+        ("set --db 1 memory", "exactly one value"),
         ("set moves", "exactly one value"),
         ("set repair-after 0", "or never"),
         ("set replicas eu=1,eu=2", "listed twice"),

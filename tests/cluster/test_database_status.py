@@ -69,7 +69,9 @@ def test_databases_are_placed_and_shown(cluster: CellCluster, tmp_path: Path) ->
         assert (found["dcs"], found["keys"], found["memory_bytes"]) == ({"eu": 3}, 50, 2 * 10**9)
         assert found["survives"] == {"nodes": 1, "zones": 0, "dcs": 0, "fatal_dcs": ["eu"]}
         assert sum(node["shards"] for node in status["nodes"]) == 6
-    with urllib.request.urlopen(f"http://127.0.0.1:{cluster.nodes['eu-1'].http_port}/metrics") as page:
+    with urllib.request.urlopen(
+        f"http://127.0.0.1:{cluster.nodes['eu-1'].http_port}/metrics"
+    ) as page:
         assert 'ringleader_database_keys{database="2"} 50.0' in page.read().decode()
 
     run(cluster, "cluster set --db 2 memory 10kB")

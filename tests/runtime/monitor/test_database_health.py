@@ -36,7 +36,12 @@ def status(name: str, size: int = 10, leader: str | None = "a") -> Any:
     database = {"group": 1, "number": 7, "is_open": True, "memory_bytes": 1000, "leader": leader}
     contents = {"keys": 2, "bytes": size} if name in "abc" else {"keys": None, "bytes": None}
     places = {"replicas": {it: ("eu", it) for it in "abc"}}
-    return {"name": name, "ready": True, "shards": shards, "databases": [database | contents | places]}
+    return {
+        "name": name,
+        "ready": True,
+        "shards": shards,
+        "databases": [database | contents | places],
+    }
 
 
 def answers(down: str = "", **more: Any) -> dict[str, Any]:

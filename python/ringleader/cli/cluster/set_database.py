@@ -8,7 +8,7 @@ from typing import Final
 
 from rich.text import Text
 
-from ringleader.cli.cluster import settings
+from ringleader.cli.cluster import screens, settings
 from ringleader.cli.cluster.admin_client import POLL_S, AdminClient, NotDoneError
 from ringleader.cli.cluster.database_screens import survival
 from ringleader.errors import RefusedError
@@ -51,6 +51,11 @@ def await_database(client: AdminClient, number: int) -> DatabaseStatus:
         return next(it for it in status.databases if it.number == number)
 
     def pending(status: ClusterStatus) -> list[Text]:
+        # An earlier job, such as a repair, may do the moves that this request needs.
+        if moves := [move for move in status.moves if move.database == number]:
+            if status.policy.paused:
+                raise NotDoneError("moves are paused: continue with `ringleader cluster resume`")
+            return screens.move_lines(moves)
         awaited = _awaited(status, find(status)) if next(polls) * POLL_S < SETTLE_S else ""
         return [Text(f"waiting for database {number} to {awaited}")] if awaited else []
 
