@@ -53,6 +53,7 @@ class NodeObserver:
         self.certificate_end_s: float | None = None
         self.turns = SlowTurns(logger, config.tick_ms / 1000, is_shared=config.is_embedded)
         self.space = DiskMonitor(logger)
+        self._layout = config.layout
         self._shards = config.layout.of(peers.name)
         warn_after_s = ELECTIONS_QUIET * config.election_ms / 1000
         self._leaders = LeaderChangeLogger(
@@ -72,9 +73,15 @@ class NodeObserver:
 
     def use(self, config: ClusterConfig) -> None:
         """Update the list of this node's consensus groups after the cluster map has changed."""
+        self._layout = config.layout
         self._shards = config.layout.of(self.peers.name)
         self._limited = [it for it in self._shards if it.memory_bytes]
         self._leaders.use(config.groups_of(self.peers.name))
+
+    def label(self, number: int) -> str:
+        """Return the name of a consensus group in log lines, such as "3", "db2" or "map"."""
+        shards = self._layout.shards
+        return group_label(number, shards[number].database if number < len(shards) else 0)
 
     def start(self, directory: Path) -> None:
         """Start watching the free space of this directory's disk, and for event-loop stalls."""
@@ -129,13 +136,13 @@ class NodeObserver:
         begun: dict[Fault, list[str]] = {}
         for number, fault in sorted(self._faults.items()):
             if before.get(number) != fault:
-                begun.setdefault(fault, []).append(group_label(number))
+                begun.setdefault(fault, []).append(self.label(number))
         for fault, labels in begun.items():
             log = self.logger.warning if fault.kind == state.LAGGING else self.logger.error
             why = {"why": fault.why} if fault.why else {}
             log(_EVENTS[fault.kind], shards=",".join(labels), **why)
         if ended := sorted(before.keys() - self._faults.keys()):
-            self.logger.info("replica fault has ended", shards=",".join(map(group_label, ended)))
+            self.logger.info("replica fault has ended", shards=",".join(map(self.label, ended)))
 
     def _refuse_writes_without_space(self, *, has_failed: bool) -> None:
         """Refuse more data for the shards whose majority needs a disk that has no free space.
@@ -163,10 +170,10 @@ class NodeObserver:
         before, self._disk_errors = self._disk_errors, refusals
         if begun := sorted(refusals.keys() - before.keys()):
             why = "no majority has room on its disks"
-            self.logger.error("refusing writes", shards=format_shards(begun), why=why)
+            self.logger.error("refusing writes", shards=format_shards([*map(self.label, begun)]), why=why)
         if ended := sorted(before.keys() - refusals.keys()):
             self.logger.info(
-                "no longer refusing writes for disk space", shards=format_shards(ended)
+                "no longer refusing writes for disk space", shards=format_shards([*map(self.label, ended)])
             )
 
     def _refuse_writes_to_full_databases(self, sizes: Mapping[int, int]) -> None:
@@ -200,12 +207,12 @@ class NodeObserver:
             replicas[number] = replica.leader, replica.term
             if replicas[number] != self._replicas.get(number):
                 self.logger.debug(
-                    "replica", shards=group_label(number), **replica.status()._asdict()
+                    "replica", shards=self.label(number), **replica.status()._asdict()
                 )
             index = replica.snapshot_index
             if index != self._snapshots.setdefault(number, index):
                 self._snapshots[number] = index
-                self.logger.debug("snapshot", shards=group_label(number), index=index)
+                self.logger.debug("snapshot", shards=self.label(number), index=index)
         self._replicas = replicas
         self._leaders.observe(replicas, time.monotonic())
 

@@ -57,7 +57,6 @@ from ringleader.runtime.membership.moves.throttle import ThrottledSender
 from ringleader.runtime.monitor import verdict
 from ringleader.runtime.monitor.health import LocalNodeStatus, ShardStatus, node_state
 from ringleader.runtime.monitor.http_server import HealthServer
-from ringleader.runtime.monitor.leaders import group_label
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.monitor.scrub import Scrubber
@@ -228,7 +227,7 @@ class Runtime:
                 self.proposer.add,
             )
             repairs = RepairMonitor(
-                self.registry.running, self.peers.level, logger, group_label, config.tick_ms
+                self.registry.running, self.peers.level, logger, self.observer.label, config.tick_ms
             )
             self.clock.drivers += [repairs, self.observer.turns]
             self.shards = self.registry.shards

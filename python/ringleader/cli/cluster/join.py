@@ -190,6 +190,6 @@ def _join(
         accepted = client.apply(folder, host, ports)
     map = decode(accepted.map)
     standalone.write_directory(folder, name, key, map, accepted.settings, tls, bind)
-    count = sum(name in shard.goal for shard in map.shards)
+    count = sum(name in shard.goal for shard in map.slot_shards)
     coming = "1 shard is moving to it" if count == 1 else f"{count} shards are moving to it"
     click.echo(f"{name} joined {map.head.name} at epoch {map.epoch}; {coming}")

@@ -150,7 +150,7 @@ class ClusterHealth:
         )
 
 
-def format_shards(numbers: Sequence[int]) -> str:
+def format_shards(numbers: Sequence[int | str]) -> str:
     """Join up to 16 shard numbers with commas for a message, with an ellipsis if there are more."""
     return ", ".join(map(str, numbers[:16])) + (", ..." if len(numbers) > 16 else "")
 
