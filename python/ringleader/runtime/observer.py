@@ -170,10 +170,13 @@ class NodeObserver:
         before, self._disk_errors = self._disk_errors, refusals
         if begun := sorted(refusals.keys() - before.keys()):
             why = "no majority has room on its disks"
-            self.logger.error("refusing writes", shards=format_shards([*map(self.label, begun)]), why=why)
+            self.logger.error(
+                "refusing writes", shards=format_shards([*map(self.label, begun)]), why=why
+            )
         if ended := sorted(before.keys() - refusals.keys()):
             self.logger.info(
-                "no longer refusing writes for disk space", shards=format_shards([*map(self.label, ended)])
+                "no longer refusing writes for disk space",
+                shards=format_shards([*map(self.label, ended)]),
             )
 
     def _refuse_writes_to_full_databases(self, sizes: Mapping[int, int]) -> None:

@@ -27,12 +27,13 @@ from ringleader.runtime.membership.map.cluster_map import (
     ReplicaDescriptor,
 )
 from ringleader.runtime.membership.map.machine import MapMachine
-from ringleader.runtime.membership.planner import databases, forecast, goal, jobs, split
+from ringleader.runtime.membership.planner import databases, goal, jobs, split
 from ringleader.runtime.membership.planner import requests as ask
 from ringleader.runtime.membership.planner.capacity import Capacity
 from ringleader.runtime.membership.planner.decide import AdminRequestRefused, decide
 from ringleader.runtime.membership.planner.goal import Observations
 from ringleader.runtime.monitor.state import NodeState
+from ringleader.runtime.monitor.tolerance import GroupTolerance, tolerance
 
 EU = {"eu": 3}
 
@@ -142,7 +143,7 @@ def test_only_databases_without_a_setting_of_their_own_follow_the_cluster():
 def test_the_plan_warns_of_a_fatal_datacenter_and_of_bytes_left_behind():
     cluster = Regions()
     plan = cluster.submit(ask.SetDatabase(1, leaders=("us",)))
-    assert (plan.warnings, plan.placements[0].after) == ((), ask.GroupTolerance(1, 1, 1))
+    assert (plan.warnings, plan.placements[0].after) == ((), GroupTolerance(1, 1, 1))
     (fatal,) = cluster.submit(ask.SetDatabase(2, EU)).warnings
     assert "database 2" in fatal
     assert "datacenter eu" in fatal
@@ -165,8 +166,8 @@ def test_the_plan_warns_of_a_fatal_datacenter_and_of_bytes_left_behind():
     ],
 )
 def test_the_losses_that_a_group_survives(places, survived):
-    found = forecast.group_tolerance([tuple(place) for place in places.split()])
-    assert found == ask.GroupTolerance(*survived)
+    found = tolerance([tuple(place) for place in places.split()])
+    assert found == GroupTolerance(*survived)
 
 
 def test_a_policy_that_cannot_be_met_is_refused_with_what_is_missing():

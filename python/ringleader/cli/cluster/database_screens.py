@@ -17,7 +17,10 @@ _STYLES = {"ready": None, "opening": "yellow", "degraded": "yellow"}
 
 def losses(survives: FaultTolerance | GroupTolerance) -> str:
     """Format the failures that a cluster or a group survives, such as "1 node or 1 zone"."""
-    kinds = ((survives.nodes, "node"), (survives.zones, "zone"), (survives.dcs, "datacenter"))
+    zones = survives.zones
+    if isinstance(survives, GroupTolerance) and zones == survives.dcs:
+        zones = 0  # a datacenter includes its zones, and a row of a table must be short
+    kinds = ((survives.nodes, "node"), (zones, "zone"), (survives.dcs, "datacenter"))
     words = (f"{count} {kind}{'s' * (count > 1)}" for count, kind in kinds if count)
     return " or ".join(words) or "no node"
 
@@ -25,7 +28,8 @@ def losses(survives: FaultTolerance | GroupTolerance) -> str:
 def survival(survives: GroupTolerance) -> str:
     """Format what a group survives, and name the datacenters whose loss it does not survive."""
     fatal = " or ".join(filter(None, survives.fatal_dcs)) if survives.nodes else ""
-    return f"the loss of {losses(survives)}" + (f", but not of all of {fatal}" if fatal else "")
+    but = f", but not the loss of datacenter {fatal}" if fatal else ""
+    return f"the loss of {losses(survives)}{but}"
 
 
 def databases_table(databases: Sequence[DatabaseStatus]) -> Table:

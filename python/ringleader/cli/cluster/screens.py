@@ -99,9 +99,7 @@ def status_screen(status: ClusterStatus) -> Iterator[RenderableType]:
     lines = [Text(problem, "red") for problem in status.problems]
     lines += [Text(f"warning: {message}", "yellow") for message in status.warnings]
     lines += [Text(f"{name} is invited, and has not joined yet") for name in status.invited]
-    lines += [
-        Text(message) for node in status.nodes for message in _pending_changes(node, status.policy)
-    ]
+    lines += [Text(message) for node in status.nodes for message in _pending_changes(node, status)]
     shown = [job for job in status.jobs if job.state == "running"] or status.jobs[-1:]
     for job in shown:
         lines += job_lines(status, job)
@@ -111,13 +109,14 @@ def status_screen(status: ClusterStatus) -> Iterator[RenderableType]:
         yield Text("\n").join([Text(), *lines])
 
 
-def _pending_changes(node: ClusterNodeStatus, policy: Policy) -> Iterator[str]:
+def _pending_changes(node: ClusterNodeStatus, status: ClusterStatus) -> Iterator[str]:
     """Yield a line for each change that awaits a node without a further command: the end of its
     drain, the rebuilding of its replicas elsewhere, or the deletion of its former replicas."""
-    left_s = policy.repair_after_s - node.down_s
+    left_s = status.policy.repair_after_s - node.down_s
+    has_data = node.goal or any(node.name in it.replicas for it in status.databases)
     if node.drained_s:
         yield f"{node.name} is drained for another {duration(node.drained_s)}"
-    elif node.state == "down" and node.goal and left_s > 0:
+    elif node.state == "down" and has_data and left_s > 0:
         yield (
             f"in {duration(left_s)}, the replicas of {node.name} are rebuilt on other nodes that "
             "have room"

@@ -85,9 +85,6 @@ def _describe(client: AdminClient, database: DatabaseStatus) -> str:
     title = f"database {database.number}"
     client.print_line(f"{title} is on {', '.join(database.replicas)}; {database.leader} leads it")
     client.print_line(f"{title} survives {survival(database.survives)}")
-    if database.state == "full":
-        full = f"{title} has reached its memory limit, so writes that add data are refused"
-        client.print_line(f"note: {full}", "yellow")
     node = next(node for node in client.seen.nodes if node.name == database.leader)
     host = f"[{node.host}]" if ":" in node.host else node.host
     url = f"{'rediss' if node.has_tls else 'redis'}://{host}:{node.port}/{database.number}"

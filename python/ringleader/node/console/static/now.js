@@ -99,7 +99,7 @@ function memory({ number, bytes: used, memory_bytes: limit, state }) {
 }
 
 function losses({ survives: { nodes, zones, dcs } }) {
-  const kinds = [[nodes, "node"], [zones, "zone"], [dcs, "datacenter"]].filter(([most]) => most > 0);
+  const kinds = [[nodes, "node"], [zones > dcs ? zones : 0, "zone"], [dcs, "datacenter"]].filter(([most]) => most > 0);
   return kinds.map((kind) => plural(...kind)).join(" or ") || "no node";
 }
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Hashable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from ringleader.runtime.base.scheduler import Steps, yield_point
@@ -14,9 +14,9 @@ from ringleader.runtime.membership.planner.goal import Observations
 from ringleader.runtime.membership.planner.requests import (
     ChangePlan,
     FaultTolerance,
-    GroupTolerance,
     PlannedMove,
 )
+from ringleader.runtime.monitor.tolerance import GroupTolerance, tolerance
 
 #: How long the move of an empty shard takes.
 MOVE_SECONDS: Final = 1.5
@@ -94,24 +94,4 @@ def fault_tolerance(map: ClusterMap, sets: Sequence[tuple[str, ...]]) -> Steps[F
 
 def tolerance_on(map: ClusterMap, names: Sequence[str]) -> GroupTolerance:
     """Return which losses a group survives if its replicas are on these nodes."""
-    return group_tolerance([(map.nodes[name].dc, map.nodes[name].zone) for name in names])
-
-
-def group_tolerance(places: Sequence[tuple[str, str]]) -> GroupTolerance:
-    """Return which losses a group survives, given the datacenter and the zone of each replica."""
-    dcs = [dc for dc, _ in places]
-    return GroupTolerance(
-        _tolerated_losses(range(len(places))),
-        _tolerated_losses(places),
-        _tolerated_losses(dcs),
-        tuple(dc for dc in sorted(set(dcs)) if 2 * dcs.count(dc) >= len(dcs)),
-    )
-
-
-def _tolerated_losses(places: Sequence[Hashable]) -> int:
-    """Return how many nodes, zones or datacenters may fail before a group loses its majority.
-
-    `places` has the node, zone or datacenter of each replica. The worst case counts.
-    """
-    counts = sorted(Counter(places).values(), reverse=True)
-    return sum(2 * sum(counts[: at + 1]) < len(places) for at in range(len(counts)))
+    return tolerance([(map.nodes[name].dc, map.nodes[name].zone) for name in names])

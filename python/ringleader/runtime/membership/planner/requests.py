@@ -10,6 +10,7 @@ from typing import Literal
 from msgspec import Struct, field
 
 from ringleader.runtime.membership.map.cluster_map import Count
+from ringleader.runtime.monitor.tolerance import GroupTolerance
 
 
 class _AdminRequest(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -245,20 +246,6 @@ class FaultTolerance(Struct, frozen=True):
     nodes: int = 0
     zones: int = 0
     dcs: int = 0
-
-
-class GroupTolerance(Struct, frozen=True):
-    """The losses that one consensus group survives.
-
-    Attributes:
-        nodes, zones, dcs: how many of each may fail, for the worst choice of failures.
-        fatal_dcs: the datacenters whose loss alone stops the group.
-    """
-
-    nodes: int = 0
-    zones: int = 0
-    dcs: int = 0
-    fatal_dcs: tuple[str, ...] = ()
 
 
 class PlannedPlacement(Struct, frozen=True):
