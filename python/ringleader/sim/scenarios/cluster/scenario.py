@@ -92,7 +92,7 @@ class ClusterScenario:
         yield from ending.unsettled(self.site)
 
     def finish(self) -> None:
-        """Let the cluster settle, read every key of every database, and check the clients' history."""
+        """Let the cluster settle, read all keys, and check the clients' history."""
         self.wait(self.unfinished)
         self.clients.is_stopped = True
         self.wait(self._unsettled)
