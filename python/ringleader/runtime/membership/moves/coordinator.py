@@ -327,7 +327,7 @@ def _is_lost(number: int, replica: ReplicaDescriptor, reports: dict[str, NodeRep
 
 
 def _replacements(map: ClusterMap, reports: dict[str, NodeReport]) -> list[tuple[int, str, str]]:
-    """Return the (group, source, target) moves that rebuild lost replicas on their own nodes."""
+    """Return the (group, source, target) moves that rebuild or remove lost replicas."""
     found: dict[int, str] = {}
     for node, report in sorted(reports.items()):
         if not report.lost:
@@ -348,4 +348,14 @@ def _replacements(map: ClusterMap, reports: dict[str, NodeReport]) -> list[tuple
             if ReplicaDescriptor(node, replica_id) in group.replicas and is_able:
                 found[number] = node
                 room -= 1
-    return [(number, node, node) for number, node in found.items()]
+    return [(n, node, node if _is_rebuilt(map, n, node) else "") for n, node in found.items()]
+
+
+def _is_rebuilt(map: ClusterMap, number: int, node: str) -> bool:
+    """Return whether a lost replica is rebuilt on its own node, and not only removed.
+
+    A database is not copied to a node that it is to leave. Its policy may exclude that node, or the
+    node's disk may hang. Ordinary moves then add the missing replica elsewhere.
+    """
+    group = map.groups[number]
+    return not group.database or (map.allows(number, node) and node in goal.planned_nodes(group))

@@ -216,7 +216,8 @@ class Operator:
         too few nodes would remain for the replicas, add a node instead."""
         map = self.site.checker.map
         old = map.nodes[name]
-        if goal.shortage(map.policy.replicas, goal.eligible_nodes(map, [name])):
+        others = goal.eligible_nodes(map, [name])
+        if any(goal.shortage(map.replicas_of(shard.number), others) for shard in map.shards):
             new = self._name()
             self.ask(requests.Add(new, _SECRET, old.dc, old.zone), partial(self._join, new))
         else:
