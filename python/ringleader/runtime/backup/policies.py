@@ -22,7 +22,7 @@ from ringleader.runtime.membership.map.cluster_map import (
     total_replicas,
 )
 from ringleader.runtime.membership.map.restored import RestoredGroups
-from ringleader.runtime.membership.planner import goal
+from ringleader.runtime.membership.planner import databases, goal
 
 
 class LockPolicy(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -59,8 +59,8 @@ class Policies(msgspec.Struct, frozen=True, omit_defaults=True):
         by_dc = policy.cell_replicas if isinstance(policy.cell_replicas, dict) else None
         follows = policy.cell_follows and not policy.cell_replicas
         locks = LockPolicy(by_dc, policy.cell_leaders, follows)
-        databases = {n: it.database.policy for n, it in map.databases.items() if it.database}
-        return cls(databases, None if locks == LockPolicy() else locks)
+        own = {n: it.database.policy for n, it in map.databases.items() if it.database}
+        return cls(own, None if locks == LockPolicy() else locks)
 
 
 def place(policies: Policies, config: ClusterConfig) -> RestoredGroups:
@@ -90,7 +90,7 @@ def place(policies: Policies, config: ClusterConfig) -> RestoredGroups:
     for number, own in sorted(policies.databases.items()):
         map = map.with_groups(*groups)
         group = GroupDescriptor(len(map.shards), (), database=Database(number, own, is_open=True))
-        names = goal.database_goal(map.with_groups(group), group, observed, goal.planned_load(map))
+        names = databases.placement(map.with_groups(group), group.number, observed)
         replicas = tuple(ReplicaDescriptor(name, at) for at, name in enumerate(names, 1))
         groups.append(replace(group, replicas=replicas, next_replica_id=len(replicas) + 1))
     return RestoredGroups(tuple(groups), policy)
