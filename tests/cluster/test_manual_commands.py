@@ -96,6 +96,8 @@ def parse(words, *, is_whole):
         given = command.make_context(command.name, words).params
         if is_whole and command.name == "readdress":
             readdress._parsed(given["words"])
+        elif is_whole and "words" in given and given.get("database") is not None:
+            settings.parse_database_request(given["database"], given["words"])
         elif is_whole and "words" in given:
             settings.parse_request(given["words"])
 

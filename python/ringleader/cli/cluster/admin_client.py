@@ -166,7 +166,10 @@ class AdminClient:
                     raise NotDoneError(f"{reply.reason}. It is safe to run the command again")
                 time.sleep(POLL_S)
         if reply.outcome == "refused":
-            raise RefusedError(reply.reason)
+            # These are the words of a coordinator that cannot decode a newer kind of request.
+            is_older = reply.reason.startswith("this release does not understand")
+            remedy = "; upgrade all nodes, and run `ringleader cluster upgrade --finish`"
+            raise RefusedError(reply.reason + remedy * is_older)
         return reply
 
     def warn_of(self, request: AdminRequest) -> None:

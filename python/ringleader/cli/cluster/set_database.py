@@ -11,8 +11,6 @@ from rich.text import Text
 from ringleader.cli.cluster import screens, settings
 from ringleader.cli.cluster.admin_client import POLL_S, AdminClient, NotDoneError
 from ringleader.cli.cluster.database_screens import survival
-from ringleader.errors import RefusedError
-from ringleader.runtime.datadir import level
 from ringleader.runtime.membership.report import ClusterStatus
 from ringleader.runtime.monitor.databases import DatabaseStatus
 from ringleader.runtime.monitor.state import LEADERLESS, MISSING
@@ -25,12 +23,6 @@ _STOPPED: Final = ("opening", "no majority", "no leader")
 def apply(client: AdminClient, number: int, words: Sequence[str]) -> str:
     """Create or change a database, wait until it serves as planned, and return its URL."""
     request = settings.parse_database_request(number, words)
-    if (active := client.status().level) and active < level.DATABASES:
-        # A coordinator of an older release would only say that it cannot decode the request.
-        raise RefusedError(
-            f"databases need feature level {level.DATABASES}, and the cluster is at level "
-            f"{active}: upgrade all nodes, and run `ringleader cluster upgrade --finish`"
-        )
     client.warn_of(request)
     plan = client.submit(request, f"set {' '.join(words)} for database {number}")
     if client.dry_run:

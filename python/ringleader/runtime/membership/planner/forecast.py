@@ -53,7 +53,7 @@ def forecast(old: ClusterMap, new: ClusterMap, observed: Observations) -> Steps[
             order = sorted(group.nodes, key=lambda name: (name in observed.down, name == source))
             sent[order[0]] += size
             turns.update(side for side in (("from", source), ("to", target)) if side[1])
-        if number < MAP_GROUP and number in old.groups:
+        if group.slots and number in old.groups:
             leads += goal.planned_nodes(group)[0] != old.groups[number].replicas[0].node
         yield from yield_point(at, 16)
     policy = new.policy
