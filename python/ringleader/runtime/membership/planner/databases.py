@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import dataclasses
+
 from msgspec.structs import replace
 
 from ringleader.runtime.base.scheduler import finish
@@ -14,6 +16,7 @@ from ringleader.runtime.membership.map.cluster_map import (
     ReplicaDescriptor,
 )
 from ringleader.runtime.membership.planner import goal, validate
+from ringleader.runtime.membership.planner.capacity import Capacity
 from ringleader.runtime.membership.planner.goal import Observations
 from ringleader.runtime.membership.planner.requests import SetDatabase
 
@@ -61,4 +64,5 @@ def placement(map: ClusterMap, number: int, observed: Observations) -> tuple[str
 def _first_nodes(map: ClusterMap, number: int, observed: Observations) -> tuple[str, ...]:
     """Choose nodes for a database without data, or return () if there are too few."""
     empty = map.with_groups(replace(map.groups[number], replicas=(), goal=(), move=None))
-    return finish(goal.database_goals(empty, {}, observed, only=[number]))[number]
+    roomy = dataclasses.replace(observed, capacity=Capacity())  # no data needs no room
+    return finish(goal.database_goals(empty, {}, roomy, only=[number]))[number]

@@ -173,7 +173,10 @@ def balanced_goals(
     goals = {shard.number: names for shard, names in zip(shards, sets, strict=True)}
     for group in service_groups(map):
         goals[group.number] = service_goal(map, group, observed)
-    goals |= yield from database_goals(map, goals, observed, rebalance=move_databases)
+    if databases := {it.number: planned_nodes(it) for it in map.databases.values()}:
+        # Replacements change the load, by which the databases are placed.
+        goals = yield from with_replacements(map, goals | databases, observed)
+        goals |= yield from database_goals(map, goals, observed, rebalance=move_databases)
     return (yield from with_replacements(map, goals, observed))
 
 
@@ -217,7 +220,7 @@ def database_goals(
     """Choose the nodes of databases, each by its own policy and the load of all other groups.
 
     Args:
-        others: new goals of other groups, which are not in the map yet.
+        others: new goals of any groups, which are not in the map yet.
         only: the numbers of the groups to place. The default is all databases.
         rebalance: replicas and leaders also move to nodes with less load. Otherwise they move only
             to meet the policy, or to spread better over datacenters and zones.
@@ -228,7 +231,8 @@ def database_goals(
     goals = {number: planned_nodes(group) for number, group in map.groups.items()} | others
     yield None
     load = spread.Load(goals.values())
-    usage = yield from projected_usage(observed.capacity, goals.items())
+    capacity = observed.capacity
+    usage = yield from projected_usage(capacity, goals.items() if capacity.sizes else ())
     drained = {name for name, node in map.nodes.items() if node.drained_until_ms}
     # Each change lowers the sum of load**2 / weight, so this ends after a few rounds.
     for _ in range(_ROUNDS_MAX if rebalance else 1):
@@ -334,6 +338,7 @@ def service_goal(
     if count < len(group.replicas) and not shortage(replicas, up):
         candidates = up
     planned = planned_nodes(group)
+    candidates = _spared(candidates, due_for_repair(map, observed).difference(planned), replicas)
     order = {node.name: [*planned, *group.nodes, node.name].index(node.name) for node in candidates}
     candidates.sort(
         key=lambda n: (n.name not in planned, n.name in observed.down, order[n.name], -n.weight)
