@@ -64,16 +64,15 @@ def test_each_caller_has_its_own_deadline_and_hears_the_last_reason():
     assert node.heard[1:] == [("b", "")]
 
 
-def test_a_refusal_ends_the_wait_but_not_a_later_one():
+def test_a_refused_request_is_repeated():
     node = Node()
     node.use("a")
     node.wait()
     node.reply("refused", "too few nodes")
     node.wait()
+    assert (len(node.asked), node.heard) == (2, [])
+    node.wait(DATABASE_OPEN_SECONDS)
     assert "too few nodes" in node.heard[0][1]
-    node.use("b")
-    node.wait()
-    assert (len(node.asked), len(node.heard)) == (2, 1)
 
 
 @pytest.mark.parametrize(("active", "made_at"), [(MAPPED, DATABASES), (FIRST, FIRST)])

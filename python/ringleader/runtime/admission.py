@@ -384,8 +384,8 @@ class Admission:
             )
             raise SettingError(
                 f"{self.name} cannot fetch {title(group.number)}, which has no other replicas: "
-                "restore the cluster from a backup. If replicas were added after the cluster began, "
-                f"{remedy} instead"
+                "restore the cluster from a backup. If replicas were added after the cluster "
+                f"began, {remedy} instead"
             )
         numbers = [number for number in self.specs if self.services.is_bootstrapped(number)]
         self.refetch.begin(numbers + [MAP_GROUP] * (self.level.active >= level.MAPPED))

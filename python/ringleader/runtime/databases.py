@@ -14,8 +14,9 @@ from ringleader.limits import DATABASE_OPEN_SECONDS
 from ringleader.runtime.datadir import level
 from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, OpenDatabase
 
-#: A request that the coordinator has put off is repeated after this many seconds.
-RETRY_S: Final = 0.2
+#: A request that has not succeeded is repeated after this many seconds. A refusal need not last:
+#: the coordinator may have yet to hear from nodes that are up.
+RETRY_S: Final = 0.5
 
 #: Is called with "" if the database is open, and otherwise with the reason why it is not.
 Done = Callable[[str], None]
@@ -58,8 +59,6 @@ class DatabaseOpener:
         self._now_s = now_s
         self._check_soon = check_soon
         self._uses: dict[int, _FirstUse] = {}
-        #: The coordinator's refusals that the callers have not heard yet, by database.
-        self._refusals: dict[int, str] = {}
 
     @property
     def is_waiting(self) -> bool:
@@ -78,13 +77,11 @@ class DatabaseOpener:
         self._uses[number].callers.append((self._now_s() + DATABASE_OPEN_SECONDS, done))
 
     def check(self) -> None:
-        """Answer the callers whose database is open, refused or overdue, and send due requests."""
+        """Answer the callers whose database is open or overdue, and send due requests."""
         now_s = self._now_s()
         for number, use in list(self._uses.items()):
             if number in self._opened:
                 self._end(number, "")
-            elif number in self._refusals:
-                self._end(number, f"database {number} cannot be created: {self._refusals[number]}")
             elif self._level.active < level.DATABASES and not self._is_cluster_starting:
                 self._end(
                     number,
@@ -109,25 +106,19 @@ class DatabaseOpener:
         elif self._is_cluster_starting:
             use.why = "a new cluster creates no database until all its nodes have been up together"
         elif use.ask_s is not None and use.ask_s <= now_s:
-            use.ask_s, use.why = None, "no coordinator has answered"
+            use.ask_s, use.why = None, use.why or "no coordinator has answered"
             request = msgspec.msgpack.encode(AdminEnvelope(OpenDatabase(number)))
-            self._ask_coordinator(request, partial(self._on_reply, number, use))
+            self._ask_coordinator(request, partial(self._on_reply, use))
 
     def _end(self, number: int, why: str) -> None:
         """Give all callers that wait for a database the same answer."""
-        self._refusals.pop(number, None)
         for _, done in self._uses.pop(number).callers:
             done(why)
 
-    def _on_reply(self, number: int, use: _FirstUse, data: bytes) -> None:
+    def _on_reply(self, use: _FirstUse, data: bytes) -> None:
         """Note the coordinator's reply to the request to create a database."""
-        if self._uses.get(number) is not use:
-            return
         reply = msgspec.msgpack.decode(data, type=AdminReply)
-        if reply.outcome == "refused":
-            self._refusals[number] = reply.reason
-            self._check_soon()
-        elif reply.outcome == "done":
+        if reply.outcome == "done":
             use.why = "too few of its replicas have started; see `ringleader cluster status`"
         else:
             use.ask_s, use.why = self._now_s() + RETRY_S, reply.reason or use.why

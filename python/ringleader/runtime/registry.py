@@ -27,6 +27,7 @@ from ringleader.runtime.groups.quiescence import NodeQuiescence
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.membership.inspector import snapshot_file
+from ringleader.runtime.membership.map.cluster_map import title
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.service import is_shard
 from ringleader.runtime.service_set import ServiceSet
@@ -153,6 +154,7 @@ class ReplicaRegistry:
         )
         replica.limit_lease(self._lease_ticks())
         if is_routed:
+            replica.title = title(number, self.spec(number).database)
             self.quiescence.add(replica)
             insort(self.shards, replica, key=attrgetter("number"))
             self.router.add(replica)

@@ -3,7 +3,9 @@
 from types import SimpleNamespace
 
 from ringleader.runtime.config.slots import SLOTS
+from ringleader.runtime.groups.routing import Origin
 from ringleader.runtime.groups.splits import SplitRouting
+from ringleader.runtime.groups.waits import ReplicationWaits
 
 
 def table(*numbers):
@@ -44,6 +46,21 @@ def test_children_are_counted_among_the_shards_of_database_0():
     assert routes.children(0, 1) == [0, 5, 3]
     assert routes.children(0, 2) == [0, 5]
     assert routes.children(3, 2) == [3]
+
+
+def test_wait_counts_only_the_databases_that_a_connection_has_selected():
+    leader = SimpleNamespace(number=0, leads=True, core=SimpleNamespace(commit=7))
+    leader.match_indexes = lambda: {"b": 7, "c": 7}
+    waits = ReplicationWaits(["abc", "b", "bcdef"], {1: 1, 2: 2}, [leader, None, None], None)
+
+    def followers(*selected, pending=()):
+        origin = Origin(1.0)
+        origin.databases = sum(1 << number for number in selected)
+        origin.pending = dict.fromkeys(pending, 1)
+        return waits.execute(origin, 2, 0, None)
+
+    assert [followers(), followers(1), followers(2)] == [1, 0, 1]
+    assert [followers(*each, pending=[0]) for each in ([], [1], [2])] == [2, 0, 2]
 
 
 def test_a_restart_from_a_stored_map_finds_no_new_children():

@@ -12,7 +12,7 @@ from ringleader.runtime.groups import pending, reads, replica, router
 from ringleader.runtime.groups.refusals import RefusalKind, refusal_kind
 
 TIMEOUT = router.Router._timeout_error(SimpleNamespace(timeout_s=5, error_suffix=""), 0)
-STALE = reads.stale_error(0, SimpleNamespace(failed=None, restoring=False), 2.0, 1.0)
+STALE = reads.stale_error("shard 0", SimpleNamespace(failed=None, restoring=False), 2.0, 1.0)
 
 
 @pytest.mark.parametrize(

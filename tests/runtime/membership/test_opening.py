@@ -1,11 +1,12 @@
 """A database's group begins on all its nodes at once, and no replica starts empty twice."""
 
 import pytest
+from msgspec.structs import replace
 from runtime.membership.agents import DATA, World
 
 from ringleader.runtime.datadir.level import DATABASES
 from ringleader.runtime.membership.moves import messages
-from ringleader.runtime.membership.planner.requests import OpenDatabase, SetDatabase
+from ringleader.runtime.membership.planner.requests import OpenDatabase, Pause, Resume, SetDatabase
 
 pytestmark = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
@@ -143,3 +144,25 @@ def test_a_new_policy_before_it_is_open_moves_nothing(consensus):
     world.write()
     world.settle()
     assert sorted(each.replica_id for each in world.group.replicas) == [6, 7, 8]
+
+
+def test_a_lost_replica_is_not_rebuilt_in_an_excluded_datacenter(consensus):
+    world = Scene(consensus, "abcdef")
+
+    def in_two_datacenters(map):
+        yield None
+        nodes = map.nodes.values()
+        return map.with_nodes(*(replace(it, dc="eu" if it.name < "d" else "us") for it in nodes))
+
+    next(iter(world.up.values())).agent.coordinator.editor.add(in_two_datacenters, lambda _: None)
+    world.submit(SetDatabase(1, replicas={"us": 3}))
+    world.write()
+    world.submit(Pause())
+    world.submit(SetDatabase(1, replicas={"eu": 3}))
+    host = world.up["e"]
+    del host.kept.held[GROUP], host.disks[GROUP]
+    host.start()
+    world.run(2)
+    world.submit(Resume())
+    world.settle()
+    assert sorted(name for name, _ in world.starts[3:]) == ["a", "b", "c"]

@@ -49,14 +49,14 @@ class ReadBudget:
         return was_spent
 
 
-def stale_error(number: int, driver: Driver, age_s: float, lag_max_s: float) -> ReplyError:
+def stale_error(title: str, driver: Driver, age_s: float, lag_max_s: float) -> ReplyError:
     """Return the STALE error that says why the local replica of a shard refuses a READONLY read."""
     if driver.failed is not None:
-        return ReplyError(f"STALE shard {number} has failed on this node")
+        return ReplyError(f"STALE {title} has failed on this node")
     if driver.restoring:
-        return ReplyError(f"STALE shard {number} is loading a snapshot on this node")
+        return ReplyError(f"STALE {title} is loading a snapshot on this node")
     known = f"{age_s * 1000:.0f} ms old" if age_s < 1e9 else "of unknown age"
     return ReplyError(
-        f"STALE shard {number} is {known} on this node; the bound of this connection is "
+        f"STALE {title} is {known} on this node; the bound of this connection is "
         f"{lag_max_s * 1000:.0f} ms"
     )

@@ -173,6 +173,7 @@ class Replica(GroupMember):
         reads, stale_reads: the numbers of reads answered outside the log since `report_reads`.
         fresh_s: a time such that the state machine has every write that was acknowledged before it.
         stale_read_s, stale_lag_s: when `read_stale` was last called, and with which bound.
+        title: the shard's name in errors. The caller replaces it for a database.
         generation: the shard's split counter in the table by which the caller routes commands.
             Change it only after `drain` has returned True.
     """
@@ -198,6 +199,7 @@ class Replica(GroupMember):
         self.on_unknown = on_unknown
         self.meter: CommandMeter = meter if meter is not None else NullMeter()
         self.generation = 0
+        self.title = f"shard {number}"
         self.sequence = 0
         self.settled = 0
         self.inflight = 0
@@ -673,7 +675,7 @@ class Replica(GroupMember):
     def _stale_error(self, lag_max_s: float) -> ReplyError:
         """Count a READONLY read that this replica lags too far to serve, and return its error."""
         self.meter.commands("stale_read", "refused", 1)
-        return stale_error(self.number, self.driver, self.clock.now_s() - self.fresh_s, lag_max_s)
+        return stale_error(self.title, self.driver, self.clock.now_s() - self.fresh_s, lag_max_s)
 
     def report_reads(self) -> None:
         """Add the reads that were answered since the last call to the metrics."""

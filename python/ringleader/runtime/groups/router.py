@@ -143,7 +143,9 @@ class Router(LeaderCache):
         #: The time of the last tick, and the gap before it.
         self._ticked_s = clock.now_s()
         self._tick_gap_s = 0.0
-        self.waits = ReplicationWaits(self.nodes_of_shard, self.local_replicas, clock)
+        self.waits = ReplicationWaits(
+            self.nodes_of_shard, self.shard_of_database, self.local_replicas, clock
+        )
 
     # --- changes of the map and replicas --------------------------------------------------------
 

@@ -62,6 +62,7 @@ class Origin:
 
     Attributes:
         readonly: whether any replica that lags by at most `lag_max_s` may answer its reads.
+        databases: has the bit `1 << number` set for each database that the connection has selected.
         is_closed: whether the client has gone, so that nobody waits for replies.
         is_paused: whether one of its READONLY reads is queued on a replica that is recent enough.
             No further command may begin until that read is answered, or the read could see a later
@@ -75,6 +76,7 @@ class Origin:
     """
 
     __slots__ = (
+        "databases",
         "is_closed",
         "is_paused",
         "lag_max_s",
@@ -87,6 +89,7 @@ class Origin:
 
     def __init__(self, lag_max_s: float) -> None:
         self.readonly = False
+        self.databases = 0
         self.is_closed = False
         self.is_paused = False
         self.lag_max_s = lag_max_s

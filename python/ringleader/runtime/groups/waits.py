@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, final
 
@@ -35,11 +35,13 @@ class ReplicationWaits:
     def __init__(
         self,
         nodes_of_shard: Sequence[Sequence[str]],
+        shard_of_database: Mapping[int, int],
         local_replicas: Sequence[Replica | None],
         clock: ReplicaClock,
     ) -> None:
         self.pending: list[_Wait] = []
         self._nodes_of_shard = nodes_of_shard
+        self._shard_of_database = shard_of_database
         self._local_replicas = local_replicas
         self._clock = clock
         #: The followers' match indexes at the last check, and when the next check is due.
@@ -59,6 +61,13 @@ class ReplicationWaits:
             for number in origin.pending
             if (replica := self._local_replicas[number]) is not None
         ]
+        # A database may have another number of replicas than the shards of database 0.
+        unused = {n for at, n in self._shard_of_database.items() if not origin.databases >> at & 1}
+        if not targets:
+            return min(len(it) for n, it in enumerate(self._nodes_of_shard) if n not in unused) // 2
+        for number in set(self._shard_of_database.values()) - unused:
+            replica = self._local_replicas[number]
+            targets.append((number, 0 if replica is None else replica.core.commit))
         matches = self._matches()
         held = self._count_followers(targets, matches)
         if held >= count or not _may_rise(targets, matches):
@@ -103,8 +112,7 @@ class ReplicationWaits:
 
     def _count_followers(self, targets: _Targets, matches: _Matches) -> int:
         """Return the fewest followers that are known to hold any one of these committed entries."""
-        least = min(len(names) for names in self._nodes_of_shard)
-        held = [] if targets else [least // 2]
+        held = []
         for number, index in targets:
             count = len(self._nodes_of_shard[number]) // 2
             followers = matches.get(number, ())
@@ -118,4 +126,4 @@ def _may_rise(targets: _Targets, matches: _Matches) -> bool:
     That needs this node to lead every shard in `targets`, because only a leader hears from
     followers.
     """
-    return bool(targets) and all(number in matches for number, _ in targets)
+    return all(number in matches for number, _ in targets)

@@ -53,8 +53,7 @@ def advance(
         assert group.database is not None
         names, boots = group.goal or group.nodes, group.database.boots
         if not _has_majority(names, reports):
-            unplaced = map.with_groups(replace(group, replicas=(), goal=()))
-            names = databases.placement(unplaced, group.number, observe(map))
+            names = databases.placement(map, group.number, observe(map))
             if not _has_majority(names, reports):
                 continue
         waiting = [

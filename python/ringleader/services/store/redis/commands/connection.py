@@ -68,6 +68,7 @@ def select(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Rep
             "and then run `ringleader cluster upgrade --finish`"
         )
     session.select(database)
+    session.origin.databases |= 1 << database
     return OK
 
 
