@@ -1,8 +1,10 @@
 """A database's group begins on all its nodes at once, and no replica starts empty twice."""
 
+from unittest.mock import Mock
+
 import pytest
 from msgspec.structs import replace
-from runtime.membership.agents import DATA, World
+from runtime.membership.agents import DATA, AgentEnvironment, World
 
 from ringleader.runtime.datadir.level import DATABASES
 from ringleader.runtime.membership.moves import messages
@@ -12,6 +14,13 @@ pytestmark = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
 #: The group of the first database, in a world of one shard.
 GROUP = 1
+
+
+@pytest.fixture(autouse=True)
+def like_the_store(monkeypatch):
+    """Only a service that has a splitter may have databases."""
+    splitter = Mock(prepared=None, child_status=dict)
+    monkeypatch.setattr(AgentEnvironment, "make_splitter", lambda *_: splitter)
 
 
 class Scene(World):
@@ -70,6 +79,13 @@ def test_concurrent_first_uses_get_one_group_without_a_move(consensus):
     world.write()
     world.settle()
     assert len(world.starts) == 3
+
+
+def test_a_service_with_fixed_shards_gets_no_database(consensus, monkeypatch):
+    monkeypatch.undo()
+    world = Scene(consensus)
+    assert world.ask(OpenDatabase(1)).outcome == "refused"
+    assert not world.map.databases
 
 
 def test_a_member_that_was_down_gets_a_new_replica_id(consensus):

@@ -38,6 +38,10 @@ def with_new_database(
     Raises:
         AdminRequestRefused: the cluster cannot meet the policy, or has no shard number left.
     """
+    if not observed.can_split:
+        raise validate.AdminRequestRefused(
+            "this cluster's service has a fixed set of shards: only the store has databases"
+        )
     validate.check_free_shard_number(map)
     group = GroupDescriptor(len(map.shards), (), database=Database(number, policy))
     draft = map.with_groups(group)

@@ -57,7 +57,7 @@ class Observations:
         capacity: the memory and disk space of the nodes.
         deleting_ms: for each leaving node, the milliseconds since it last deleted a former replica,
             or got another one to delete.
-        can_split: whether the service that owns the shards can split them.
+        can_split: whether the service that owns the shards can split them, and have databases.
         round_trips: the expected round trips between datacenters, in ms.
     """
 
