@@ -55,6 +55,14 @@ class Tape:
         self.data = bytes(source.read(0, source.total_bytes))
 
 
+class IdleSplitter:
+    """Splits nothing. Only a service that has a splitter may have databases."""
+
+    prepared = None
+    child_status = dict
+    use = step = tick = lambda *_: None
+
+
 class AgentEnvironment:
     def __init__(self, world, name, kept):
         self.world, self.name, self.kept = world, name, kept
@@ -79,7 +87,7 @@ class AgentEnvironment:
         return self
 
     def make_splitter(self, replicas, reports, send_report):
-        return None
+        return IdleSplitter()
 
     def overhear(self, node, message):
         if isinstance(message, messages.MoveOrderReply):

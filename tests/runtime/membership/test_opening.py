@@ -1,7 +1,5 @@
 """A database's group begins on all its nodes at once, and no replica starts empty twice."""
 
-from unittest.mock import Mock
-
 import pytest
 from msgspec.structs import replace
 from runtime.membership.agents import DATA, AgentEnvironment, World
@@ -14,13 +12,6 @@ pytestmark = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
 #: The group of the first database, in a world of one shard.
 GROUP = 1
-
-
-@pytest.fixture(autouse=True)
-def like_the_store(monkeypatch):
-    """Only a service that has a splitter may have databases."""
-    splitter = Mock(prepared=None, child_status=dict)
-    monkeypatch.setattr(AgentEnvironment, "make_splitter", lambda *_: splitter)
 
 
 class Scene(World):
@@ -82,7 +73,7 @@ def test_concurrent_first_uses_get_one_group_without_a_move(consensus):
 
 
 def test_a_service_with_fixed_shards_gets_no_database(consensus, monkeypatch):
-    monkeypatch.undo()
+    monkeypatch.setattr(AgentEnvironment, "make_splitter", lambda *_: None)
     world = Scene(consensus)
     assert world.ask(OpenDatabase(1)).outcome == "refused"
     assert not world.map.databases
