@@ -89,6 +89,12 @@ def test_the_status_shows_the_repair_of_a_target_that_votes() -> None:
     sound(Settings(30046, "wan-3dc", "all,rollback,pieces"))
 
 
+@pytest.mark.soak
+def test_a_repair_may_commit_long_after_its_node_is_back() -> None:
+    """The map group had no leader for ten seconds after the repair was proposed."""
+    sound(Settings(42101, "wan-3dc", "all,rollback,pieces,pipelines", consensus="paxos"))
+
+
 def test_no_command_is_refused_for_a_move() -> None:
     sound(settings(TABLE.seeds()["paxos-refuses-writes-during-a-change"], faults="membership"))
 

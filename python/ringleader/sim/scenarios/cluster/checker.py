@@ -144,6 +144,8 @@ class ClusterChecker:
         self.on_leader: Callable[[int, str], None] = lambda *_: None
         self.story: deque[tuple[int, tuple[object, ...]]] = deque(maxlen=STORY_EVENTS)
         self._maps = [EMPTY]
+        #: For each proposed change of the map, the nodes that its plan could assume to be down.
+        self._suspects: dict[bytes, set[str]] = {}
 
     def note(self, *words: object) -> None:
         """Add an event to the story that is printed if the run fails."""
@@ -193,7 +195,16 @@ class ClusterChecker:
         if new.epoch > self.map.epoch or new != self._maps[new.epoch]:
             self.violate(3, f"{node} has a map of epoch {new.epoch} that was never committed")
 
-    def applied(self, node: str, new: ClusterMap) -> None:
+    def planned(self, command: bytes) -> None:
+        """Record which nodes are suspected now, as a coordinator proposes a change of the map.
+
+        The change is judged by these, because a later leader may commit it after any delay.
+        """
+        since_us = self.clock.now_us - SUSPECT_US
+        suspects = self._suspects.setdefault(command, set())
+        suspects.update(name for name, at_us in self.suspected_us.items() if at_us > since_us)
+
+    def applied(self, node: str, new: ClusterMap, command: bytes) -> None:
         """Record and check the cluster map that a node has after applying a command of the
         consensus group that stores this map."""
         old = self.map
@@ -217,7 +228,7 @@ class ClusterChecker:
                     self.coverage["splits"] += 1
             elif group != old.groups[number]:
                 self.note("epoch", new.epoch, GroupText(group))
-                self._changed(old.groups[number], group)
+                self._changed(old.groups[number], group, self._suspects.get(command, set()))
         for id, job in new.jobs.items():
             if job.state != "running" and old.jobs.get(id) != job:
                 self.coverage[f"jobs {job.state}: {job.kind}"] += 1
@@ -271,9 +282,9 @@ class ClusterChecker:
         if isinstance(due, dict) and not due.get(dc := self.map.nodes[name].dc):
             self.violate(11, f"{GroupText(group)}: {name} is in {dc}, but replicas is {due}")
 
-    def _changed(self, old: GroupDescriptor, new: GroupDescriptor) -> None:
+    def _changed(self, old: GroupDescriptor, new: GroupDescriptor, suspects: set[str]) -> None:
         """Check a change of one consensus group in the cluster map: of its members, of the nodes
-        planned for its replicas, and of its running replica move."""
+        planned for its replicas, and of its running replica move. The plan may avoid `suspects`."""
         self._check_members(new.number)
         before, after = ((it.source, it.target) if it else None for it in (old.move, new.move))
         if old.move and before != after:
@@ -285,9 +296,8 @@ class ClusterChecker:
                 self._reach(new.number, old.move, MoveStep.DELETE)
         worst = max(crowding(self._maps[-2], old.goal), crowding(self.map, new.nodes))
         if set(new.goal) != set(old.goal) and crowding(self.map, new.goal) > worst:
-            since_us = self.clock.now_us - SUSPECT_US
             for name in with_room(self.map, new.goal):
-                if self.suspected_us.get(name, since_us) <= since_us:
+                if name not in suspects:
                     self.violate(2, f"{GroupText(new)}: the zone of {name} is free")
         if new.move and before != after:
             self._begun(new, new.move)

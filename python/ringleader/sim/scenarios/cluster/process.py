@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
-from ringleader.consensus.driver import Driver, StateMachine
+from ringleader.consensus.driver import Done, Driver, StateMachine
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
 from ringleader.consensus.message import SnapshotChunk
 from ringleader.consensus.pacing import Cut
@@ -46,10 +46,19 @@ _node_of: Final = lru_cache(maxsize=1024)(node_of)
 
 
 class _Driver(Driver):
-    """A driver that tells the checker about each membership change and leadership transfer."""
+    """A driver that tells the checker about changes of the map, of members and of the leader."""
 
     checker: ClusterChecker
     number: int
+    note_suspects: Callable[[], None]
+
+    def propose(self, commands: Sequence[bytes], done: Done) -> None:
+        """Propose commands, and tell the checker of those that change the cluster map."""
+        if self.number == MAP_GROUP:
+            self.note_suspects()
+            for command in commands:
+                self.checker.planned(command)
+        super().propose(commands, done)
 
     def change_config(self, change: ConfChange) -> int:
         """Propose a membership change, and let the checker verify that it is safe."""
@@ -206,6 +215,12 @@ class Process:
 
     # --- events ---------------------------------------------------------------------------------
 
+    def _note_suspects(self) -> None:
+        """Tell the checker which nodes this node regards as down, if it is the coordinator."""
+        if self.agent.coordinator is not None and self.agent.map is not None:
+            for name in self.agent.liveness.down(self.map):
+                self.checker.suspected_us[name] = self.site.clock.now_us
+
     def tick(self, _: int) -> None:
         """Do the node's periodic work: tick the command router and the membership agent, send the
         snapshot chunks that the rate limit allows, and time out requests to peers."""
@@ -219,9 +234,7 @@ class Process:
             if self.databases.is_waiting:
                 self.databases.check()
             self.agent.tick()
-            if self.agent.coordinator is not None:
-                for name in self.agent.liveness.down(self.map):
-                    self.checker.suspected_us[name] = self.site.clock.now_us
+            self._note_suspects()
         if self._ticks % self._claim_ticks == 0:
             self._claim()
             self.wire.give_up()
@@ -440,6 +453,7 @@ class Process:
             pacer=self.pacer,
         )
         driver.checker, driver.number = self.checker, group
+        driver.note_suspects = self._note_suspects
         if machine is None:
             self.shards[group] = Replica(
                 group,
@@ -476,7 +490,7 @@ class Process:
 
         def watched(command: bytes) -> Any:
             result = execute(command)
-            self.checker.applied(self.name, machine.map)
+            self.checker.applied(self.name, machine.map, command)
             return result
 
         machine.execute = watched
