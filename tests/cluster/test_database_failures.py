@@ -71,7 +71,8 @@ def test_the_table_of_failures(tmp_path: Path, consensus: str) -> None:
 
         # The map has no majority anywhere. Open databases serve, but none is created.
         network.cut("ap")
-        is_stopped(cluster, "us-1", UNUSED)
+        with pytest.raises(hiredis.ReplyError, match=f"database {UNUSED} was not open"):
+            cluster.call("us-1", "SET", "refused", "v", db=UNUSED, seconds=30)
         serves(cluster, "eu-2", IN_EU, "no map")
         serves(cluster, "us-2", MOSTLY_US, "no map")
         network.heal()

@@ -12,6 +12,8 @@ from cluster.cells import CellCluster
 from cluster.processes import Cluster, wait_until
 from cluster.test_backup import run
 
+KEYS = [b"%d" % number for number in range(20)]
+
 
 def holders(cluster: Cluster, value: bytes) -> set[str]:
     """Return the nodes that have this value in any of their files, including their text logs."""
@@ -62,6 +64,8 @@ def test_repair_replacement_and_restore_keep_a_database_in_eu(
         old.admin("us-1", "set", "lock-replicas", "eu=3")
         for db, value in ((0, public), (1, public), (2, secret)):  # us-1 relays the secret
             assert old.call("us-1", "SET", "k", value, db=db, seconds=20) == b"OK"
+        old.admin("us-1", "split", "2")  # the new shard's number comes after the databases'
+        assert old.call("us-1", "MSET", *(it for key in KEYS for it in (key, key))) == b"OK"
         first = wait_until_whole(old)
         old.client("eu-1", "eu-2").create("/z", znode)
         old.end_clients()
@@ -86,6 +90,7 @@ def test_repair_replacement_and_restore_keep_a_database_in_eu(
     run("backup", copy, "--copy-of", file, "--for-dc", "us")
     assert secret in file.read_bytes()
     assert secret not in copy.read_bytes()
+    settings["shards"] = 2
     with CellCluster(tmp_path / "new", dcs={"us": 1, "eu": 3}, settings=settings) as new:
         token = int(time.time())
         for name, node in new.nodes.items():
@@ -94,6 +99,7 @@ def test_repair_replacement_and_restore_keep_a_database_in_eu(
         new.start()
         assert wait_until_whole(new) == {"eu-1", "eu-2", "eu-3"}
         assert [new.call("us-1", "GET", "k", db=db) for db in range(3)] == [public, public, secret]
+        assert new.call("us-1", "MGET", *KEYS) == KEYS
         assert new.client("eu-1").get("/z")[0] == znode
         new.end_clients()
         status = new.healthy("us-1")
