@@ -64,7 +64,7 @@ def test_repair_replacement_and_restore_keep_a_database_in_eu(
         old.admin("us-1", "set", "lock-replicas", "eu=3")
         for db, value in ((0, public), (1, public), (2, secret)):  # us-1 relays the secret
             assert old.call("us-1", "SET", "k", value, db=db, seconds=20) == b"OK"
-        old.admin("us-1", "split", "2")  # the new shard's number comes after the databases'
+        old.admin("us-1", "split", "--shards", "2")  # its number follows the databases
         assert old.call("us-1", "MSET", *(it for key in KEYS for it in (key, key))) == b"OK"
         first = wait_until_whole(old)
         old.client("eu-1", "eu-2").create("/z", znode)
