@@ -73,11 +73,14 @@ def test_the_cluster_loses_a_datacenter_and_no_write(
     assert 0 < store["acknowledged"] < store["writes"]
     assert (store["checked"], store["lost"]) == (60 + store["acknowledged"], 0)
     assert len(store["pauses_s"]) == 6
+    assert list(store["database_write_ms"]) == ["before", "after"]
     assert {dc: list(kinds) for dc, kinds in store["latency_ms"].items()} == {
         dc: ["write", "linearizable_read", "readonly_read"] for dc in ("eu", "us", "ap")
     }
     text = result.stderr
     assert "places 1,000 keys on 12 nodes" in text
+    assert "eu-1 leads database 1" in text
+    assert "Now us-1 leads it" in text
     assert "kills eu-1 with kill -9" in text
     assert text.count("all are correct") == 3
     assert "eu-2, joins and takes over 4 of the shards" in text

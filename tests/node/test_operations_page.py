@@ -80,6 +80,11 @@ def test_metrics_of_the_table_exist(page: str) -> None:
         "peers": {"b": {"connected": True, "rtt_ms": 1.0, "level": 1, "messages_dropped": 0}},
         "clients": {"connected": 0, "failed": 0, "failed_authentications": 0, "refused": {"x": 1}},
         "locks": {"leader": "b"},
+        "name": "a",
+        "databases": [
+            dict.fromkeys(("group", "number", "is_open", "memory_bytes", "keys", "bytes"), 1)
+            | {"replicas": {"a": ("eu", "")}, "leader": "a"}
+        ],
         **dict.fromkeys(("disk_low", "disk_free_bytes", "disk_size_bytes"), 1),
         **dict.fromkeys(("refuses_writes", "certificate_left_s"), 1),
         "wal": {"batches": 1, "bytes": 1, "syncs": 1, "segments": 1},

@@ -29,7 +29,7 @@ GROUPS: Final = {
         ),
     },
     "Use a cluster": {
-        "status": "Show the nodes and shards of a cluster.",
+        "status": "Show the nodes, shards and databases of a cluster.",
         "lock": "Run a command while holding the lock at PATH.",
         "cell": "Show or change the znodes and locks of the lock service.",
         "bench": "Measure throughput and latency of a cluster, or of any Redis server.",

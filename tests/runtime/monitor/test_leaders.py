@@ -13,7 +13,9 @@ from ringleader.runtime.monitor.leaders import LeaderChangeLogger
 
 def test_leaders_come_and_go() -> None:
     numbers = (0, CELL_GROUP)
-    specs: Any = [SimpleNamespace(number=n, replicas="abc", priorities={"a": 1}) for n in numbers]
+    specs: Any = [
+        SimpleNamespace(number=n, database=0, replicas="abc", priorities={"a": 1}) for n in numbers
+    ]
     logger: Any = CapturingLogger()
     down: set[str] = set()
     leaders = LeaderChangeLogger(specs, logger, lambda name: "is down" if name in down else "", 5)
