@@ -1,4 +1,4 @@
-"""Mistakes in moves and splits, put in one by one: the simulator must find each.
+"""Mistakes in moves, splits and databases, put in one by one: the simulator must find each.
 
 tests/support/mutants.py describes the command line.
 
@@ -9,6 +9,7 @@ runs.  The test then searches by itself, which only takes longer.
 from __future__ import annotations
 
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -18,17 +19,26 @@ from support.mutants import in_function as Mutant
 
 from ringleader.runtime.groups import pending
 from ringleader.runtime.groups.replica import Replica
+from ringleader.runtime.groups.router import Router
 from ringleader.runtime.groups.splits import SplitRouting
 from ringleader.runtime.membership import inspector
-from ringleader.runtime.membership.map import relocation
+from ringleader.runtime.membership.map import cluster_map, relocation
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, Move, MoveStep
-from ringleader.runtime.membership.moves import leader, steps
+from ringleader.runtime.membership.moves import coordinator, leader, steps
 from ringleader.runtime.membership.moves.leader import MoveExecutor
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
-from ringleader.runtime.membership.planner import admin_key, goal, move_order, reconcile, split
+from ringleader.runtime.membership.planner import (
+    admin_key,
+    decide,
+    goal,
+    move_order,
+    opening,
+    reconcile,
+    split,
+)
 from ringleader.runtime.membership.planner.requests import Cancel, Split
 from ringleader.runtime.monitor import verdict
-from ringleader.sim.runner import Settings, run
+from ringleader.sim.runner import SECOND, Settings, run
 from ringleader.sim.scenarios.cluster.faults import FAILED_US, fail_replica, repeat
 from ringleader.sim.scenarios.cluster.operator import SHARDS
 from ringleader.sim.scenarios.cluster.process import Process
@@ -42,10 +52,17 @@ def settings(seed: int, **more: Any) -> Settings:
     return Settings(seed, profile, consensus="raft" if seed % 2 else "paxos", **more)
 
 
+def with_databases(seed: int, faults: str = "all,databases") -> Settings:
+    """Return the settings of a short run with databases in three datacenters."""
+    consensus = "raft" if seed % 2 else "paxos"
+    return Settings(seed, "wan-3dc", faults, 8 * SECOND, clients=3, consensus=consensus)
+
+
 def _run(changes: Changes, setting: Story, seed: int) -> Outcome:
     """Run one seed with `changes` made. The story of a mutant is a scenario."""
     with patched(changes):
-        chosen = settings(seed, faults=setting.faults)
+        make = with_databases if "databases" in setting.faults else settings
+        chosen = make(seed, faults=setting.faults)
         failure = run(chosen, scenario=setting.story or ClusterScenario).failure
     return (
         Outcome(seed, frozenset({str(failure.number)}), failure.text) if failure else Outcome(seed)
@@ -144,6 +161,12 @@ class OldOrders(ClusterScenario):
             self.operator.ask(Cancel(self.checker.map.groups[number].job))
 
 
+DATABASES = "all,databases"
+_SECOND_GROUP = Mutant(
+    "11", decide._Draft._open_database, "number not in self.map.databases", "True", DATABASES
+)
+_UNCHECKED = (cluster_map.check, "len(set(databases)) < len(databases)", "False")
+
 # fmt: off
 MUTANTS = {
     "swap-before-catching-up": Mutant(
@@ -210,6 +233,27 @@ MUTANTS = {
     "stop-counts-nodes-and-not-replicas": Mutant(
         "8", verdict._assess_group, "if name not in reasons]", "if name in faults]", "none",
         Failing),
+    "each-first-use-makes-a-group": replace(
+        _SECOND_GROUP, changes=(*_SECOND_GROUP.changes, _UNCHECKED)),
+    "database-ignores-its-replicas": Mutant(
+        "11", ClusterMap.replicas_of, "(database and database.policy.replicas) or ", "", DATABASES),
+    "database-ignores-its-leaders": Mutant(
+        "12", ClusterMap.leaders_of, "own = database.policy.leaders", "pass", DATABASES),
+    "database-rebuilt-outside-its-policy": Mutant(
+        "11", coordinator._is_rebuilt, "not group.database or", "True or", DATABASES),
+    "cancel-leaves-a-database-outside-its-policy": Mutant(
+        "12", reconcile._return_to_policies, "only=astray", "only=[]", DATABASES),
+    "database-waits-for-a-restarted-member": Mutant(
+        "12", opening.advance, "if has_restarted or ", "if ", DATABASES),
+    "database-begins-again-with-its-old-ids": Mutant(
+        "5", opening._begun_again, "enumerate(names, first)", "enumerate(names, 1)", DATABASES),
+    "database-starts-on-any-empty-disk": Mutant(
+        "5", LocalReplicas._follow_databases,
+        "database.boots.get(self.host.name) == self._boot", "own in group.replicas",
+        "loss,databases"),
+    "databases-share-a-group": Mutant(
+        "13 15", Router.use_map, "update(shard_of_database or {})",
+        "update({n: min(shard_of_database.values()) for n in shard_of_database})", DATABASES),
 }
 # fmt: on
 TABLE = Table(MUTANTS, _run, 150, Path(__file__).with_suffix(".json"))

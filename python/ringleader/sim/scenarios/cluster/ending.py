@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, GroupDescriptor
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, GroupDescriptor
 from ringleader.sim.scenarios.cluster.checker import GroupText, replicas_due, with_room
 from ringleader.sim.scenarios.cluster.computer import Computer, Site
 
@@ -22,6 +22,9 @@ def unfinished(site: Site) -> Iterator[str]:
             yield f"the map still has {GroupText(group)}"
         if group.is_opening:
             yield f"{GroupText(group)} does not open"
+        # Unlike a shard, a database must return to its policy without a rebalance.
+        if group.database and (why := _misplaced(map, group)):
+            yield why
     for job in map.jobs.values():
         if job.state == "running":
             yield f"job {job.id} ({job.title}) still runs"
@@ -30,6 +33,12 @@ def unfinished(site: Site) -> Iterator[str]:
             yield f"{name} is leaving or down"
         else:
             yield from _leftovers(site.nodes[name])
+
+
+def _misplaced(map: ClusterMap, shard: GroupDescriptor) -> str:
+    """Return how the replicas of a shard or database differ from its policy, or ""."""
+    due, by_dc = replicas_due(map, shard), Counter(map.nodes[name].dc for name in shard.nodes)
+    return "" if due in (len(shard.nodes), by_dc) else f"{GroupText(shard)}, but replicas is {due}"
 
 
 def _leftovers(node: Computer) -> Iterator[str]:
@@ -87,9 +96,8 @@ def check_placement(site: Site) -> None:
     checker, map = site.checker, site.checker.map
     load = Counter(name for shard in map.slot_shards for name in shard.nodes)
     for shard in map.shards:
-        by_dc = Counter(map.nodes[name].dc for name in shard.nodes)
-        if (due := replicas_due(map, shard)) not in (len(shard.nodes), by_dc):
-            checker.violate(12, f"{GroupText(shard)}, but replicas is {due}")
+        if why := _misplaced(map, shard):
+            checker.violate(12, why)
         if free := with_room(map, shard.nodes):
             checker.violate(2, f"{GroupText(shard)}: the zone of {free[0]} is free")
     group = map.groups[MAP_GROUP]

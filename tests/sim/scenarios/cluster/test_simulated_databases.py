@@ -1,0 +1,45 @@
+"""Databases are created and change their policies under all faults."""
+
+from __future__ import annotations
+
+import pytest
+from sim.scenarios.cluster.cluster_mutants import with_databases
+from sim.scenarios.cluster.test_simulated_cluster import sound
+from support.scale import seeds
+
+from ringleader.sim.runner import Total
+
+MUST_HAPPEN = (
+    "database policies changed",
+    "database policies changed with the cluster's",
+    "databases begun again",
+    "databases first used from several nodes",
+    "databases opened",
+    "disks lost",
+    "moves of databases",
+    "moves undone",
+    "operations checked in databases",
+    "splits",
+    "waits for a database: done",
+)
+
+
+@pytest.mark.soak
+def test_the_invariants_hold_and_everything_happens() -> None:
+    total = Total()
+    for seed in seeds(range(1, 31), soak=60):
+        more = ",pieces,pipelines,rollback" if seed % 3 == 0 else ""
+        total.add(sound(with_databases(seed, f"all,databases{more}")))
+    assert [name for name in MUST_HAPPEN if not total.coverage[name]] == []
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(0, id="a lost replica was rebuilt in an excluded datacenter"),
+        pytest.param(29, id="a lost node cannot go before its database has another"),
+        pytest.param(59, id="a lost replica was rebuilt on a leaving node with a hung disk"),
+    ],
+)
+def test_a_seed_that_once_failed(seed: int) -> None:
+    assert sound(with_databases(seed)).coverage["operations checked in databases"]
