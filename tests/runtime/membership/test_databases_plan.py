@@ -346,9 +346,10 @@ def test_the_map_refuses_what_would_lose_a_database_or_break_its_policy():
             changed(map, difference(map, wrong))
     with pytest.raises(FormatError, match="no database 1"):
         cluster_map.check(replace(map, head=replace(map.head, level=4)))
-    # A lost replica is rebuilt on its own node, even while it waits to leave the datacenter.
     cluster.submit(ask.SetDatabase(1, {"us": 3}))
-    cluster.commit(cluster.map.with_new_move(2, "eu-1", "eu-1", 0))
+    rebuilt = cluster.map.with_new_move(2, "eu-1", "eu-1", 0)
+    with pytest.raises(FormatError, match="excludes"):
+        changed(cluster.map, difference(cluster.map, rebuilt))
 
 
 def random_request(dice, map, fresh):

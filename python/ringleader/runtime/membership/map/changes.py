@@ -114,7 +114,11 @@ def _check_succession(
     if after and after.has_own_policy and (before or now):
         had = _holders(before) if before else set()
         new_goal = set(after.goal).difference(before.goal if before else ())
-        for name in sorted((_holders(after) | new_goal) - had):
+        added = (_holders(after) | new_goal) - had
+        target = after.move.target if after.move else None
+        if now and target and target != (before and before.on(target.node)):
+            added.add(target.node)  # this also counts a lost replica that is rebuilt on its node
+        for name in sorted(added):
             if not map.allows(after.number, name):
                 raise FormatError(
                     f"cluster map: the policy of {after.title} excludes the datacenter of {name}"
