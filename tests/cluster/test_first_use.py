@@ -69,10 +69,13 @@ def test_a_node_that_missed_the_first_use_becomes_a_voter(tmp_path: Path, consen
         cluster.kill(coordinator)
         assert call(cluster, one, 7, "SET", "k", "v") == b"OK"
         cluster.start(coordinator)
+
+        def is_rebuilt() -> bool:
+            replicas = map_of(cluster, one).databases[7].replicas
+            return any(it.node == coordinator and it.replica_id > 3 for it in replicas)
+
+        wait_until(is_rebuilt, "its replica has a new id")
         cluster.healthy(one)
-        replica = map_of(cluster, one).databases[7].on(coordinator)
-        assert replica is not None
-        assert replica.replica_id > 3
         cluster.kill(one)
         assert call(cluster, coordinator, 7, "APPEND", "k", "w") == 2
         assert call(cluster, other, 7, "GET", "k") == b"vw"

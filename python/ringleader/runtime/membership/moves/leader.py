@@ -121,6 +121,7 @@ class MoveExecutor:
         self._drivers = drivers
         self._send = send
         self._election_s = election_s
+        self._title: Callable[[int], str] = title
         self._epochs: dict[int, int] = {}
         self._moves: dict[int, _MoveState] = {}
         #: By group: the values from which its election priorities were last computed.
@@ -177,7 +178,7 @@ class MoveExecutor:
         if is_voter and name not in written_off(core.config):
             driver.wake()
             core.write_off(name)
-            self.host.log("wrote off a replica", group=title(number), replica=name)
+            self.host.log("wrote off a replica", group=self._title(number), replica=name)
             driver.pump()
 
     def update_leadership(self, map: ClusterMap) -> None:
@@ -191,6 +192,7 @@ class MoveExecutor:
         A diverged replica has the lowest priority, and hands over leadership. It may still win an
         election, because it may be the only replica of a majority that has the whole log.
         """
+        self._title = map.title
         drained = {name for name, node in map.nodes.items() if node.drained_until_ms}
         gone = {name for name, node in map.nodes.items() if node.is_gone}
         before, self._priority_inputs = self._priority_inputs, {}
