@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 from msgspec import inspect
 
+from ringleader.cli.cluster import download
 from ringleader.limits import DISK_ID_BYTES
 from ringleader.node.console import gather as console_gather
 from ringleader.node.console import locks as console_locks
@@ -76,6 +77,7 @@ JSON: dict[str, Any] = {
     "admin key file": admin._File,
     "backup manifest": backup_file.Manifest,
     "restored groups": restored.RestoredGroups,
+    "backup policies": download._WithPolicies,
     "cluster outline": outline.Outline,
     "node status": console_gather.StatusSample,
 }
