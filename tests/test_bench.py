@@ -37,6 +37,7 @@ LACKING = {
     "clients": lambda: None if shutil.which("memcached") else "memcached is not installed",
     "cluster": no_load,
     "locks": no_load,
+    "databases": no_load,
     "wan": lambda: no_load() or wan.missing(),
 }
 

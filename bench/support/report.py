@@ -49,6 +49,7 @@ SERVICES = {
     "locks": "The lock service",
     "objects": "Replicated objects",
     "wan": "Datacenters apart",
+    "databases": "Databases with a home datacenter",
 }
 #: In the order in which they run.
 SUITES = (*TITLES, *SERVICES)

@@ -40,6 +40,7 @@ PAGES_NOT_RUN = {
     "docs/howto/clients.md": "it starts its own members: replicated/test_manual.py runs it",
     "docs/operations.md": "it needs systemd and three machines: test_operations.py runs it",
     "docs/howto/grow.md": "it starts its own cluster: test_manual_trials.py runs it",
+    "docs/howto/datacenters.md": "it starts its own cluster: test_manual_trials.py runs it",
     "docs/howto/backup.md": "it starts its own cluster: test_manual_trials.py runs it",
     **{
         f"docs/howto/{page}.md": "it shows outputs, which cli/test_placement_pages.py compares"

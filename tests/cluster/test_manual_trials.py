@@ -19,6 +19,8 @@ pytestmark = pytest.mark.soak
 
 def trial(page):
     """Return the paragraphs and the blocks of the page's trial, in order."""
+    if page == "docs/howto/datacenters.md":  # the whole page is one trial
+        return [it for it in tokens(page) if it.type == "fence"]
     found = iter(tokens(page))
     next(it for it in found if it.content == "Try it on one machine")
     section = itertools.takewhile(lambda it: it.type != "heading_open", found)
@@ -60,7 +62,9 @@ class Operator(Reader):
         return said
 
 
-@pytest.mark.parametrize("page", ["operations.md", "howto/grow.md", "howto/backup.md"])
+@pytest.mark.parametrize(
+    "page", ["operations.md", "howto/grow.md", "howto/backup.md", "howto/datacenters.md"]
+)
 def test_a_trial_runs_as_printed(page, tmp_path, monkeypatch):
     needs("redis-cli")
     monkeypatch.delenv("RINGLEADER_DIR", raising=False)

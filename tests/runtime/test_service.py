@@ -18,6 +18,7 @@ from support.ports import free_ports
 from ringleader.errors import MisuseError, SettingError
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.runtime import Runtime
 from ringleader.runtime.service import Service
 
@@ -133,3 +134,35 @@ def test_hooks_are_called_in_the_documented_order(tmp_path: Path) -> None:
         "2 2 for the second",
         *(f"{name} {hook}" for hook in ("drain", "stop", "close") for name in "21"),
     ]
+
+
+def test_leases_follow_the_shortest_timeout_of_any_node(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ports = iter(free_ports(6))
+    kinds = ("port", "peer_port", "http_port")
+    nodes = [{"name": it, "host": "127.0.0.1", **{k: next(ports) for k in kinds}} for it in "ab"]
+    limits: dict[str, int] = {}
+    monkeypatch.setattr(
+        Replica, "limit_lease", lambda replica, ticks: limits.update({replica.core.id: ticks})
+    )
+
+    def runtime(name: str, election_ms: int) -> Runtime:
+        settings = {"name": "counter", "shards": 1, "replicas": 2, "nodes": nodes}
+        settings["timing"] = {"election_ms": election_ms, "heartbeat_ms": 50}
+        config = parse_config(settings, service=CounterService.name)
+        return Runtime(config, name, tmp_path / name, Mock(), [CounterService()])
+
+    async def main() -> None:
+        slow, quick = runtime("a", 1000), runtime("b", 150)
+        try:
+            await slow.start()
+            await quick.start()
+            async with asyncio.timeout(30):
+                while len(limits) < 2 or not slow.peers.connected("b"):
+                    await asyncio.sleep(0.02)
+            assert set(limits.values()) == {quick.config.lease_ms // quick.config.tick_ms}
+        finally:
+            await asyncio.gather(slow.stop(), quick.stop())
+
+    asyncio.run(main())
