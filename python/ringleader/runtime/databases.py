@@ -78,11 +78,11 @@ class DatabaseOpener:
 
     def check(self) -> None:
         """Answer the callers whose database is open or overdue, and send due requests."""
-        now_s = self._now_s()
+        now_s, is_starting = self._now_s(), self._level.is_starting_at(level.DATABASES)
         for number, use in list(self._uses.items()):
             if number in self._opened:
                 self._end(number, "")
-            elif self._level.active < level.DATABASES and not self._is_cluster_starting:
+            elif self._level.active < level.DATABASES and not is_starting:
                 self._end(
                     number,
                     f"database {number} needs feature level {level.DATABASES}: upgrade all nodes, "
@@ -91,11 +91,6 @@ class DatabaseOpener:
             else:
                 self._wait(number, use, now_s)
 
-    @property
-    def _is_cluster_starting(self) -> bool:
-        """Whether the cluster may be new, and raises its feature level once all nodes have met."""
-        return self._level.active == level.FIRST and self._level.made_at >= level.DATABASES
-
     def _wait(self, number: int, use: _FirstUse, now_s: float) -> None:
         """Give up a database's overdue callers, and ask the coordinator for the others if due."""
         while use.callers and use.callers[0][0] <= now_s:
@@ -103,7 +98,7 @@ class DatabaseOpener:
             done(f"database {number} was not open after {DATABASE_OPEN_SECONDS:g} s: {use.why}")
         if not use.callers:
             del self._uses[number]
-        elif self._is_cluster_starting:
+        elif self._level.is_starting_at(level.DATABASES):
             use.why = "a new cluster creates no database until all its nodes have been up together"
         elif use.ask_s is not None and use.ask_s <= now_s:
             use.ask_s, use.why = None, use.why or "no coordinator has answered"

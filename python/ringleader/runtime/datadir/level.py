@@ -66,6 +66,10 @@ class Level:
     def __repr__(self) -> str:
         return f"Level({self.active})"
 
+    def is_starting_at(self, level: int) -> bool:
+        """Return whether the cluster may be new, and activates `level` once all nodes have met."""
+        return self.active == FIRST and self.made_at >= level and not self.is_old
+
     def raise_to(self, to: int) -> bool:
         """Save a higher feature level and make it active. Return False if it is not higher.
 

@@ -37,8 +37,11 @@ class DatabaseCatalog:
 
     @property
     def may_exist(self) -> bool:
-        """Return whether the cluster is able to have other databases than 0."""
-        return self._runtime.level.active >= level.DATABASES and self._runtime.config.epoch > 0
+        """Return whether the cluster is able to have other databases than 0.
+
+        That holds even while this node has no map, as after a restore or with --refetch.
+        """
+        return self._runtime.level.active >= level.DATABASES
 
     def open(self, database: int, done: Callable[[str], None]) -> None:
         """See `Databases.open`."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -11,6 +12,7 @@ from services.store.redis.fake_router import FakeRouter
 from support.resp import encoded
 
 from ringleader.runtime.datadir import level
+from ringleader.services.store.catalog import DatabaseCatalog
 from ringleader.services.store.redis import cursors
 
 OK, QUEUED = b"OK", b"QUEUED"
@@ -147,6 +149,34 @@ def test_select_is_shown_and_checked(talk: Talk) -> None:
     assert "ringleader cluster upgrade --finish" in old.line("SELECT 1")
     assert old.line("SELECT 0") == OK
     assert old.line("CONFIG GET databases") == [b"databases", b"1"]
+
+
+def test_select_works_while_a_new_cluster_activates_its_level(talk: Talk) -> None:
+    talk.router.level = level.Level(level.FIRST, level.NEWEST)
+    assert talk.line("SELECT 1") == OK
+    talk.router.level.is_old = True
+    assert isinstance(talk.line("SELECT 1"), Error)
+
+
+def test_a_node_without_a_map_expects_databases() -> None:
+    runtime: Any = SimpleNamespace(level=level.Level(level.NEWEST), config=SimpleNamespace(epoch=0))
+    assert DatabaseCatalog(runtime).may_exist
+
+
+def test_without_a_coordinator_only_flushdb_deletes(talk: Talk) -> None:
+    talk.router.databases.may_exist, talk.router.databases.failure = True, "no majority"
+    _, refusal, *rest = pipeline(talk, "SET a 1;FLUSHALL;DBSIZE;FLUSHDB;DBSIZE")
+    assert isinstance(refusal, Error)
+    assert rest == [1, OK, 0]
+
+
+def test_readonly_does_not_make_an_earlier_read_stale() -> None:
+    talk = Talk(FakeRouter(deferred=True, defers_reads=True))
+    talk.session.receive(packed("READONLY;GET a;READWRITE;GET a;READONLY"))
+    assert talk.router.begun_count == 2
+    assert not talk.session.origin.readonly  # the router may yet retry the second read
+    assert talk.read() + talk.commit() == [OK, None, OK, None, OK]
+    assert talk.session.origin.readonly
 
 
 @pytest.mark.parametrize("seed", range(20))

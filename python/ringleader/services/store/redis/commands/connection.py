@@ -62,7 +62,8 @@ def select(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Rep
     database = integer(args[1])
     if not 0 <= database < DATABASES:
         raise CommandError("ERR DB index is out of range")
-    if database and session.state.cluster.level.active < level.DATABASES:
+    own = session.state.cluster.level
+    if database and own.active < level.DATABASES and not own.is_starting_at(level.DATABASES):
         raise CommandError(
             f"ERR databases other than 0 need feature level {level.DATABASES}: upgrade all nodes, "
             "and then run `ringleader cluster upgrade --finish`"
@@ -88,6 +89,8 @@ def readonly(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> R
     """Run `READONLY [MAXLAG ms]`: allow this connection's reads to be stale.
 
     Reads that would be older than MAXLAG are refused. Redis does not have that option.
+
+    It waits for earlier commands, because the router retries a read with the current settings.
     """
     lag_max_s = session.state.lag_max_s
     if len(args) == 3 and args[1].upper() == b"MAXLAG":
@@ -449,7 +452,7 @@ COMMANDS: Final = (
     LocalCommand("AUTH", -2, auth, "fast open alone"),
     LocalCommand("HELLO", -1, hello, "fast open alone barrier"),
     LocalCommand("CLIENT", -2, _CLIENT.run, "admin alone barrier"),
-    LocalCommand("READONLY", -1, readonly, "fast"),
+    LocalCommand("READONLY", -1, readonly, "fast barrier"),
     LocalCommand("READWRITE", 1, readwrite, "fast"),
     LocalCommand("ASKING", 1, asking, "fast"),
     LocalCommand("WAIT", 3, wait, "alone barrier"),

@@ -201,7 +201,12 @@ def knows_all_databases(session: RedisSession) -> bool:
     Raises:
         CommandError: the cluster map is not available.
     """
-    return not session.state.cluster.databases.may_exist or session.await_map()
+    try:
+        return not session.state.cluster.databases.may_exist or session.await_map()
+    except CommandError as error:
+        raise CommandError(
+            f"{error}. Nothing was deleted. FLUSHDB empties one database without a coordinator"
+        ) from None
 
 
 def _run_flush_all(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
