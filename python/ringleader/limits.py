@@ -324,17 +324,13 @@ SHARD_READS_TURN_S: Final = 0.0005
 SHARD_QUICK_READ_BYTES: Final = 2**14
 #: If a replica asks the leader how far it lags and gets no answer within this time, it asks again.
 SHARD_PROBE_S: Final = 0.25
-#: For this time after a READONLY read, a follower keeps asking its leader how far it lags. Its node
-#: checks in each period which followers last knew that longer ago than the age.
-READONLY_READERS_S: Final = 600.0
-READONLY_REFRESH_PERIOD_S: Final = 0.5
-READONLY_REFRESH_AGE_S: Final = 1.0
-#: One such request names at most this many shards, those with the oldest states.
-READONLY_REFRESH_SHARDS_MAX: Final = 256
-#: A node without a replica of a shard chooses the nearest replica again after this time.
-READONLY_CHOICE_S: Final = 0.25
-#: After that replica has failed a READONLY read, the connection asks the leader for this time.
-READONLY_FALLBACK_S: Final = 0.5
+#: `runtime.groups.freshness` and `runtime.groups.nearest` use these limits of READONLY reads.
+READONLY_READERS_S: Final = 600.0  # a follower stays fresh for this long after a read
+READONLY_REFRESH_PERIOD_S: Final = 0.5  # its node checks its age this often
+READONLY_REFRESH_AGE_S: Final = 1.0  # and asks the leader at this age, at the latest
+READONLY_REFRESH_SHARDS_MAX: Final = 256  # one such request names at most this many shards
+READONLY_CHOICE_S: Final = 0.25  # the nearest replica is chosen again after this time
+READONLY_FALLBACK_S: Final = 0.5  # after it has failed a read, the leader is asked for this long
 #: Commands of a node's clients that wait for a leader. Further commands are refused.
 PENDING_COMMANDS_MAX: Final = 2**17
 #: Time for all of a node's long jobs in one turn, and the keys or values in one of their steps.

@@ -178,9 +178,8 @@ class CoreBase:
 
         # Time, in ticks since this object was made.
         self.now = 0
-        self.deadline = NEVER
+        self.deadline = self.quorum_due = NEVER
         self.heard = -NEVER
-        self.quorum_due = NEVER
         self._excused = -1
         self.slack_ticks = self.disk_slack_ticks = 0
         self.seed = seed
@@ -192,14 +191,11 @@ class CoreBase:
         self._sworn_until = config.election_ticks if config.lease and self.term > 0 else 0
 
         # The leader's bookkeeping.
-        self.term_start = 0
-        self.round = 0
-        self.round_acked = 0
+        self.term_start = self.round = self.round_acked = 0
         self._round_ticks: list[tuple[int, int]] = []
         self._lease_from = -NEVER
         self._lease_lost = False
-        self._round_wanted = False
-        self._send_wanted = False
+        self._round_wanted = self._send_wanted = False
         self.transferee: NodeId | None = None
         self._transfer_deadline = NEVER
         self._preferred: NodeId | None = None
