@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from sim.scenarios.cluster.cluster_mutants import with_databases
 from sim.scenarios.cluster.test_simulated_cluster import sound
@@ -43,3 +45,8 @@ def test_the_invariants_hold_and_everything_happens() -> None:
 )
 def test_a_seed_that_once_failed(seed: int) -> None:
     assert sound(with_databases(seed)).coverage["operations checked in databases"]
+
+
+def test_a_shard_is_not_rebuilt_on_a_leaving_node_with_a_hung_disk() -> None:
+    chosen = replace(with_databases(1931), consensus="paxos")
+    assert sound(chosen).coverage["jobs done: replace"]

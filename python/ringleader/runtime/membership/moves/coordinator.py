@@ -222,11 +222,13 @@ class Coordinator:
         map = yield from reconcile.reconcile(map, self.observed(map))
         map = admin_key.after_removals(old, map, self.host.make_admin_key)
         if not map.policy.paused:
-            map = self._begun(map, _replacements(map, reports))
+            repairs = _replacements(map, reports)
+            departing = {n for n, _, target in repairs if _leaves_next(map, n, target)}
+            map = self._begun(map, [move for move in repairs if move[0] not in departing])
             yield None
             # A group with a lost replica replaces that one before any other move.
             observed = self.observed(map)
-            blocked = {*observed.damaged_groups, *self.postponed}
+            blocked = {*(set(observed.damaged_groups) - departing), *self.postponed}
             waiting = [it for n, it in map.groups.items() if n in blocked or it.is_opening]
             free = map.with_groups(*(replace(group, goal=()) for group in waiting))
             load = yield from current_usage(observed.capacity, map)
@@ -349,6 +351,16 @@ def _replacements(map: ClusterMap, reports: dict[str, NodeReport]) -> list[tuple
                 found[number] = node
                 room -= 1
     return [(n, node, node if _is_rebuilt(map, n, node) else "") for n, node in found.items()]
+
+
+def _leaves_next(map: ClusterMap, number: int, node: str) -> bool:
+    """Return whether a group's next ordinary move takes its replica off this leaving node.
+
+    That move also replaces a lost replica there. Rebuilding the replica first could take for ever,
+    because the node may be leaving for a disk that hangs.
+    """
+    group = map.groups[number]
+    return node in map.leaving and bool(group.goal) and {*group.nodes} - {*group.goal} == {node}
 
 
 def _is_rebuilt(map: ClusterMap, number: int, node: str) -> bool:
