@@ -239,8 +239,9 @@ MUTANTS = {
         "11", ClusterMap.replicas_of, "(database and database.policy.replicas) or ", "", DATABASES),
     "database-ignores-its-leaders": Mutant(
         "12", ClusterMap.leaders_of, "own = database.policy.leaders", "pass", DATABASES),
+    # The map refuses that move, so the database is never repaired.
     "database-rebuilt-outside-its-policy": Mutant(
-        "11", coordinator._is_rebuilt, "not group.database or", "True or", DATABASES),
+        "12", coordinator._is_rebuilt, "not group.database or", "True or", DATABASES),
     "cancel-leaves-a-database-outside-its-policy": Mutant(
         "12", reconcile._return_to_policies, "only=astray", "only=[]", DATABASES),
     "database-waits-for-a-restarted-member": Mutant(
