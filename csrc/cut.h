@@ -7,13 +7,14 @@
 
 typedef struct rl_cut {
     rl_table table;
-    rl_path keys, fields;
-    const rl_entry *key, *field; /* the next of each, or NULL */
-    int maps;                    /* how many were begun */
+    rl_path keys, items;
+    const rl_entry *key, *item; /* the next of each, or NULL */
+    rl_kind kind;               /* of the collection that `item` is in */
+    int maps;                   /* how many were begun */
     /* What is left of the current pair: head and bytes of the key, and of the value. */
     const uint8_t *parts[4];
     size_t sizes[4];
-    uint8_t heads[2][9];
+    uint8_t heads[2][32];
 } rl_cut;
 
 /* The table is borrowed, and must not change.  The cut must not move. */

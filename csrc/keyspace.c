@@ -9,13 +9,51 @@
 /* Fewer keys are counted when somebody asks: the counters would take more memory than they do. */
 enum { SLOTS_FROM = 512 };
 
+/* A longer string is not copied when its key is renamed. */
+enum { COPIED_BYTES_MAX = 1 << 16 };
+
 rl_key rl_key_of(const uint8_t *data, size_t size) {
     return (rl_key){data, size, rl_xxh3_bytes(data, size, 0, rl_xxh3_default_secret)};
 }
 
+uint64_t rl_number_of_score(double score) {
+    uint64_t bits;
+    memcpy(&bits, &score, sizeof bits);
+    return bits > 1ull << 63 ? ~bits : bits | 1ull << 63;
+}
+
+double rl_score_of_number(uint64_t number) {
+    double score;
+    uint64_t bits = number >> 63 ? number ^ 1ull << 63 : ~number;
+    memcpy(&score, &bits, sizeof score);
+    return score;
+}
+
+uint64_t rl_rank_of_id(const uint8_t *id) {
+    uint64_t rank = 0;
+    for (int i = 0; i < 8; i++) rank = rank << 8 | id[i];
+    return rank;
+}
+
 /* --- entries ---------------------------------------------------------------------------------- */
 
-static size_t stored(uint32_t size) { return size == RL_KEYSPACE_HASH ? sizeof(rl_table) : size; }
+static size_t stored(uint32_t size) {
+    if (RL_LIKELY(size <= RL_KEYSPACE_BYTES_MAX)) return size;
+    if (size == RL_TAG(RL_RENAMED)) return sizeof(rl_entry *);
+    return size == RL_TAG(RL_STREAM) ? sizeof(rl_collection) : sizeof(rl_table);
+}
+
+static rl_table table_of(const rl_entry *entry) {
+    rl_table table;
+    memcpy(&table, rl_entry_value(entry), sizeof table);
+    return table;
+}
+
+rl_collection rl_entry_collection(const rl_entry *entry) {
+    rl_collection collection = {.table = table_of(entry)};
+    if (rl_entry_kind(entry) == RL_STREAM) memcpy(&collection, rl_entry_value(entry), sizeof collection);
+    return collection;
+}
 
 static size_t entry_bytes(size_t key_bytes, uint32_t size) {
     size_t total = offsetof(rl_entry, bytes) + key_bytes + stored(size);
@@ -34,7 +72,8 @@ static rl_entry *new_entry(rl_key key, const void *value, uint32_t size) {
     entry->value_bytes = size;
     memcpy(entry->bytes, key.data, key.size);
     memcpy(entry->bytes + key.size, value, stored(size));
-    if (rl_entry_is_hash(entry)) rl_table_copy(rl_entry_fields(entry));
+    if (rl_entry_kind(entry) != RL_STRING) rl_table_copy(table_of(entry));
+    if (size == RL_TAG(RL_RENAMED)) ((rl_entry *)rl_entry_string(entry))->refs++;
     return entry;
 }
 
@@ -45,10 +84,12 @@ static void drop(rl_table table) {
 
 static size_t release(rl_entry *entry) {
     if (--entry->refs > 0) return 0;
-    if (rl_entry_is_hash(entry)) drop(rl_entry_fields(entry));
+    if (rl_entry_kind(entry) != RL_STRING) drop(table_of(entry));
+    rl_entry *string = (rl_entry *)rl_entry_string(entry);
+    size_t work = string == entry ? 0 : release(string);
     size_t size = entry_bytes(entry->key_bytes, entry->value_bytes);
     rl_pool_give(entry, size);
-    return work_of(size);
+    return work + work_of(size);
 }
 
 int rl_keyspace_sweep(size_t work) { return rl_tree_sweep(work, release); }
@@ -132,12 +173,13 @@ static rl_entry *unshared(rl_table *table, rl_path *path, rl_key key) {
 
 /* Adds an entry to the sums (1), or takes it out of them (-1). */
 static void account(rl_keyspace *space, const rl_entry *entry, int sign) {
-    uint64_t times = (uint64_t)sign, size = entry->value_bytes;
-    if (rl_entry_is_hash(entry)) {
-        rl_table fields = rl_entry_fields(entry);
-        size = fields.key_bytes + fields.value_bytes;
-        space->hash_count += times;
-        space->field_count += times * rl_tree_count(fields.by_hash);
+    uint64_t times = (uint64_t)sign, size = rl_entry_string(entry)->value_bytes;
+    rl_kind kind = rl_entry_kind(entry);
+    if (kind != RL_STRING) {
+        rl_table items = table_of(entry);
+        size = items.key_bytes + items.value_bytes;
+        space->collections[kind] += times;
+        space->items[kind] += times * rl_tree_count(items.by_hash);
     }
     space->table.key_bytes += times * entry->key_bytes;
     space->table.value_bytes += times * size;
@@ -155,7 +197,7 @@ static int put(
     rl_entry *old = seek(&space->table, key, &path);
     if (old != NULL) {
         rl_tree_unshare(&space->table.by_hash, &path);
-        if (old->refs == 1 && old->value_bytes == size && size != RL_KEYSPACE_HASH) {
+        if (old->refs == 1 && old->value_bytes == size && size <= RL_KEYSPACE_BYTES_MAX) {
             memcpy(old->bytes + key.size, value, size);
             renumber(&space->table, &path, later);
             return 0;
@@ -211,23 +253,43 @@ int rl_keyspace_share(rl_keyspace *space, uint64_t hash, rl_entry *entry) {
     return 0;
 }
 
-int rl_keyspace_remove(rl_keyspace *space, rl_key key) {
-    rl_path path, alone;
-    if (rl_pool_reserve() != 0) return -1;
-    rl_entry *entry = seek(&space->table, key, &path);
-    if (entry == NULL) return 0;
-    rl_tree_remove(&space->table.by_hash, &path);
+/* Removes the entry of a path.  The pool is reserved. */
+static void take_out(rl_keyspace *space, rl_path *path) {
+    rl_entry *entry = rl_path_item(path)->to;
+    rl_tree_remove(&space->table.by_hash, path);
     unlist(&space->table, entry);
     account(space, entry, -1);
     if (space->slots != NULL) space->slots[slot_of(entry)]--;
-    if (stored(entry->value_bytes) <= 1024) {
+    if (entry->key_bytes + stored(rl_entry_string(entry)->value_bytes) <= 1024) {
         release(entry);
     } else {
         /* One command may remove thousands of large values: leave them to the sweep. */
         rl_node *holder = NULL;
-        rl_tree_insert(&holder, &alone, 0, entry, 1);
+        rl_tree_insert(&holder, path, 0, entry, 1);
         rl_tree_drop(holder);
     }
+}
+
+int rl_keyspace_remove(rl_keyspace *space, rl_key key) {
+    rl_path path;
+    if (rl_pool_reserve() != 0) return -1;
+    if (seek(&space->table, key, &path) == NULL) return 0;
+    take_out(space, &path);
+    return 1;
+}
+
+int rl_keyspace_rename(rl_keyspace *space, rl_key key, rl_key new_key) {
+    rl_path path;
+    const rl_entry *entry = rl_table_find(&space->table, key);
+    if (entry == NULL || entry == rl_table_find(&space->table, new_key)) return entry != NULL;
+    const rl_entry *string = rl_entry_string(entry);
+    int is_long = rl_entry_kind(entry) == RL_STRING && string->value_bytes > COPIED_BYTES_MAX;
+    const void *value = is_long ? (const void *)&string : rl_entry_value(entry);
+    uint32_t size = is_long ? RL_TAG(RL_RENAMED) : entry->value_bytes;
+    /* Its reserve is enough for the removal too. */
+    if (rl_keyspace_put(space, new_key, value, size, entry->number) != 0) return -1;
+    seek(&space->table, key, &path);
+    take_out(space, &path);
     return 1;
 }
 
@@ -239,28 +301,6 @@ int rl_keyspace_expire(rl_keyspace *space, rl_key key, uint64_t expiry) {
     if (entry == NULL) return -1;
     renumber(&space->table, &path, expiry);
     return 1;
-}
-
-static int put_field(rl_keyspace *fields, rl_key field, const void *value, uint32_t size) {
-    const rl_node *last = fields->table.by_number;
-    while (last != NULL && last->height > 0) last = last->items[last->count - 1].to;
-    uint64_t place = last == NULL ? 0 : last->items[last->count - 1].rank + 1;
-    return put(fields, field, value, size, place, RL_SAME_NUMBER);
-}
-
-int rl_keyspace_field(rl_keyspace *space, rl_key key, rl_key field, const void *value, uint32_t size) {
-    rl_path path;
-    if (prepare(field.size + size) != 0) return -1;
-    seek(&space->table, key, &path);
-    rl_entry *entry = unshared(&space->table, &path, key);
-    if (entry == NULL) return -1;
-    account(space, entry, -1);
-    rl_keyspace fields = {.table = rl_entry_fields(entry)};
-    int result =
-        value == NULL ? rl_keyspace_remove(&fields, field) : put_field(&fields, field, value, size);
-    memcpy(entry->bytes + key.size, &fields.table, sizeof fields.table);
-    account(space, entry, 1);
-    return result;
 }
 
 void rl_keyspace_clear(rl_keyspace *space) {
@@ -278,4 +318,94 @@ size_t rl_count_in_slot(rl_node *root, size_t count, uint32_t slot) {
     rl_entry *entry = rl_tree_at(root, 0, &path);
     for (; entry != NULL && count-- > 0; entry = rl_tree_next(&path)) found += slot_of(entry) == slot;
     return found;
+}
+
+/* --- collections ------------------------------------------------------------------------------ */
+
+/* Each reserve of the pool below is enough for its change, and for closing after it. */
+
+int rl_change_open(rl_change *change, rl_keyspace *space, rl_key key, rl_kind kind) {
+    static const rl_collection empty;
+    rl_path path;
+    rl_entry *entry = seek(&space->table, key, &path);
+    if (entry != NULL && rl_entry_kind(entry) != kind) return 0;
+    if (entry == NULL) {
+        if (rl_keyspace_put(space, key, &empty, RL_TAG(kind), RL_NO_NUMBER) != 0) return -1;
+        seek(&space->table, key, &path);
+    } else if (rl_pool_reserve() != 0) {
+        return -1;
+    }
+    if ((entry = unshared(&space->table, &path, key)) == NULL) return -1;
+    account(space, entry, -1);
+    rl_collection collection = rl_entry_collection(entry);
+    *change = (rl_change){space, key, kind, entry, .items.table = collection.table};
+    memcpy(change->last_id, collection.last_id, RL_ID_BYTES);
+    return 1;
+}
+
+void rl_change_close(rl_change *change) {
+    rl_path path;
+    rl_entry *entry = change->entry;
+    rl_collection collection = {.table = change->items.table};
+    memcpy(collection.last_id, change->last_id, RL_ID_BYTES);
+    memcpy(entry->bytes + entry->key_bytes, &collection, stored(entry->value_bytes));
+    account(change->space, entry, 1);
+    if (collection.table.by_hash != NULL || change->kind == RL_STREAM) return;
+    seek(&change->space->table, change->key, &path);
+    take_out(change->space, &path);
+}
+
+int rl_change_put(rl_change *change, rl_key name, const void *value, uint32_t size, double score) {
+    uint64_t first = RL_NO_NUMBER, later = RL_SAME_NUMBER;
+    if (prepare(name.size + size) != 0) return -1;
+    if (change->kind == RL_SORTED_SET) {
+        first = later = rl_number_of_score(score);
+    } else if (change->kind == RL_HASH) {
+        const rl_node *last = change->items.table.by_number;
+        while (last != NULL && last->height > 0) last = last->items[last->count - 1].to;
+        first = last == NULL ? 0 : last->items[last->count - 1].rank + 1;
+    }
+    return put(&change->items, name, value, size, first, later);
+}
+
+/* Adds an item at a position of `by_hash`.  Its rank and key fit there. */
+static int insert(rl_change *change, size_t position, rl_key key, const void *value, uint32_t size) {
+    rl_path path;
+    rl_node **root = &change->items.table.by_hash;
+    if (rl_tree_count(*root) == UINT32_MAX || prepare(size) != 0) return -1;
+    rl_entry *entry = new_entry(key, value, size);
+    if (entry == NULL) return -1;
+    if (*root != NULL && rl_tree_at(*root, position, &path) == NULL) {
+        rl_tree_at(*root, position - 1, &path);
+        path.at[0]++;
+    }
+    account(&change->items, entry, 1);
+    rl_tree_insert(root, &path, key.hash, entry, 1);
+    return 1;
+}
+
+int rl_change_insert(rl_change *change, size_t position, const void *value, uint32_t size) {
+    return insert(change, position, (rl_key){(const uint8_t *)"", 0, 0}, value, size);
+}
+
+int rl_change_append(rl_change *change, const uint8_t *id, const void *value, uint32_t size) {
+    if (memcmp(id, change->last_id, RL_ID_BYTES) <= 0) return 0;
+    rl_key key = {id, RL_ID_BYTES, rl_rank_of_id(id)};
+    if (insert(change, rl_tree_count(change->items.table.by_hash), key, value, size) < 0) return -1;
+    memcpy(change->last_id, id, RL_ID_BYTES);
+    return 1;
+}
+
+int rl_change_remove_at(rl_change *change, size_t position) {
+    rl_path path;
+    rl_table *table = &change->items.table;
+    if (rl_pool_reserve() != 0) return -1;
+    if (table->by_number == NULL) {
+        rl_tree_at(table->by_hash, position, &path);
+    } else {
+        const rl_entry *entry = rl_tree_at(table->by_number, position, &path);
+        seek(table, rl_key_of(entry->bytes, entry->key_bytes), &path);
+    }
+    take_out(&change->items, &path);
+    return 1;
 }

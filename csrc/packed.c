@@ -56,6 +56,21 @@ int rl_packed_number(rl_packed *packed, uint64_t *number) {
     return take_length(packed, (size_t)1 << (mark - 0xCC), number);
 }
 
+int rl_packed_float(rl_packed *packed, double *number) {
+    uint64_t bits;
+    if (packed->at == packed->end || *packed->at != 0xCB || !take_length(packed, 8, &bits)) return 0;
+    memcpy(number, &bits, sizeof bits);
+    return bits << 1 <= 0xFFEull << 52;
+}
+
+int rl_packed_fields(rl_packed *packed) {
+    const uint8_t *data;
+    uint32_t count, size;
+    if (!rl_packed_array(packed, &count) || count == 0 || count % 2 != 0) return 0;
+    while (count > 0 && rl_packed_bytes(packed, &data, &size)) count--;
+    return count == 0;
+}
+
 static size_t put_length(uint8_t *out, uint8_t mark, size_t width, uint64_t length) {
     out[0] = mark;
     for (size_t i = 0; i < width; i++) out[1 + i] = (uint8_t)(length >> 8 * (width - 1 - i));
@@ -72,6 +87,18 @@ size_t rl_pack_map_head(uint8_t *out, uint32_t count) {
     if (count <= 15) return put_length(out, (uint8_t)(0x80 | count), 0, 0);
     if (count <= UINT16_MAX) return put_length(out, 0xDE, 2, count);
     return put_length(out, 0xDF, 4, count);
+}
+
+size_t rl_pack_array_head(uint8_t *out, uint32_t count) {
+    if (count <= 15) return put_length(out, (uint8_t)(0x90 | count), 0, 0);
+    if (count <= UINT16_MAX) return put_length(out, 0xDC, 2, count);
+    return put_length(out, 0xDD, 4, count);
+}
+
+size_t rl_pack_float(uint8_t *out, double number) {
+    uint64_t bits;
+    memcpy(&bits, &number, sizeof bits);
+    return put_length(out, 0xCB, 8, bits);
 }
 
 size_t rl_pack_number(uint8_t *out, uint64_t number) {
@@ -94,7 +121,7 @@ int rl_packed_sets(rl_packed packed, uint64_t *number, uint32_t *count, const ui
         if (!rl_packed_bytes(&packed, &data, &size) || size != 3) return 0;
         if (memcmp(data, "SET", 3) != 0 && memcmp(data, "set", 3) != 0) return 0;
         for (int argument = 0; argument < 2; argument++) {
-            if (!rl_packed_bytes(&packed, &data, &size) || size == UINT32_MAX) return 0;
+            if (!rl_packed_bytes(&packed, &data, &size) || size > INT32_MAX) return 0;
         }
     }
     return packed.at == packed.end;

@@ -122,12 +122,16 @@ rl_entry *rl_tree_plain_at(const rl_node *node, size_t position) {
     }
 }
 
+size_t rl_tree_position(const rl_path *path) {
+    size_t total = 0;
+    for (int i = 0; i < path->depth; i++) total += total_of(path->nodes[i], path->at[i]);
+    return total;
+}
+
 size_t rl_tree_below(rl_node *root, uint64_t rank) {
     rl_path path;
-    size_t total = 0;
     rl_tree_seek(root, rank, (const uint8_t *)"", 0, &path);
-    for (int i = 0; i < path.depth; i++) total += total_of(path.nodes[i], path.at[i]);
-    return total;
+    return rl_tree_position(&path);
 }
 
 rl_entry *rl_tree_at(rl_node *node, size_t position, rl_path *path) {
@@ -135,8 +139,14 @@ rl_entry *rl_tree_at(rl_node *node, size_t position, rl_path *path) {
     path->depth = node->height + 1;
     while (node->height > 0) {
         int at = 0;
-        for (size_t below; position >= (below = rl_tree_count(node->items[at].to)); at++) {
-            position -= below;
+        if (position > node->total / 2) { /* a queue is used at both ends */
+            size_t before = node->total;
+            for (at = node->count; before > position;) before -= rl_tree_count(node->items[--at].to);
+            position -= before;
+        } else {
+            for (size_t below; position >= (below = rl_tree_count(node->items[at].to)); at++) {
+                position -= below;
+            }
         }
         path->nodes[node->height] = node;
         path->at[node->height] = at;
@@ -157,6 +167,19 @@ rl_entry *rl_tree_next(rl_path *path) {
         path->nodes[height - 1] = child;
         path->at[height - 1] = 0;
         for (int i = 0; i < child->count; i++) rl_prefetch(child->items[i].to);
+    }
+    return rl_path_item(path)->to;
+}
+
+rl_entry *rl_tree_previous(rl_path *path) {
+    int height = 0;
+    while (path->at[height]-- == 0) {
+        if (++height == path->depth) return NULL;
+    }
+    for (; height > 0; height--) {
+        rl_node *child = path->nodes[height]->items[path->at[height]].to;
+        path->nodes[height - 1] = child;
+        path->at[height - 1] = child->count - 1;
     }
     return rl_path_item(path)->to;
 }

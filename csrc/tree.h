@@ -62,9 +62,13 @@ void rl_tree_warm(const rl_node *root, const uint64_t *ranks, size_t count);
 /* The number of entries with a lower rank. */
 size_t rl_tree_below(rl_node *root, uint64_t rank);
 
-/* The entry at a position, and the one after an entry; NULL at the end. */
+/* The number of entries before the place that a path leads to. */
+size_t rl_tree_position(const rl_path *path);
+
+/* The entry at a position, and the one after or before an entry; NULL at the end. */
 rl_entry *rl_tree_at(rl_node *root, size_t position, rl_path *path);
 rl_entry *rl_tree_next(rl_path *path);
+rl_entry *rl_tree_previous(rl_path *path);
 
 /* How many entries in a row, from that of a path on, another tree has too: the same, not equal ones.
  * It may count fewer, but 0 only if the first is missing.  Shared nodes are not visited. */

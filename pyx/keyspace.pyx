@@ -1,6 +1,6 @@
 # cython: binding=False, embedsignature=True, embedsignature.format=clinic, auto_pickle=False
 # cython: freethreading_compatible=False
-"""The keys of a store, with their hashes and expiries.  See csrc/keyspace.h.
+"""The keys of a store, with their values and expiries.  See csrc/keyspace.h.
 
 They are no Python objects, so the garbage collector never walks them.  The GIL guards their pool.
 A *position* counts keys in the order of their hashes.  A *cursor* is the top 48 bits of a hash.
@@ -9,20 +9,23 @@ A *position* counts keys in the order of their hashes.  A *cursor* is the top 48
 cimport cython
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memset
+from libc.stdint cimport INT64_MAX, SIZE_MAX, int64_t, uint8_t, uint32_t, uint64_t
+from libc.string cimport memcmp, memcpy
 
 cimport csrc.keyspace as c
-from csrc.keyspace cimport rl_entry, rl_key, rl_packed, rl_path
+from csrc.keyspace cimport rl_change, rl_entry, rl_key, rl_kind, rl_packed, rl_path
 
 import sys
 from collections.abc import ItemsView, KeysView, Mapping, ValuesView
 
-cdef c.rl_table _NO_FIELDS
+cdef tuple _TYPE_NAMES = ("string", "hash", "list", "set", "zset", "stream")
 cdef enum:
     _GROUP = 16
-    _GLOB_WORDS_MAX = 128
 assert <int>_GROUP <= <int>c.RL_TREE_WARM_MAX
+
+
+class WrongTypeError(TypeError):
+    """A write is meant for another type of value than its key holds."""
 
 
 cdef inline bytes _bytes(const uint8_t *data, size_t size):
@@ -54,18 +57,72 @@ cdef int _check(list texts, Py_ssize_t step) except -1:
     return 0
 
 
-cdef inline int _done(int result) except -1:
+cdef inline int64_t _done(int64_t result) except -1:
     if result < 0:
         raise MemoryError
     return result
 
 
+cdef const uint8_t *_id(text) except NULL:
+    if _size(text) != c.RL_ID_BYTES:
+        raise ValueError(f"{text!r} is no id of a stream")
+    return _data(text)
+
+
+cdef uint64_t _number(double score) except 0:
+    if score != score:
+        raise ValueError("NaN is no score")
+    return c.rl_number_of_score(score)
+
+
 cdef object _value(const rl_entry *entry):
-    if not c.rl_entry_is_hash(entry):
+    cdef rl_kind kind = c.rl_entry_kind(entry)
+    if kind == c.RL_STRING:
+        entry = c.rl_entry_string(entry)
         return _bytes(c.rl_entry_value(entry), entry.value_bytes)
-    cdef Fields fields = Fields.__new__(Fields)
-    fields._space.table = c.rl_table_copy(c.rl_entry_fields(entry))
-    return fields
+    cdef c.rl_collection collection = c.rl_entry_collection(entry)
+    cdef Collection view = _VIEWS[<int>kind]()
+    view._space.table = c.rl_table_copy(collection.table)
+    if kind == c.RL_STREAM:
+        (<Stream>view).last_id = _bytes(collection.last_id, c.RL_ID_BYTES)
+    return view
+
+
+cdef rl_entry *_first(c.rl_node *root, size_t start, bint reverse, rl_path *path) noexcept:
+    """The entry at a position, which counts from the end if `reverse`."""
+    cdef size_t count = c.rl_tree_count(root)
+    return c.rl_tree_at(root, count - 1 - start if reverse and start < count else start, path)
+
+
+cdef inline rl_entry *_following(rl_path *path, bint reverse) noexcept:
+    return c.rl_tree_previous(path) if reverse else c.rl_tree_next(path)
+
+
+cdef tuple _listed(
+    c.rl_node *root, size_t start, size_t count, int64_t size, bint keys, bint values, bint reverse
+):
+    cdef rl_path path
+    cdef list found = []
+    cdef rl_entry *entry = _first(root, start, reverse, &path)
+    while entry != NULL and count > 0 and size > 0:
+        if keys:
+            found.append(_bytes(entry.bytes, entry.key_bytes))
+            size -= entry.key_bytes
+        if values:
+            value = _value(entry)
+            found.append(value)
+            size -= len(value)
+        start += 1
+        count -= 1
+        entry = _following(&path, reverse)
+    return start, found
+
+
+cdef size_t _below(c.rl_node *root, uint64_t rank, key, bint inclusive) noexcept:
+    """The number of entries before this rank and key, which has passed `_size`."""
+    cdef rl_path path
+    cdef bint exists = c.rl_tree_seek(root, rank, _data(key), PyBytes_GET_SIZE(key), &path) != NULL
+    return c.rl_tree_position(&path) + (exists and inclusive)
 
 
 cdef inline bint _shows(const rl_entry *entry, int64_t hide_ms) noexcept:
@@ -99,8 +156,8 @@ def held_bytes():
     return c.rl_pool_bytes()
 
 
-cdef class Table:
-    """What keys and fields have in common: a mapping that can be read in parts."""
+cdef class Collection:
+    """The keys of a store, or a value that is no string, as it was when it was looked up."""
 
     cdef c.rl_keyspace _space
 
@@ -115,13 +172,20 @@ cdef class Table:
     def value_bytes(self):
         return self._space.table.value_bytes
 
+    def __len__(self):
+        return c.rl_tree_count(self._space.table.by_hash)
+
+
+cdef class Table(Collection):
+    """A mapping that can be read in parts."""
+
+    cdef object _value_of(self, const rl_entry *entry):
+        return _value(entry)
+
     @cython.final
     cdef rl_entry *_find(self, key) except? NULL:
         _size(key)
         return c.rl_table_find(&self._space.table, _key(key))
-
-    def __len__(self):
-        return c.rl_tree_count(self._space.table.by_hash)
 
     def __contains__(self, key):
         return self._find(key) != NULL
@@ -130,11 +194,11 @@ cdef class Table:
         cdef rl_entry *entry = self._find(key)
         if entry == NULL:
             raise KeyError(key)
-        return _value(entry)
+        return self._value_of(entry)
 
     def get(self, key, default=None, /):
         cdef rl_entry *entry = self._find(key)
-        return default if entry == NULL else _value(entry)
+        return default if entry == NULL else self._value_of(entry)
 
     def __iter__(self):
         return iter(self.walk(0, len(self), sys.maxsize)[1])
@@ -157,14 +221,14 @@ cdef class Table:
         return f"{type(self).__name__}({dict(self)!r})"
 
     def strings(self, list keys not None, int64_t hide_ms=-1):
-        """The value of each key; None if it is missing, a hash, or expires by `hide_ms`."""
+        """The value of each key; None if it is missing, no string, or expires by `hide_ms`."""
         cdef c.rl_table *table = &self._space.table
         cdef rl_entry *entry
         cdef list found = [None] * len(keys)
         _check(keys, 1)
         for at in range(len(keys)):
             entry = c.rl_table_find(table, _key_in(table.by_hash, keys, at, 1))
-            if _shows(entry, hide_ms) and not c.rl_entry_is_hash(entry):
+            if _shows(entry, hide_ms) and c.rl_entry_kind(entry) == c.RL_STRING:
                 found[at] = _value(entry)
         return found
 
@@ -201,44 +265,139 @@ cdef class Table:
             entry = c.rl_tree_next(&path)
         return position, found
 
-    def listed(self, size_t start, size_t count, int64_t size, bint keys=True, bint values=False):
-        """Like `walk` in the second order: fields as first set, or expiring keys by their time."""
-        cdef rl_path path
-        cdef list found = []
-        cdef rl_entry *entry = c.rl_tree_at(self._space.table.by_number, start, &path)
-        while entry != NULL and count > 0 and size > 0:
-            if keys:
-                found.append(_bytes(entry.bytes, entry.key_bytes))
-                size -= entry.key_bytes
-            if values:
-                value = _value(entry)
-                found.append(value)
-                size -= len(value)
-            start += 1
-            count -= 1
-            entry = c.rl_tree_next(&path)
-        return start, found
-
 
 @cython.final
 cdef class Fields(Table):
-    """A hash as it was when it was looked up, in the order in which its fields were first set."""
+    """A hash, in the order in which its fields were first set."""
+
+    def listed(self, size_t start, size_t count, int64_t size, bint keys=True, bint values=False):
+        """Like `walk`, in that order."""
+        return _listed(self._space.table.by_number, start, count, size, keys, values, False)
 
     def __iter__(self):
         return iter(self.listed(0, len(self), sys.maxsize)[1])
 
 
 @cython.final
+cdef class Set(Table):
+    """A set, which maps each member to b""."""
+
+    def listed(self, size_t start, size_t count, int64_t size):
+        return self.walk(start, count, size)
+
+
+@cython.final
+cdef class SortedSet(Table):
+    """A sorted set, which maps members to scores.  Ranks go by score, and then by member."""
+
+    cdef object _value_of(self, const rl_entry *entry):
+        return c.rl_score_of_number(entry.number)
+
+    def ranked(self, size_t start, size_t count, int64_t size, bint reverse=False):
+        """Like `List.listed`, by rank.  Returns the next rank, the members, and their scores."""
+        cdef rl_path path
+        cdef list members = [], scores = []
+        cdef rl_entry *entry = _first(self._space.table.by_number, start, reverse, &path)
+        while entry != NULL and <size_t>len(members) < count and size > 0:
+            members.append(_bytes(entry.bytes, entry.key_bytes))
+            scores.append(c.rl_score_of_number(entry.number))
+            size -= entry.key_bytes
+            entry = _following(&path, reverse)
+        return start + len(members), members, scores
+
+    def rank(self, member):
+        cdef rl_entry *entry = self._find(member)
+        return None if entry == NULL else _below(self._space.table.by_number, entry.number, member, 0)
+
+    def below(self, double score, bint inclusive):
+        """The number of members with a lower score, or with this one too."""
+        return c.rl_tree_below(self._space.table.by_number, _number(score) + inclusive)
+
+    def below_member(self, member, bint inclusive):
+        """Like `below`, among the members with the lowest score."""
+        cdef c.rl_node *root = self._space.table.by_number
+        _size(member)
+        return 0 if root == NULL else _below(root, root.items[0].rank, member, inclusive)
+
+
+@cython.final
+cdef class List(Collection):
+    """A list.  With `reverse`, positions count from its tail."""
+
+    def listed(self, size_t start, size_t count, int64_t size, bint reverse=False):
+        """Visit `count` elements, or `size` bytes.  Returns the next position, and the elements."""
+        return _listed(self._space.table.by_hash, start, count, size, False, True, reverse)
+
+    def find(self, element, size_t start, size_t count, int64_t size, bint reverse=False):
+        """Visit elements like `listed`.  Returns the next position, and those of `element`."""
+        cdef rl_path path
+        cdef list found = []
+        cdef size_t length = _size(element)
+        cdef rl_entry *entry = _first(self._space.table.by_hash, start, reverse, &path)
+        while entry != NULL and count > 0 and size > 0:
+            if entry.value_bytes == length and memcmp(entry.bytes, _data(element), length) == 0:
+                found.append(start)
+            start += 1
+            count -= 1
+            size -= entry.value_bytes
+            entry = _following(&path, reverse)
+        return start, found
+
+
+@cython.final
+cdef class Stream(Collection):
+    """A stream.  An entry is an id of 16 bytes, and [field, value, ...] in MessagePack."""
+
+    #: The highest id that the stream ever had.
+    cdef readonly bytes last_id
+
+    def listed(self, size_t start, size_t count, int64_t size, bint reverse=False):
+        """Like `List.listed`.  Returns the next position, and [id, packed fields, ...]."""
+        return _listed(self._space.table.by_hash, start, count, size, True, True, reverse)
+
+    def below(self, id, bint inclusive=False):
+        """The number of entries with a lower id, or with this one too."""
+        return _below(self._space.table.by_hash, c.rl_rank_of_id(_id(id)), id, inclusive)
+
+
+cdef tuple _VIEWS = (bytes, Fields, List, Set, SortedSet, Stream)
+
+
+@cython.final
 cdef class Keyspace(Table):
-    """Keys with their values, bytes or `Fields`, and their expiries in ms."""
+    """Keys with their values, bytes or a `Collection`, and their expiries in ms.
+
+    A write creates the collection that it needs, and removes one that it empties, except a stream.
+    If the key holds another type, it raises `WrongTypeError`.
+    """
 
     @property
     def hash_count(self):
-        return self._space.hash_count
+        return self._space.collections[<int>c.RL_HASH]
 
     @property
     def field_count(self):
-        return self._space.field_count
+        return self._space.items[<int>c.RL_HASH]
+
+    @property
+    def collection_count(self):
+        """The number of hashes, lists, sets, sorted sets and streams."""
+        cdef uint64_t *counts = self._space.collections
+        return counts[1] + counts[2] + counts[3] + counts[4] + counts[5]
+
+    @property
+    def score_count(self):
+        return self._space.items[<int>c.RL_SORTED_SET]
+
+    @property
+    def element_count(self):
+        """The number of items in lists, sets and streams."""
+        cdef uint64_t *counts = self._space.items
+        return counts[<int>c.RL_LIST] + counts[<int>c.RL_SET] + counts[<int>c.RL_STREAM]
+
+    def listed(self, size_t start, size_t count, int64_t size):
+        """Like `walk`, for the keys that expire, earliest first."""
+        return _listed(self._space.table.by_number, start, count, size, True, False, False)
 
     @property
     def expiry_count(self):
@@ -298,7 +457,12 @@ cdef class Keyspace(Table):
 
     def is_hash(self, key):
         cdef rl_entry *entry = self._find(key)
-        return entry != NULL and c.rl_entry_is_hash(entry)
+        return entry != NULL and c.rl_entry_kind(entry) == c.RL_HASH
+
+    def type_of(self, key):
+        """The reply of Redis's TYPE."""
+        cdef rl_entry *entry = self._find(key)
+        return "none" if entry == NULL else _TYPE_NAMES[<int>c.rl_entry_kind(entry)]
 
     def count_of(self, list keys not None, int64_t hide_ms=-1):
         """How many of these keys exist, and do not expire by `hide_ms`."""
@@ -354,40 +518,155 @@ cdef class Keyspace(Table):
                     removed.append(keys[at])
         return removed
 
-    cdef int _new_hash(self, rl_key key) except -1:
-        return _done(
-            c.rl_keyspace_put(&self._space, key, &_NO_FIELDS, c.RL_KEYSPACE_HASH, c.RL_NO_NUMBER)
-        )
+    def put_value(self, key, value):
+        """Set a key to a string or a collection, without an expiry.  A collection is not copied."""
+        cdef c.rl_collection collection
+        cdef rl_kind kind = <rl_kind><int>_VIEWS.index(type(value))
+        if kind == c.RL_STRING:
+            return self.put(key, value, False)
+        _size(key)
+        collection.table = (<Collection>value)._space.table
+        if kind == c.RL_STREAM:
+            memcpy(collection.last_id, _id((<Stream>value).last_id), c.RL_ID_BYTES)
+        elif not value:
+            raise ValueError("only a stream may be empty")
+        _done(c.rl_keyspace_put(&self._space, _key(key), &collection, c.RL_TAG(kind), c.RL_NO_NUMBER))
 
-    cdef Py_ssize_t _change_fields(self, key, list texts, Py_ssize_t step) except -1:
-        cdef rl_entry *entry = self._find(key)
-        cdef rl_key name = _key(key), field
-        cdef const uint8_t *value = NULL
-        cdef Py_ssize_t i, size = 0, count = 0
+    def rename(self, key, new_key):
+        """Move a value and its expiry to another key.  Returns whether `key` existed."""
+        _check([key, new_key], 1)
+        return _done(c.rl_keyspace_rename(&self._space, _key(key), _key(new_key))) == 1
+
+    cdef Py_ssize_t _open(self, rl_change *change, key, rl_kind kind) except -1:
+        """Returns the collection's length.  The caller must close the change."""
+        _size(key)
+        if not _done(c.rl_change_open(change, &self._space, _key(key), kind)):
+            raise WrongTypeError(f"{key!r} holds a {self.type_of(key)}")
+        return c.rl_tree_count(change.items.table.by_hash)
+
+    cdef Py_ssize_t _change_names(self, key, rl_kind kind, list texts, bint removes) except -1:
+        cdef rl_change change
+        cdef rl_key name
+        cdef Py_ssize_t i, count = 0, step = 2 if kind == c.RL_HASH and not removes else 1
         _check(texts, step)
-        if entry == NULL:
-            self._new_hash(name)
-        elif not c.rl_entry_is_hash(entry):
-            raise TypeError(f"{key!r} holds a string")
+        self._open(&change, key, kind)
         try:
             for i in range(len(texts) // step):
-                entry = c.rl_table_find(&self._space.table, name)
-                field = _key_in(c.rl_entry_fields(entry).by_hash, texts, i * step, step)
-                if step == 2:
-                    value, size = _data(texts[2 * i + 1]), _size(texts[2 * i + 1])
-                count += _done(c.rl_keyspace_field(&self._space, name, field, value, size))
+                name = _key_in(change.items.table.by_hash, texts, i * step, step)
+                if removes:
+                    count += _done(c.rl_keyspace_remove(&change.items, name))
+                else:
+                    value = texts[2 * i + 1] if step == 2 else b""
+                    count += _done(c.rl_change_put(&change, name, _data(value), _size(value), 0))
         finally:
-            if c.rl_entry_fields(c.rl_table_find(&self._space.table, name)).by_hash == NULL:
-                _done(c.rl_keyspace_remove(&self._space, name))
+            c.rl_change_close(&change)
         return count
 
     def set_fields(self, key, list pairs not None):
-        """Set [field, value, ...] in a hash, which may be new.  Returns how many are new."""
-        return self._change_fields(key, pairs, 2)
+        """Set [field, value, ...] in a hash.  Returns how many are new."""
+        return self._change_names(key, c.RL_HASH, pairs, False)
+
+    def add_members(self, key, list members not None):
+        """Add members to a set.  Returns how many are new."""
+        return self._change_names(key, c.RL_SET, members, False)
+
+    # These three remove from a hash, a set and a sorted set, and return how many existed.
 
     def remove_fields(self, key, list fields not None):
-        """Remove fields, and the key with the last one.  Returns how many existed."""
-        return self._change_fields(key, fields, 1)
+        return self._change_names(key, c.RL_HASH, fields, True)
+
+    def remove_members(self, key, list members not None):
+        return self._change_names(key, c.RL_SET, members, True)
+
+    def remove_scores(self, key, list members not None):
+        return self._change_names(key, c.RL_SORTED_SET, members, True)
+
+    def set_score(self, key, member, double score):
+        """Set the score of a member of a sorted set.  Returns its old score, or None."""
+        cdef rl_change change
+        _size(member)
+        _number(score)
+        cdef rl_key name = _key(member)
+        self._open(&change, key, c.RL_SORTED_SET)
+        cdef rl_entry *entry = c.rl_table_find(&change.items.table, name)
+        cdef uint64_t old = 0 if entry == NULL else entry.number
+        cdef int result = c.rl_change_put(&change, name, _data(member), 0, score)
+        c.rl_change_close(&change)
+        return None if _done(result) else c.rl_score_of_number(old)
+
+    cdef Py_ssize_t _insert(self, key, list elements, size_t position, size_t removed) except -1:
+        """Put each element before a position, or last, in the place of `removed` others."""
+        cdef rl_change change
+        _check(elements, 1)
+        cdef size_t length = self._open(&change, key, c.RL_LIST)
+        try:
+            if position != SIZE_MAX and (position > length or position + removed > length):
+                raise IndexError(position)
+            for each in elements:
+                _done(c.rl_change_insert(&change, min(position, length), _data(each), _size(each)))
+                length += 1
+            if removed:
+                _done(c.rl_change_remove_at(&change, position + 1))
+        finally:
+            c.rl_change_close(&change)
+        return length
+
+    def push(self, key, list elements not None, bint left):
+        """Add elements to a list's head or tail, one by one.  Returns its length."""
+        return self._insert(key, elements, 0 if left else SIZE_MAX, 0)
+
+    def insert(self, key, uint32_t position, element):
+        self._insert(key, [element], position, 0)
+
+    def replace(self, key, uint32_t position, element):
+        self._insert(key, [element], position, 1)
+
+    def pop(self, key, size_t count, bint left, int64_t size=INT64_MAX):
+        """Remove and return `count` elements, or `size` bytes, from a list's head or tail."""
+        cdef rl_entry *entry = self._find(key)
+        if entry == NULL:
+            return []
+        if c.rl_entry_kind(entry) != c.RL_LIST:
+            raise WrongTypeError(f"{key!r} holds a {self.type_of(key)}")
+        cdef c.rl_node *root = c.rl_entry_collection(entry).table.by_hash
+        count, found = _listed(root, 0, count, size, False, True, not left)
+        self.remove_range(key, 0 if left else c.rl_tree_count(root) - count, count)
+        return found
+
+    cpdef Py_ssize_t remove_range(self, key, size_t start, size_t count) except -1:
+        """Remove up to `count` items of any collection, from a position on.  Returns how many."""
+        cdef rl_change change
+        cdef rl_entry *entry = self._find(key)
+        if entry == NULL:
+            return 0
+        cdef size_t _, length = self._open(&change, key, c.rl_entry_kind(entry) or c.RL_LIST)
+        count = min(count, length - min(start, length))
+        try:
+            for _ in range(count):
+                _done(c.rl_change_remove_at(&change, start))
+        finally:
+            c.rl_change_close(&change)
+        return count
+
+    def append(self, key, id, fields):
+        """Add an entry to a stream, with an id above its `last_id`.  If `fields` is None, only
+        raise `last_id` to the id, which may be equal to it."""
+        cdef rl_change change
+        cdef const uint8_t *new = _id(id)
+        cdef rl_packed packed = _packed(b"" if fields is None else fields)
+        cdef int result = 0
+        if fields is not None:
+            if not c.rl_packed_fields(&packed) or packed.at != packed.end or not any(id):
+                raise ValueError("not an entry of a stream")
+        self._open(&change, key, c.RL_STREAM)
+        if fields is not None:
+            result = c.rl_change_append(&change, new, _data(fields), PyBytes_GET_SIZE(fields))
+        elif memcmp(new, change.last_id, c.RL_ID_BYTES) >= 0:
+            memcpy(change.last_id, new, c.RL_ID_BYTES)
+            result = 1
+        c.rl_change_close(&change)
+        if not _done(result):
+            raise ValueError("the ids of a stream must ascend")
 
     def expiry(self, key):
         """When a key expires, or None."""
@@ -451,7 +730,8 @@ cdef class Keyspace(Table):
         for i in range(count):
             c.rl_packed_array(packed, &sizes[i])
             c.rl_packed_bytes(packed, &values[i], &sizes[i])
-            _take_key(packed, &keys[i])
+            c.rl_packed_bytes(packed, &values[i], &sizes[i])
+            keys[i] = c.rl_key_of(values[i], sizes[i])
             c.rl_packed_bytes(packed, &values[i], &sizes[i])
             ranks[i] = keys[i].hash
         c.rl_tree_warm(self._space.table.by_hash, ranks, count)
@@ -484,119 +764,32 @@ cdef class Keyspace(Table):
 
         It may stop before any pair, and does so before one that is invalid or cut off.
         """
-        cdef rl_packed packed = _packed(data), ahead
-        cdef rl_key key, field
-        cdef const uint8_t *value = NULL
-        cdef uint32_t size = 0, fields = 0, _
-        cdef size_t used = 0, done = 0
-        while done < count and _take_key(&packed, &key):
-            if c.rl_packed_bytes(&packed, &value, &size):
-                _done(c.rl_keyspace_put(&self._space, key, value, size, c.RL_NO_NUMBER))
-            elif c.rl_packed_map(&packed, &fields) and fields:
-                ahead = packed
-                for _ in range(fields):
-                    if not (_take_key(&ahead, &field) and c.rl_packed_bytes(&ahead, &value, &size)):
-                        return used, done
-                self._new_hash(key)
-                self._load_fields(key, &packed, fields)
-            else:
-                break
-            used, done = packed.at - _data(data), done + 1
-        return used, done
-
-    cdef Py_ssize_t _load_fields(self, rl_key key, rl_packed *packed, size_t count) except -1:
-        cdef rl_packed ahead = packed[0]
-        cdef rl_key field
-        cdef const uint8_t *value = NULL
-        cdef uint32_t size = 0
-        cdef size_t done = 0
-        while done < count and _take_key(&ahead, &field):
-            if not c.rl_packed_bytes(&ahead, &value, &size):
-                break
-            _done(c.rl_keyspace_field(&self._space, key, field, value, size))
-            packed[0] = ahead
-            done += 1
-        return done
-
-    def load_fields(self, key, data, size_t count):
-        """Like `load`, for more fields of a hash that exists."""
         cdef rl_packed packed = _packed(data)
-        done = self._load_fields(_key(key), &packed, count) if self.is_hash(key) else 0
+        done = _done(c.rl_load_keys(&self._space, &packed, count))
         return packed.at - _data(data), done
+
+    def load_items(self, key, data, size_t count):
+        """Like `load`, for more items of a collection that exists."""
+        cdef rl_change change
+        cdef rl_packed packed = _packed(data)
+        cdef rl_entry *entry = self._find(key)
+        if entry == NULL or c.rl_entry_kind(entry) == c.RL_STRING:
+            return 0, 0
+        self._open(&change, key, c.rl_entry_kind(entry))
+        cdef int64_t done = c.rl_load_items(&change, &packed, count)
+        c.rl_change_close(&change)
+        return packed.at - _data(data), _done(done)
 
     def load_expiries(self, data, size_t count):
         """Like `load`, for the map of expiries."""
         cdef rl_packed packed = _packed(data)
-        cdef rl_key key
-        cdef uint64_t moment = 0
-        cdef size_t used = 0, done = 0
-        while done < count and _take_key(&packed, &key) and c.rl_packed_number(&packed, &moment):
-            if moment >> 63 or not _done(c.rl_keyspace_expire(&self._space, key, moment)):
-                break
-            used, done = packed.at - _data(data), done + 1
-        return used, done
+        done = _done(c.rl_load_expiries(&self._space, &packed, count))
+        return packed.at - _data(data), done
 
 
 cdef rl_packed _packed(data) except *:
     cdef Py_ssize_t size = _size(data)
     return rl_packed(_data(data), _data(data) + size)
-
-
-cdef bint _take_key(rl_packed *packed, rl_key *key) noexcept:
-    cdef const uint8_t *data = NULL
-    cdef uint32_t size = 0
-    if not c.rl_packed_bytes(packed, &data, &size):
-        return False
-    key[0] = c.rl_key_of(data, size)
-    return True
-
-
-@cython.final
-cdef class Glob:
-    """Matches keys by Shift-And (Baeza-Yates and Gonnet, 1992), in O(key * length / 64).
-
-    Bit i of the state says that the first i characters of the pattern can have matched.
-
-    Args:
-        masks: for each byte, the states that it can lead to from the one before.
-        stars: the states that any byte keeps.
-        length: the final state.
-    """
-
-    cdef bytes _rows
-    cdef size_t _length
-
-    def __cinit__(self, list masks not None, stars, size_t length):
-        if len(masks) != 256 or length >= 64 * _GLOB_WORDS_MAX:
-            raise ValueError("not the masks of a pattern")
-        self._length = length
-        size = 8 * (length // 64 + 1)
-        self._rows = b"".join([row.to_bytes(size, "little") for row in [*masks, stars]])
-        if <size_t>len(self._rows) != 257 * size:
-            raise ValueError("not the masks of a pattern")
-
-    def matches(self, key, /):
-        cdef uint64_t state[_GLOB_WORDS_MAX]
-        cdef uint64_t carry, old, alive = 1
-        cdef size_t at, i, size = _size(key), words = self._length // 64 + 1
-        cdef const uint8_t *stars = _data(self._rows) + 256 * 8 * words
-        cdef const uint8_t *mask
-        if size == 0:  # as in Redis, stars do not match the empty key
-            return self._length == 0 and stars[0] == 0
-        memset(state, 0, 8 * words)
-        state[0] = 1
-        for at in range(size):
-            mask = _data(self._rows) + _data(key)[at] * 8 * words
-            carry = alive = 0
-            for i in range(words):
-                old = state[i]
-                state[i] = (old << 1 | carry) & c.rl_load64(mask + 8 * i)
-                state[i] |= old & c.rl_load64(stars + 8 * i)
-                carry = old >> 63
-                alive |= state[i]
-            if not alive:
-                return False
-        return state[words - 1] >> self._length % 64 & 1 == 1
 
 
 Mapping.register(Table)

@@ -1,7 +1,4 @@
-from libc.stdint cimport uint32_t, uint64_t, uint8_t
-
-cdef extern from "base.h":
-    uint64_t rl_load64(const void *at) noexcept
+from libc.stdint cimport int64_t, uint32_t, uint64_t, uint8_t
 
 cdef extern from "pool.h":
     bint rl_pool_trim(size_t count) noexcept
@@ -33,10 +30,20 @@ cdef extern from "tree.h":
     rl_entry *rl_tree_at(rl_node *root, size_t position, rl_path *path) noexcept
     rl_entry *rl_tree_plain_at(const rl_node *root, size_t position) noexcept
     rl_entry *rl_tree_next(rl_path *path) noexcept
+    rl_entry *rl_tree_previous(rl_path *path) noexcept
+    rl_entry *rl_tree_seek(
+        rl_node *root, uint64_t rank, const uint8_t *key, size_t size, rl_path *path
+    ) noexcept
+    size_t rl_tree_position(const rl_path *path) noexcept
     size_t rl_tree_shared(const rl_path *path, rl_node *other) noexcept
 
 cdef extern from "keyspace.h":
-    const uint32_t RL_KEYSPACE_HASH, RL_KEYSPACE_BYTES_MAX
+    ctypedef enum rl_kind:
+        RL_STRING, RL_HASH, RL_LIST, RL_SET, RL_SORTED_SET, RL_STREAM
+    enum:
+        RL_ID_BYTES
+    uint32_t RL_TAG(rl_kind kind) noexcept
+    const uint32_t RL_KEYSPACE_BYTES_MAX
     const uint64_t RL_NO_NUMBER, RL_SAME_NUMBER
     ctypedef struct rl_table:
         rl_node *by_hash
@@ -45,15 +52,25 @@ cdef extern from "keyspace.h":
         uint64_t value_bytes
     ctypedef struct rl_keyspace:
         rl_table table
-        uint64_t hash_count
-        uint64_t field_count
+        uint64_t *collections
+        uint64_t *items
         uint32_t *slots
+    ctypedef struct rl_collection:
+        rl_table table
+        uint8_t *last_id
+    ctypedef struct rl_change:
+        rl_keyspace items
+        uint8_t *last_id
     ctypedef struct rl_key:
         uint64_t hash
     rl_key rl_key_of(const uint8_t *data, size_t size) noexcept
     const uint8_t *rl_entry_value(const rl_entry *entry) noexcept
-    bint rl_entry_is_hash(const rl_entry *entry) noexcept
-    rl_table rl_entry_fields(const rl_entry *entry) noexcept
+    rl_kind rl_entry_kind(const rl_entry *entry) noexcept
+    const rl_entry *rl_entry_string(const rl_entry *entry) noexcept
+    rl_collection rl_entry_collection(const rl_entry *entry) noexcept
+    uint64_t rl_number_of_score(double score) noexcept
+    double rl_score_of_number(uint64_t number) noexcept
+    uint64_t rl_rank_of_id(const uint8_t *id) noexcept
     rl_entry *rl_table_find(const rl_table *table, rl_key key) noexcept
     rl_table rl_table_copy(rl_table table) noexcept
     void rl_keyspace_clear(rl_keyspace *space) noexcept
@@ -64,9 +81,17 @@ cdef extern from "keyspace.h":
     int rl_keyspace_share(rl_keyspace *space, uint64_t hash, rl_entry *entry) noexcept
     int rl_keyspace_remove(rl_keyspace *space, rl_key key) noexcept
     int rl_keyspace_expire(rl_keyspace *space, rl_key key, uint64_t expiry) noexcept
-    int rl_keyspace_field(
-        rl_keyspace *space, rl_key key, rl_key field, const void *value, uint32_t size
+    int rl_keyspace_rename(rl_keyspace *space, rl_key key, rl_key new_key) noexcept
+    int rl_change_open(rl_change *change, rl_keyspace *space, rl_key key, rl_kind kind) noexcept
+    void rl_change_close(rl_change *change) noexcept
+    int rl_change_put(
+        rl_change *change, rl_key name, const void *value, uint32_t size, double score
     ) noexcept
+    int rl_change_insert(rl_change *change, size_t at, const void *value, uint32_t size) noexcept
+    int rl_change_append(
+        rl_change *change, const uint8_t *id, const void *value, uint32_t size
+    ) noexcept
+    int rl_change_remove_at(rl_change *change, size_t position) noexcept
     size_t rl_count_in_slot(rl_node *root, size_t count, uint32_t slot) noexcept
 
 cdef extern from "cut.h" nogil:
@@ -80,9 +105,13 @@ cdef extern from "packed.h":
         const uint8_t *at
         const uint8_t *end
     int rl_packed_array(rl_packed *packed, uint32_t *count) noexcept
-    int rl_packed_map(rl_packed *packed, uint32_t *count) noexcept
-    int rl_packed_number(rl_packed *packed, uint64_t *number) noexcept
+    int rl_packed_fields(rl_packed *packed) noexcept
     int rl_packed_bytes(rl_packed *packed, const uint8_t **data, uint32_t *size) noexcept
     int rl_packed_sets(
         rl_packed packed, uint64_t *number, uint32_t *count, const uint8_t **commands
     ) noexcept
+
+cdef extern from "load.h":
+    int64_t rl_load_keys(rl_keyspace *space, rl_packed *packed, size_t count) noexcept
+    int64_t rl_load_expiries(rl_keyspace *space, rl_packed *packed, size_t count) noexcept
+    int64_t rl_load_items(rl_change *change, rl_packed *packed, size_t count) noexcept

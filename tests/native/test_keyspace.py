@@ -17,7 +17,9 @@ from ringleader.errors import BuildError
 
 # First: the tests of a free-threaded wheel end here, before the kernel turns on the GIL.
 msgspec = pytest.importorskip("msgspec")
+from ringleader._native import globs as native_globs  # noqa: E402
 from ringleader._native import keyspace as native  # noqa: E402
+from ringleader._reference import globs as reference_globs  # noqa: E402
 from ringleader._reference import keyspace as reference  # noqa: E402
 
 KERNELS = (native, reference)
@@ -239,7 +241,7 @@ def test_damaged_bytes(data: st.DataObject) -> None:
     one.set_fields(b"h", [b"f", b"v"])
     for size in range(len(raw) + 1):
         one.load_expiries(raw[1:size], 9)
-        one.load_fields(b"h", raw[1:size], 9)
+        one.load_items(b"h", raw[1:size], 9)
         made = native.Keyspace()
         used, count = made.load(raw[1:size], 9)
         assert made == msgspec.msgpack.decode(bytes([0x80 + count]) + raw[1 : 1 + used])
@@ -290,13 +292,14 @@ def test_refusals_change_nothing(kernel: ModuleType) -> None:
     assert space == {}
 
 
+@pytest.mark.parametrize("globs", [native_globs, reference_globs], ids=["native", "reference"])
 @pytest.mark.parametrize("length", [0, 1, 63, 64, 65, 4096])
-def test_a_glob_across_words(kernel: ModuleType, length: int) -> None:
+def test_a_glob_across_words(globs: ModuleType, length: int) -> None:
     masks = [(2 << length) - 2] + [0] * 255
-    matches = kernel.Glob(masks, 1 << length, length).matches  # so many zeros, then a star
+    matches = globs.Glob(masks, 1 << length, length).matches  # so many zeros, then a star
     assert matches(bytes(length) + b"x")
     assert not matches(bytes(length)[1:])
-    assert not kernel.Glob(masks, 0, length).matches(bytes(length + 1))
+    assert not globs.Glob(masks, 0, length).matches(bytes(length + 1))
 
 
 def test_halves_share_their_keys_and_change_alone(kernel: ModuleType) -> None:

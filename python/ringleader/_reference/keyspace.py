@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping
+from math import isnan
 from typing import Any
 
 import msgspec
@@ -12,7 +13,13 @@ from ringleader._reference.hashing import redis_slot, xxh3_64
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_batch = msgspec.msgpack.Decoder(tuple[int, list[tuple[bytes, bytes, bytes]]]).decode
+_decode_fields = msgspec.msgpack.Decoder(list[bytes]).decode
 _NEVER = 2**63
+_ID_BYTES = 16
+
+
+class WrongTypeError(TypeError):
+    pass
 
 
 def sweep(work: int) -> bool:
@@ -35,12 +42,43 @@ def _check(texts: list[Any], step: int = 1) -> None:
             raise TypeError(f"{text!r} is not bytes")
 
 
-class Table(Mapping[bytes, Any]):
+def _check_id(entry_id: bytes) -> None:
+    _check([entry_id])
+    if len(entry_id) != _ID_BYTES:
+        raise ValueError(f"{entry_id!r} is no id of a stream")
+
+
+def _score(score: float) -> float:
+    if isnan(score):
+        raise ValueError("NaN is no score")
+    return score + 0.0  # turns -0.0 into 0.0
+
+
+def _listed(
+    items: list[Any], start: int, count: int, size: int, reverse: bool = False
+) -> tuple[int, list[bytes]]:
+    """Each item is a sequence of byte strings."""
+    found: list[bytes] = []
+    for parts in items[:: -1 if reverse else 1][start : start + count]:
+        if size <= 0:
+            break
+        found += parts
+        start += 1
+        size -= sum(map(len, parts))
+    return start, found
+
+
+class Collection:
+    key_bytes = value_bytes = 0
+
+
+class Table(Collection, Mapping[bytes, Any]):
     def __init__(self) -> None:
         self._values: dict[bytes, Any] = {}
         self._expiries: dict[bytes, int] = {}
         self._sorted: list[tuple[int, bytes]] | None = None
         self.key_bytes = self.value_bytes = self.hash_count = self.field_count = 0
+        self.collection_count = self.score_count = self.element_count = 0
 
     def __len__(self) -> int:
         return len(self._values)
@@ -69,10 +107,16 @@ class Table(Mapping[bytes, Any]):
             self.key_bytes += sign * len(key)
             if type(each) is bytes:
                 self.value_bytes += sign * len(each)
-            else:
+            elif type(each) is not float:
                 self.value_bytes += sign * (each.key_bytes + each.value_bytes)
-                self.hash_count += sign
-                self.field_count += sign * len(each)
+                self.collection_count += sign
+                if type(each) is Fields:
+                    self.hash_count += sign
+                    self.field_count += sign * len(each)
+                elif type(each) is SortedSet:
+                    self.score_count += sign * len(each)
+                else:
+                    self.element_count += sign * len(each)
         self._values[key] = value
         if value is None:
             del self._values[key]
@@ -82,9 +126,6 @@ class Table(Mapping[bytes, Any]):
         if self._sorted is None:
             self._sorted = sorted((xxh3_64(key), key) for key in self._values)
         return self._sorted
-
-    def _by_number(self) -> list[bytes]:
-        return sorted(self._expiries, key=lambda key: (self._expiries[key], key))
 
     def _shows(self, key: bytes, hide_ms: int) -> bool:
         return key in self and self._expiries.get(key, _NEVER) > hide_ms
@@ -112,29 +153,118 @@ class Table(Mapping[bytes, Any]):
             size -= len(key)
         return position, found
 
-    def listed(
-        self, start: int, count: int, size: int, keys: bool = True, values: bool = False
-    ) -> tuple[int, list[bytes]]:
-        found = []
-        for key in self._by_number()[start : start + count]:
-            if size <= 0:
-                break
-            parts = [key] * keys + [self[key]] * values
-            found += parts
-            start += 1
-            size -= sum(map(len, parts))
-        return start, found
-
 
 class Fields(Table):
     def __iter__(self) -> Iterator[bytes]:
         return iter(self._values)
 
-    def _by_number(self) -> list[bytes]:
-        return list(self._values)
+    def listed(
+        self, start: int, count: int, size: int, keys: bool = True, values: bool = False
+    ) -> tuple[int, list[bytes]]:
+        return _listed([[key] * keys + [self[key]] * values for key in self], start, count, size)
+
+
+class Set(Table):
+    def listed(self, start: int, count: int, size: int) -> tuple[int, list[bytes]]:
+        return self.walk(start, count, size)
+
+
+class SortedSet(Table):
+    def _by_score(self) -> list[tuple[float, bytes]]:
+        return sorted((score, member) for member, score in self._values.items())
+
+    def ranked(
+        self, start: int, count: int, size: int, reverse: bool = False
+    ) -> tuple[int, list[bytes], list[float]]:
+        end, members = _listed([each[1:] for each in self._by_score()], start, count, size, reverse)
+        return end, members, [self[member] for member in members]
+
+    def rank(self, member: bytes) -> int | None:
+        return self._by_score().index((self[member], member)) if member in self else None
+
+    def below(self, score: float, inclusive: bool) -> int:
+        search = bisect_right if inclusive else bisect_left
+        return search(sorted(self._values.values()), _score(score))
+
+    def below_member(self, member: bytes, inclusive: bool) -> int:
+        _check([member])
+        search = bisect_right if inclusive else bisect_left
+        return search(self._by_score(), (min(self._values.values(), default=0), member))
+
+
+class List(Collection):
+    def __init__(self, items: list[bytes] | None = None) -> None:
+        self._items = items or []
+        self.value_bytes = sum(map(len, self._items))
+
+    def __len__(self) -> int:
+        return len(self._items)
+
+    def listed(
+        self, start: int, count: int, size: int, reverse: bool = False
+    ) -> tuple[int, list[bytes]]:
+        return _listed(list(zip(self._items)), start, count, size, reverse)
+
+    def find(
+        self, element: bytes, start: int, count: int, size: int, reverse: bool = False
+    ) -> tuple[int, list[int]]:
+        _check([element])
+        end, found = self.listed(start, count, size, reverse)
+        return end, [at for at, each in enumerate(found, start) if each == element]
+
+
+class Stream(Collection):
+    def __init__(
+        self, items: list[tuple[bytes, bytes]] | None = None, last_id: bytes = bytes(_ID_BYTES)
+    ) -> None:
+        self._items, self.last_id = items or [], last_id
+        self.key_bytes = _ID_BYTES * len(self._items)
+        self.value_bytes = sum(len(fields) for _, fields in self._items)
+
+    def __len__(self) -> int:
+        return len(self._items)
+
+    def listed(
+        self, start: int, count: int, size: int, reverse: bool = False
+    ) -> tuple[int, list[bytes]]:
+        return _listed(self._items, start, count, size, reverse)
+
+    def below(self, id: bytes, inclusive: bool = False) -> int:
+        _check_id(id)
+        return (bisect_right if inclusive else bisect_left)([each for each, _ in self._items], id)
+
+
+_TYPE_NAMES = {
+    type(None): "none",
+    bytes: "string",
+    Fields: "hash",
+    List: "list",
+    Set: "set",
+    SortedSet: "zset",
+    Stream: "stream",
+}
+
+
+def _plain(value: Any) -> Any:
+    """Return a value in the form that a snapshot gives it."""
+    if type(value) is List:
+        return 2, value._items
+    if type(value) is Set:
+        return 3, list(value)
+    if type(value) is SortedSet:
+        return 4, {member: score for score, member in value._by_score()}
+    if type(value) is Stream:
+        return 5, value.last_id, {each: msgspec.Raw(fields) for each, fields in value._items}
+    return dict(value) if type(value) is Fields else value
 
 
 class Keyspace(Table):
+    def _by_number(self) -> list[bytes]:
+        return sorted(self._expiries, key=lambda key: (self._expiries[key], key))
+
+    def listed(self, start: int, count: int, size: int) -> tuple[int, list[bytes]]:
+        return _listed(list(zip(self._by_number())), start, count, size)
+
     @property
     def expiry_count(self) -> int:
         return len(self._expiries)
@@ -173,6 +303,9 @@ class Keyspace(Table):
     def is_hash(self, key: bytes) -> bool:
         return type(self.get(key)) is Fields
 
+    def type_of(self, key: bytes) -> str:
+        return _TYPE_NAMES[type(self.get(key))]
+
     def count_of(self, keys: list[bytes], hide_ms: int = -1) -> int:
         return sum(self._shows(key, hide_ms) for key in keys)
 
@@ -203,22 +336,111 @@ class Keyspace(Table):
                 removed.append(key)
         return removed
 
-    def _change_fields(self, key: bytes, texts: list[bytes], step: int) -> int:
-        old = self.get(key, Fields())
-        _check(texts, step)
-        if type(old) is bytes:
-            raise TypeError(f"{key!r} holds a string")
-        fields = old._copy()
-        for at in range(0, len(texts), step):
-            fields._set(texts[at], texts[at + 1] if step == 2 else None)
-        self._set(key, fields or None)
-        return abs(len(fields) - len(old))
+    def put_value(self, key: bytes, value: Any) -> None:
+        _check([key])
+        if value is None or type(value) not in _TYPE_NAMES:
+            raise ValueError(f"{value!r} is no value")
+        if not value and type(value) not in (bytes, Stream):
+            raise ValueError("only a stream may be empty")
+        self._set(key, value)
+        self._expiries.pop(key, None)
+
+    def rename(self, key: bytes, new_key: bytes) -> bool:
+        _check([key, new_key])
+        value, moment = self.get(key), self.expiry(key)
+        if value is not None:
+            self._set(key, None)
+            self._set(new_key, value)
+            self.expire(new_key, moment)
+        return value is not None
+
+    def _held(self, key: bytes, kind: type) -> Any:
+        """Return the collection under a key, or an empty one."""
+        value = self.get(key, kind())
+        if type(value) is not kind:
+            raise WrongTypeError(f"{key!r} holds a {self.type_of(key)}")
+        return value
+
+    def _change_names(self, key: bytes, kind: type, names: list[bytes], values: list[Any]) -> int:
+        """A value of None removes its name."""
+        _check(names)
+        old = self._held(key, kind)
+        new = old._copy()
+        for name, value in zip(names, values, strict=True):
+            new._set(name, value)
+        self._set(key, new or None)
+        return abs(len(new) - len(old))
 
     def set_fields(self, key: bytes, pairs: list[bytes]) -> int:
-        return self._change_fields(key, pairs, 2)
+        _check(pairs, 2)
+        return self._change_names(key, Fields, pairs[::2], pairs[1::2])
+
+    def add_members(self, key: bytes, members: list[bytes]) -> int:
+        return self._change_names(key, Set, members, [b""] * len(members))
 
     def remove_fields(self, key: bytes, fields: list[bytes]) -> int:
-        return self._change_fields(key, fields, 1)
+        return self._change_names(key, Fields, fields, [None] * len(fields))
+
+    def remove_members(self, key: bytes, members: list[bytes]) -> int:
+        return self._change_names(key, Set, members, [None] * len(members))
+
+    def remove_scores(self, key: bytes, members: list[bytes]) -> int:
+        return self._change_names(key, SortedSet, members, [None] * len(members))
+
+    def set_score(self, key: bytes, member: bytes, score: float) -> float | None:
+        score = _score(score)
+        old: float | None = self._held(key, SortedSet).get(member)
+        self._change_names(key, SortedSet, [member], [score])
+        return old
+
+    def push(self, key: bytes, elements: list[bytes], left: bool) -> int:
+        _check(elements)
+        old = self._held(key, List)._items
+        self._set(key, List(elements[::-1] + old if left else old + elements) or None)
+        return len(old) + len(elements)
+
+    def _insert(self, key: bytes, position: int, element: bytes, removed: int) -> None:
+        _check([element])
+        old = self._held(key, List)._items
+        if position + removed > len(old):
+            raise IndexError(position)
+        self._set(key, List([*old[:position], element, *old[position + removed :]]))
+
+    def insert(self, key: bytes, position: int, element: bytes) -> None:
+        self._insert(key, position, element, 0)
+
+    def replace(self, key: bytes, position: int, element: bytes) -> None:
+        self._insert(key, position, element, 1)
+
+    def pop(self, key: bytes, count: int, left: bool, size: int = _NEVER) -> list[bytes]:
+        old: List = self._held(key, List)
+        count, found = old.listed(0, count, size, not left)
+        self.remove_range(key, 0 if left else len(old) - count, count)
+        return found
+
+    def remove_range(self, key: bytes, start: int, count: int) -> int:
+        old = self.get(key, List())
+        if type(old) is bytes:
+            raise WrongTypeError(f"{key!r} holds a string")
+        if isinstance(old, Table):
+            listing = old.ranked if type(old) is SortedSet else old.listed  # type: ignore[attr-defined]
+            names = listing(start, count, _NEVER)[1]
+            return self._change_names(key, type(old), names, [None] * len(names))
+        kept = old._items[:start] + old._items[start + count :]
+        self._set(key, Stream(kept, old.last_id) if type(old) is Stream else List(kept) or None)
+        return len(old) - len(kept)
+
+    def append(self, key: bytes, id: bytes, fields: bytes | None) -> None:
+        _check_id(id)
+        if fields is not None:
+            _check([fields])
+            parts = _decode_fields(fields)  # its errors are ValueErrors
+            if not parts or len(parts) % 2 or not any(id):
+                raise ValueError("not an entry of a stream")
+        old = self._held(key, Stream)
+        if id < old.last_id or (id == old.last_id and fields is not None):
+            raise ValueError("the ids of a stream must ascend")
+        self._set(key, Stream(old._items + [(id, fields)] * (fields is not None), id))
 
     def expiry(self, key: bytes) -> int | None:
         _check([key])
@@ -253,7 +475,7 @@ class Keyspace(Table):
     def pieces(self, size: int) -> Iterator[bytes]:
         if size < 1:
             raise ValueError("a piece has at least one byte")
-        data = _encode({key: dict(self[key]) if self.is_hash(key) else self[key] for key in self})
+        data = _encode({key: _plain(self[key]) for key in self})
         data += _encode({key: self._expiries[key] for key in self._by_number()})
         for at in range(0, len(data), size):
             yield data[at : at + size]
@@ -263,22 +485,8 @@ class Keyspace(Table):
     def load(self, data: bytes, count: int) -> tuple[int, int]:
         return 0, 0
 
-    def load_fields(self, key: bytes, data: bytes, count: int) -> tuple[int, int]:
+    def load_items(self, key: bytes, data: bytes, count: int) -> tuple[int, int]:
         return 0, 0
 
     def load_expiries(self, data: bytes, count: int) -> tuple[int, int]:
         return 0, 0
-
-
-class Glob:
-    def __init__(self, masks: list[int], stars: int, length: int) -> None:
-        if len(masks) != 256 or length >= 8192:
-            raise ValueError("not the masks of a pattern")
-        self._masks, self._stars, self._length = masks, stars, length
-
-    def matches(self, key: bytes, /) -> bool:
-        _check([key])
-        state = int(bool(key) or not self._stars)
-        for byte in key:
-            state = state << 1 & self._masks[byte] | state & self._stars
-        return bool(state >> self._length & 1)

@@ -26,13 +26,9 @@ def exists(store: Keys, args: list[bytes]) -> Reply:
     return store.data.count_of(args[1:], store.hide_ms)
 
 
-def _type_name(store: Keys, key: bytes) -> str:
-    return "hash" if store.data.is_hash(key) else "string"
-
-
 def type_(store: Keys, args: list[bytes]) -> Reply:
-    """Run TYPE: return whether the key holds a "string" or a "hash", or "none"."""
-    return _type_name(store, args[1]) if args[1] in store.data else "none"
+    """Run TYPE: return the type of the key's value, or "none"."""
+    return store.data.type_of(args[1])
 
 
 # --- expiry ------------------------------------------------------------------------------------
@@ -188,7 +184,7 @@ def scan(store: Keys, args: list[bytes]) -> Reply:
     count, pattern, kind = scan_options(args[2:], b"TYPE")
     following, found = step(store.data, cursor, count, pattern, store.hide_ms)
     if kind is not None:
-        found = [key for key in found if _type_name(store, key).encode() == kind]
+        found = [key for key in found if store.data.type_of(key).encode() == kind]
     return [b"%d" % following, found]
 
 

@@ -8,7 +8,7 @@ from itertools import accumulate
 from operator import xor
 from typing import Final
 
-from ringleader.kernels import keyspace
+from ringleader.kernels import globs
 from ringleader.limits import PATTERN_BYTES_MAX, PATTERNS_CACHED_MAX
 from ringleader.runtime.base.replies import CommandError
 
@@ -44,7 +44,7 @@ def matcher(pattern: bytes) -> Callable[[bytes], object]:
             members = 1 << pattern[at - 1]
         length += 1
         places[members] = places.get(members, 0) | 1 << length
-    return keyspace.Glob(_masks(places), stars, length).matches
+    return globs.Glob(_masks(places), stars, length).matches
 
 
 def _masks(places: dict[int, int]) -> list[int]:

@@ -36,11 +36,9 @@ from ringleader.runtime.base.replies import INT64_MAX, INT64_MIN, NULL_ARRAY, Co
 from ringleader.services.store.machine.batches import Commands
 from ringleader.services.store.machine.generic import pttl
 from ringleader.services.store.machine.keys import (
-    FIELD_OVERHEAD_BYTES,
-    HASH_OVERHEAD_BYTES,
-    KEY_OVERHEAD_BYTES,
     Keys,
     count_in_slot,
+    size_of,
 )
 from ringleader.services.store.machine.scan import steps
 from ringleader.services.store.machine.strings import incrby, integer
@@ -206,13 +204,18 @@ def memory(store: Keys, args: list[bytes]) -> Reply:
     if args[1].upper() != b"USAGE" or samples < 0 or not (has_samples or len(args) == 3):
         raise CommandError("ERR syntax error")
     value = store.data.get(args[2])
-    if value is None:
-        return None
-    size = KEY_OVERHEAD_BYTES + len(args[2])
-    if isinstance(value, bytes):
-        return size + len(value)
-    size += value.key_bytes + value.value_bytes
-    return size + HASH_OVERHEAD_BYTES + FIELD_OVERHEAD_BYTES * len(value)
+    return None if value is None else size_of(args[2], value)
+
+
+#: For each type, the encoding that Redis gives to a large value.
+_ENCODINGS: Final = {
+    "string": b"raw",
+    "hash": b"hashtable",
+    "list": b"quicklist",
+    "set": b"hashtable",
+    "zset": b"skiplist",
+    "stream": b"stream",
+}
 
 
 def object_(store: Keys, args: list[bytes]) -> Reply:
@@ -225,4 +228,4 @@ def object_(store: Keys, args: list[bytes]) -> Reply:
         return None
     if asked == b"REFCOUNT":
         return 1
-    return b"raw" if isinstance(value, bytes) else b"hashtable"
+    return _ENCODINGS[store.data.type_of(args[2])]

@@ -1,7 +1,8 @@
 """The operations on keys, values and expiries that the store's commands are built from.
 
 The data is in C trees (`kernels.keyspace`), where no change takes more than O(log keys) and a copy
-takes O(1). A value is bytes, or `Fields` for a hash.
+takes O(1). A value is bytes, or a collection: `Fields` for a hash, `List`, `Set`, `SortedSet` or
+`Stream`.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping
 from itertools import islice
 from operator import attrgetter
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from ringleader.kernels import keyspace
 from ringleader.limits import SLOT_DUE_KEYS_MAX, STORE_STEP_ITEMS, STORE_STEP_PAGES
@@ -22,13 +23,30 @@ NEVER: Final = 2**63
 #: The value of `hide_ms` that hides no key, because it is before every expiry.
 HIDE_NONE: Final = -1
 
-# The measured memory overhead of a key, a field and a hash.
+# The measured memory overhead of a key; of a collection; of an item of a hash or a sorted set, which
+# is in two trees; and of an item of any other collection.
 KEY_OVERHEAD_BYTES: Final = 48
+COLLECTION_OVERHEAD_BYTES: Final = 100
 FIELD_OVERHEAD_BYTES: Final = 66
-HASH_OVERHEAD_BYTES: Final = 100
+ELEMENT_OVERHEAD_BYTES: Final = 48
 #: The snapshot bytes for the two lengths of a key or field, and for an expiry without its key.
 PACKED_OVERHEAD_BYTES: Final = 4
 PACKED_EXPIRY_BYTES: Final = 11
+#: The snapshot bytes for the length of an element, and for that of a member with its score.
+PACKED_ELEMENT_BYTES: Final = 2
+PACKED_SCORE_BYTES: Final = 11
+
+_Collection = TypeVar("_Collection", bound=keyspace.Collection)
+
+
+def size_of(key: bytes, value: bytes | keyspace.Collection) -> int:
+    """Return the bytes that a key with this value adds to `Keys.size`."""
+    size = KEY_OVERHEAD_BYTES + len(key)
+    if isinstance(value, bytes):
+        return size + len(value)
+    has_two_trees = isinstance(value, (keyspace.Fields, keyspace.SortedSet))
+    size += len(value) * (FIELD_OVERHEAD_BYTES if has_two_trees else ELEMENT_OVERHEAD_BYTES)
+    return size + COLLECTION_OVERHEAD_BYTES + value.key_bytes + value.value_bytes
 
 
 def sweeping() -> Iterator[None]:
@@ -82,7 +100,7 @@ class Keys(ABC):
         now: the latest timestamp of any applied log entry, in ms since 1970. Invariant: it never
             goes back.
         clock: the time from which TTL counts: `now`, or the reading node's clock if that is ahead.
-        data: the keys with their values. Invariant: no hash is empty.
+        data: the keys with their values. Invariant: no collection is empty, except a stream.
         expires: the expiries in `data`.
         watch_version: grows when a watched key is modified, and when new keys are watched.
         watched: the watched keys, each with the version of its last modification.
@@ -132,14 +150,19 @@ class Keys(ABC):
     def size(self) -> int:
         """Return the approximate memory of all keys and values, in bytes."""
         data = self.data
-        hashes = HASH_OVERHEAD_BYTES * data.hash_count + FIELD_OVERHEAD_BYTES * data.field_count
-        return data.key_bytes + data.value_bytes + KEY_OVERHEAD_BYTES * len(data) + hashes
+        size = data.key_bytes + data.value_bytes + KEY_OVERHEAD_BYTES * len(data)
+        if collections := data.collection_count:
+            size += COLLECTION_OVERHEAD_BYTES * collections
+            size += FIELD_OVERHEAD_BYTES * (data.field_count + data.score_count)
+            size += ELEMENT_OVERHEAD_BYTES * data.element_count
+        return size
 
     @property
     def snapshot_size(self) -> int:
         """Return the approximate size of a snapshot of the keys, in bytes."""
         data = self.data
         items = PACKED_OVERHEAD_BYTES * (len(data) + data.field_count)
+        items += PACKED_ELEMENT_BYTES * data.element_count + PACKED_SCORE_BYTES * data.score_count
         expiry = data.key_bytes // (len(data) or 1) + PACKED_EXPIRY_BYTES
         return data.key_bytes + data.value_bytes + items + expiry * data.expiry_count
 
@@ -147,41 +170,157 @@ class Keys(ABC):
     #: it, so the property runs no Python code.
     next_due_ms: Any = property(attrgetter("data.next_due"))
 
+    # --- collections -----------------------------------------------------------------------------
+    # Each method raises `CommandError`, and changes nothing, if the key holds another type. A write
+    # creates the collection that it needs, and removes one that it empties, except a stream.
+
+    def _collection(self, key: bytes, kind: type[_Collection]) -> _Collection | None:
+        """Return a key's collection as it is now, or None if the key is missing. Writes to the
+        collection cost more while the caller holds the result."""
+        value = self.data.get(key)
+        if value.__class__ is not kind and value is not None:
+            raise CommandError(WRONG_TYPE)
+        return value  # type: ignore[return-value]
+
+    def hash(self, key: bytes) -> keyspace.Fields | None:
+        """Return the hash stored under a key, or None."""
+        return self._collection(key, keyspace.Fields)
+
+    def list_at(self, key: bytes) -> keyspace.List | None:
+        """Return the list stored under a key, or None."""
+        return self._collection(key, keyspace.List)
+
+    def set_at(self, key: bytes) -> keyspace.Set | None:
+        """Return the set stored under a key, or None."""
+        return self._collection(key, keyspace.Set)
+
+    def sorted_set_at(self, key: bytes) -> keyspace.SortedSet | None:
+        """Return the sorted set stored under a key, or None."""
+        return self._collection(key, keyspace.SortedSet)
+
+    def stream_at(self, key: bytes) -> keyspace.Stream | None:
+        """Return the stream stored under a key, or None."""
+        return self._collection(key, keyspace.Stream)
+
+    def put_fields(self, key: bytes, pairs: list[bytes]) -> int:
+        """Set [field, value, ...] in a hash, and count the new fields."""
+        try:
+            result = self.data.set_fields(key, pairs)
+        except keyspace.WrongTypeError:
+            raise CommandError(WRONG_TYPE) from None
+        if key in self.watched:
+            self.touched(key)
+        return result
+
+    def push(self, key: bytes, elements: list[bytes], left: bool) -> int:
+        """Add elements to a list's head or tail, one by one, and return its length."""
+        try:
+            result = self.data.push(key, elements, left)
+        except keyspace.WrongTypeError:
+            raise CommandError(WRONG_TYPE) from None
+        if key in self.watched:
+            self.touched(key)
+        return result
+
+    def pop(self, key: bytes, count: int, left: bool, size: int = INT64_MAX) -> list[bytes]:
+        """Remove and return `count` elements, or `size` bytes, from a list's head or tail."""
+        try:
+            result = self.data.pop(key, count, left, size)
+        except keyspace.WrongTypeError:
+            raise CommandError(WRONG_TYPE) from None
+        if result and key in self.watched:
+            self.touched(key)
+        return result
+
+    def insert(self, key: bytes, position: int, element: bytes) -> None:
+        """Add an element to a list, before a position that is at most its length."""
+        try:
+            self.data.insert(key, position, element)
+        except keyspace.WrongTypeError:
+            raise CommandError(WRONG_TYPE) from None
+        if key in self.watched:
+            self.touched(key)
+
+    def replace(self, key: bytes, position: int, element: bytes) -> None:
+        """Replace the element at an existing position of a list."""
+        try:
+            self.data.replace(key, position, element)
+        except keyspace.WrongTypeError:
+            raise CommandError(WRONG_TYPE) from None
+        if key in self.watched:
+            self.touched(key)
+
+    def remove_range(self, key: bytes, start: int, count: int) -> int:
+        """Remove up to `count` items of any collection from a position on, and return how many."""
+        try:
+            result = self.data.remove_range(key, start, count)
+        except keyspace.WrongTypeError:
+            raise CommandError(WRONG_TYPE) from None
+        if result and key in self.watched:
+            self.touched(key)
+        return result
+
+    def add_members(self, key: bytes, members: list[bytes]) -> int:
+        """Add members to a set, and count the new ones."""
+        try:
+            result = self.data.add_members(key, members)
+        except keyspace.WrongTypeError:
+            raise CommandError(WRONG_TYPE) from None
+        if result and key in self.watched:
+            self.touched(key)
+        return result
+
+    def remove_members(self, key: bytes, members: list[bytes]) -> int:
+        """Remove members from a set, and return how many existed."""
+        try:
+            result = self.data.remove_members(key, members)
+        except keyspace.WrongTypeError:
+            raise CommandError(WRONG_TYPE) from None
+        if result and key in self.watched:
+            self.touched(key)
+        return result
+
+    def set_score(self, key: bytes, member: bytes, score: float) -> float | None:
+        """Set the score of a member of a sorted set, and return its old score or None."""
+        try:
+            result = self.data.set_score(key, member, score)
+        except keyspace.WrongTypeError:
+            raise CommandError(WRONG_TYPE) from None
+        if key in self.watched and result != score:
+            self.touched(key)
+        return result
+
+    def remove_scores(self, key: bytes, members: list[bytes]) -> int:
+        """Remove members from a sorted set, and return how many existed."""
+        try:
+            result = self.data.remove_scores(key, members)
+        except keyspace.WrongTypeError:
+            raise CommandError(WRONG_TYPE) from None
+        if result and key in self.watched:
+            self.touched(key)
+        return result
+
+    def append(self, key: bytes, entry_id: bytes, fields: bytes) -> None:
+        """Add an entry to a stream. Its id is above the stream's `last_id`."""
+        try:
+            self.data.append(key, entry_id, fields)
+        except keyspace.WrongTypeError:
+            raise CommandError(WRONG_TYPE) from None
+        if key in self.watched:
+            self.touched(key)
+
     # --- single keys -----------------------------------------------------------------------------
 
     def string(self, key: bytes) -> bytes | None:
         """Return the string stored under a key, or None if the key is missing.
 
         Raises:
-            CommandError: the key holds a hash.
+            CommandError: the key holds another type.
         """
         value = self.data.get(key)
-        if value.__class__ is keyspace.Fields:
+        if value.__class__ is not bytes and value is not None:
             raise CommandError(WRONG_TYPE)
         return value  # type: ignore[return-value]
-
-    def hash(self, key: bytes) -> keyspace.Fields | None:
-        """Return the hash stored under a key as it is now, or None if the key is missing. Writes to
-        the hash cost more while the caller holds the result.
-
-        Raises:
-            CommandError: the key holds a string.
-        """
-        value = self.data.get(key)
-        if value.__class__ is bytes:
-            raise CommandError(WRONG_TYPE)
-        return value  # type: ignore[return-value]
-
-    def put_fields(self, key: bytes, pairs: list[bytes]) -> int:
-        """Set [field, value, ...] in a hash, create it if needed, and count the new fields.
-
-        Raises:
-            CommandError: the key holds a string.
-        """
-        self.hash(key)
-        count = self.data.set_fields(key, pairs)
-        self.touched(key)
-        return count
 
     def put(self, key: bytes, value: bytes) -> None:
         """Set a key to a string, and keep its expiry."""
@@ -211,6 +350,22 @@ class Keys(ABC):
         if self.watched:
             self._touched_all(removed)
         return len(removed)
+
+    def put_value(self, key: bytes, value: bytes | keyspace.Collection | None) -> None:
+        """Set a key to any value, without an expiry. A collection is not copied. None removes the
+        key."""
+        if value is None:
+            self.remove(key)
+        else:
+            self.data.put_value(key, value)
+            self.touched(key)
+
+    def rename(self, key: bytes, new_key: bytes) -> bool:
+        """Move a value and its expiry to another key, and return whether `key` existed."""
+        exists = self.data.rename(key, new_key)
+        if exists and key != new_key:
+            self._touched_all([key, new_key])
+        return exists
 
     def expire_at(self, key: bytes, moment: int) -> None:
         """Set the expiry of an existing key, in ms. If `moment` <= `now`, remove the key.

@@ -1,7 +1,7 @@
 """Writes and reads a store's snapshot in pieces. docs/formats/log.md describes the bytes.
 
 Version 1 has its checksum before the body, so writing it takes two passes. Version 2 has the
-checksum after the body. The flag `_HALF` beside the version marks a store that resulted from a
+checksum after the body. Version 3 adds lists, sets, sorted sets, streams and named parts. The flag `_HALF` beside the version marks a store that resulted from a
 split; see `split_entries` and `LayeredSnapshot`.
 """
 
@@ -9,39 +9,54 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field, replace
-from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING, Final, final
+from typing import TYPE_CHECKING, Final, Protocol, Self, final
 
 import msgspec
 
 from ringleader.errors import FormatError, VersionError
 from ringleader.kernels import hashing, keyspace
-from ringleader.limits import CLOCK_MS_MAX, STORE_PIECE_BYTES, STORE_RESTORE_BYTES
+from ringleader.limits import CLOCK_MS_MAX, STORE_PIECE_BYTES
 from ringleader.runtime.base.replies import INT64_MAX
 from ringleader.services.store.machine.keys import SLOTS
 from ringleader.services.store.machine.prepared_splits import changed, keys_of
+from ringleader.services.store.machine.snapshot_reader import (
+    ARRAY,
+    MAP,
+    NUMBER,
+    Reader,
+    invalid,
+    read_keys,
+)
 
 if TYPE_CHECKING:
     from ringleader.consensus.ready import SnapshotSource
 
 SNAPSHOT_MAGIC: Final = b"RLSTORE"
-SNAPSHOT_VERSION: Final = 2
+SNAPSHOT_VERSION: Final = 3
 _HALF: Final = 0x80
 GENERATION_MAX: Final = 255
-#: The feature level from which version 2 is written.
-_LEVEL: Final = 3
-_READ_BYTES: Final = 2**18
+#: The feature levels from which versions 2 and 3 are written.
+_VERSION_2_LEVEL: Final = 3
+_VERSION_3_LEVEL: Final = 5
 
 _encode = msgspec.msgpack.Encoder().encode
-# For each first byte in MessagePack: how many bytes of a number follow, or else the number itself.
-_Marks = dict[int, tuple[int, int]]
-_BYTES: Final[_Marks] = {0xC4 + n: (1 << n, 0) for n in range(3)}
-_MAP: Final[_Marks] = {0x80 + n: (0, n) for n in range(16)} | {0xDE: (2, 0), 0xDF: (4, 0)}
-_NUMBER: Final[_Marks] = {n: (0, n) for n in range(128)} | {0xCC + n: (1 << n, 0) for n in range(4)}
-_ARRAY: Final[_Marks] = {0x90 + n: (0, n) for n in range(16)} | {0xDC: (2, 0), 0xDD: (4, 0)}
 _ARRAY_OF_7: Final = 0x97
 _LAYER: Final = b"\x93"
+
+
+class Part(Protocol):
+    """A named part of a store's state, which encodes itself. A `Keyspace` is one."""
+
+    def copy(self) -> Self:
+        """Return an independent copy, in constant time."""
+
+    def pieces(self, size: int) -> Iterator[bytes]:
+        """Yield the part's bytes, about `size` at a time. Another thread may call this on a copy."""
+
+
+#: For the name of each part, the function that reads what its `pieces` wrote.
+PART_READERS: Final[dict[bytes, Callable[[Reader], Generator[None, None, Part]]]] = {}
 
 
 @dataclass(slots=True)
@@ -60,6 +75,7 @@ class StoreState:
     generation: int = 0
     slots: range = field(default=range(0))
     child_state: StoreState | None = None
+    parts: dict[bytes, Part] = field(default_factory=dict)
 
     def copy(self) -> StoreState:
         """Return an independent copy of the state, in time proportional to the watched keys."""
@@ -71,6 +87,7 @@ class StoreState:
             watched=watched,
             watched_until=until,
             child_state=child_state,
+            parts={name: part.copy() for name, part in self.parts.items()},
         )
 
 
@@ -107,18 +124,30 @@ def writing(state: StoreState, level: int) -> Iterator[bytes]:
     """Return the pieces of a store's snapshot, in the newest format version that the feature level
     `level` allows.
 
-    A store that was split always gets version 2.
+    A state that this version cannot hold gets the oldest one that can.
     """
-    return _version_2(state) if level >= _LEVEL or state.generation else _version_1(state)
+    if level >= _VERSION_3_LEVEL or _needs_version_3(state):
+        return _in_one_pass(state, 3)
+    if level >= _VERSION_2_LEVEL or state.generation:
+        return _in_one_pass(state, 2)
+    return _version_1(state)
+
+
+def _needs_version_3(state: StoreState | None) -> bool:
+    if state is None:
+        return False
+    has_new_types = state.data.collection_count > state.data.hash_count
+    return has_new_types or bool(state.parts) or _needs_version_3(state.child_state)
 
 
 def _keys(data: keyspace.Keyspace) -> Iterator[bytes]:
     """Return the encoded keys, values and expiries in pieces."""
-    about = 64 + data.key_bytes + data.value_bytes + 32 * (len(data) + data.field_count)
+    items = len(data) + data.field_count + data.score_count + data.element_count
+    about = 64 + data.key_bytes + data.value_bytes + 32 * items
     return data.pieces(min(about, STORE_PIECE_BYTES))
 
 
-def _body(state: StoreState) -> Iterator[bytes]:
+def _body(state: StoreState, version: int) -> Iterator[bytes]:
     """Yield a store's encoded state, followed by any state that it keeps for a split-off shard."""
     yield bytes([_ARRAY_OF_7]) + b"".join(
         map(_encode, (state.now, state.applied, state.watch_version))
@@ -130,28 +159,33 @@ def _body(state: StoreState) -> Iterator[bytes]:
         slots, child_count = state.slots, int(state.child_state is not None)
         yield b"".join(map(_encode, (state.generation, slots.start, slots.stop, child_count)))
     if state.child_state is not None:
-        yield from _body(state.child_state)
+        yield from _body(state.child_state, version)
+    if version >= 3:
+        yield b"\xde" + len(state.parts).to_bytes(2)
+        for name in sorted(state.parts):
+            yield _encode(name)
+            yield from filter(None, state.parts[name].pieces(STORE_PIECE_BYTES))
 
 
 def _version_1(state: StoreState) -> Iterator[bytes]:
     checksum = 0
-    for piece in _body(state):
+    for piece in _body(state, 1):
         checksum = hashing.crc32c(piece, checksum)
     yield SNAPSHOT_MAGIC + b"\x01" + checksum.to_bytes(4, "little")
-    yield from _body(state)
+    yield from _body(state, 1)
 
 
-def _version_2(state: StoreState) -> Iterator[bytes]:
-    yield SNAPSHOT_MAGIC + bytes([2 | _HALF if state.generation else 2])
+def _in_one_pass(state: StoreState, version: int) -> Iterator[bytes]:
+    yield SNAPSHOT_MAGIC + bytes([version | _HALF if state.generation else version])
     checksum = 0
-    for piece in _body(state):
+    for piece in _body(state, version):
         checksum = hashing.crc32c(piece, checksum)
         yield piece
     yield _trailer(checksum)
 
 
 def _trailer(checksum: int) -> bytes:
-    """Return the last four bytes of a snapshot of version 2, which are its scrambled checksum.
+    """Return the last four bytes of a snapshot from version 2 on, which are its scrambled checksum.
 
     All byte strings that end with their own plain CRC have the same CRC. A resumed transfer
     identifies a snapshot by its CRC, and could then join the halves of two snapshots.
@@ -166,9 +200,13 @@ class LayeredSnapshot:
     A layer has the keys that changed since the layer before. So the last layer is small, which
     matters because clients wait while it is written. The caller must read each layer to its end.
     `sizes` has the bytes of each layer so far.
+
+    The version follows from the feature level `level` at the start. The level may rise while the
+    layers are written, so readers accept all types of values in any version. A new shard has no parts.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, level: int = 1) -> None:
+        self._version = 3 if level >= _VERSION_3_LEVEL else 2
         self.sizes: list[int] = []
         self._written = keyspace.Keyspace()
         self._checksum = 0
@@ -184,16 +222,16 @@ class LayeredSnapshot:
         old, new = self._written, data.copy()
         self._written = new
         removed, added = (yield from changed(old, new)), (yield from changed(new, old))
-        rest = state and replace(state, data=keyspace.Keyspace())
+        rest = state and replace(state, data=keyspace.Keyspace(), parts={})
         return StoreCut(
             self._pieces(_layer(removed, added) if removed or added else iter(()), rest)
         )
 
     def _pieces(self, layer: Iterator[bytes], rest: StoreState | None) -> Iterator[bytes]:
         if not self.sizes:
-            yield SNAPSHOT_MAGIC + bytes([2 | _HALF])
+            yield SNAPSHOT_MAGIC + bytes([self._version | _HALF])
         size = 0
-        for piece in chain(layer, _body(rest) if rest else ()):
+        for piece in chain(layer, _body(rest, self._version) if rest else ()):
             self._checksum = hashing.crc32c(piece, self._checksum)
             size += len(piece)
             yield piece
@@ -213,85 +251,6 @@ def _layer(removed: keyspace.Keyspace, added: keyspace.Keyspace) -> Iterator[byt
 # --- reading -----------------------------------------------------------------------------------
 
 
-def _invalid(why: str) -> FormatError:
-    return FormatError(f"not a snapshot of a store, or a damaged one: {why}")
-
-
-class _Reader:
-    """Takes items from the body of a snapshot. Its generators yield between steps of work."""
-
-    def __init__(self, source: SnapshotSource, start: int, end: int) -> None:
-        self._source, self._offset, self._end = source, start, end
-        self._data, self._at = b"", 0
-        self.checksum = 0
-
-    @property
-    def left(self) -> int:
-        """Return the number of bytes that are not consumed yet."""
-        return self._end - self._offset + len(self._data) - self._at
-
-    def peek(self, size: int) -> bytes:
-        """Return the next `size` bytes, or fewer at the end, without consuming them."""
-        while len(self._data) - self._at < size and self._offset < self._end:
-            count = min(_READ_BYTES - self._offset % _READ_BYTES, self._end - self._offset)
-            more = self._source.read(self._offset, count)
-            if not more:
-                raise _invalid("it is cut off")
-            self.checksum = hashing.crc32c(more, self.checksum)
-            self._offset += len(more)
-            self._data, self._at = self._data[self._at :] + more, 0
-        return self._data[self._at : self._at + size]
-
-    def take(self, size: int) -> bytes:
-        """Consume and return exactly `size` bytes, or raise `FormatError`."""
-        data = self.peek(size)
-        if len(data) < size:
-            raise _invalid("it is cut off")
-        self._at += size
-        return data
-
-    def number(self, marks: _Marks, most: int = 2**64) -> int:
-        """Read a number, or the length of a string, array or map, which must not exceed `most`."""
-        first_byte = self.take(1)[0]
-        if first_byte not in marks:
-            raise _invalid("an item has the wrong type")
-        width, number = marks[first_byte]
-        number += int.from_bytes(self.take(width), "big")
-        if number > most:
-            raise _invalid("a number is too large")
-        return number
-
-    def string(self) -> Generator[None, None, bytes]:
-        """Read a byte string, in several steps if it is long."""
-        size = self.number(_BYTES, self.left)
-        parts = []
-        for at in range(0, size, _READ_BYTES):
-            parts.append(self.take(min(size - at, _READ_BYTES)))
-            if size > STORE_RESTORE_BYTES:
-                yield
-        return b"".join(parts)
-
-    def pairs(
-        self,
-        many: Callable[[bytes, int], tuple[int, int]],
-        one: Callable[[bytes], Iterator[None]],
-    ) -> Generator[None, None, int]:
-        """Read a map in steps, and return its length.
-
-        The C function `many` loads many key-value pairs at a time. If it cannot load the next pair,
-        `one` is called with that pair's key, and reads the value.
-        """
-        count = left = self.number(_MAP)
-        while left:
-            used, done = many(self.peek(STORE_RESTORE_BYTES), left)
-            self._at += used
-            if not done:
-                yield from one((yield from self.string()))
-            left -= done or 1
-            yield
-        return count
-
-
 def reading(source: SnapshotSource, state: StoreState) -> Iterator[None]:
     """Load a snapshot into an empty state, in short steps.
 
@@ -309,12 +268,12 @@ def reading(source: SnapshotSource, state: StoreState) -> Iterator[None]:
         raise VersionError(f"a snapshot of version {version}; this reads {SNAPSHOT_VERSION}")
     if version < 1 + is_half:
         raise FormatError(f"invalid snapshot version {head[7]}")
-    reader = _Reader(source, 12, end) if version == 1 else _Reader(source, 8, end - 4)
+    reader = Reader(source, 12, end) if version == 1 else Reader(source, 8, end - 4)
     while is_half and reader.peek(1) == _LAYER:
         yield from _read_layer(reader, state.data)
-    yield from _read_body(reader, state, is_half, children_max=1)
+    yield from _read_body(reader, state, version, is_half, children_max=1)
     if reader.left:
-        raise _invalid("extra bytes follow it")
+        raise invalid("extra bytes follow it")
     if version == 1:
         is_whole = head[8:] == reader.checksum.to_bytes(4, "little")
     else:
@@ -323,87 +282,66 @@ def reading(source: SnapshotSource, state: StoreState) -> Iterator[None]:
         raise FormatError("a damaged snapshot: its checksum is wrong")
 
 
-def _read_layer(reader: _Reader, data: keyspace.Keyspace) -> Iterator[None]:
+def _read_layer(reader: Reader, data: keyspace.Keyspace) -> Iterator[None]:
     """Read one set of changes (layer) of a `LayeredSnapshot`, and apply it to the keys."""
     reader.take(1)
-    for at in range(1, reader.number(_ARRAY) + 1):
+    for at in range(1, reader.number(ARRAY) + 1):
         if not data.remove_all([(yield from reader.string())]):
-            raise _invalid("a missing key is removed")
+            raise invalid("a missing key is removed")
         if at % 128 == 0:
             yield
-    yield from _read_keys(reader, data)
+    yield from read_keys(reader, data)
 
 
 def _read_body(
-    reader: _Reader, state: StoreState, is_half: bool, children_max: int
+    reader: Reader, state: StoreState, version: int, is_half: bool, children_max: int
 ) -> Iterator[None]:
     """Read one store's state from a snapshot. If the store resulted from a shard split (`is_half`),
     also read the states of up to `children_max` shards that were split off from it."""
     reader.number({_ARRAY_OF_7: (0, 7)})
-    state.now = reader.number(_NUMBER, CLOCK_MS_MAX)
-    state.applied = reader.number(_NUMBER)
-    state.watch_version = reader.number(_NUMBER)
-    yield from _read_keys(reader, state.data)
+    state.now = reader.number(NUMBER, CLOCK_MS_MAX)
+    state.applied = reader.number(NUMBER)
+    state.watch_version = reader.number(NUMBER)
+    yield from read_keys(reader, state.data)
     yield from _read_watches(reader, state)
-    if not is_half:
-        return
-    state.generation = reader.number(_NUMBER, GENERATION_MAX)
-    state.slots = range(reader.number(_NUMBER, SLOTS), reader.number(_NUMBER, SLOTS))
-    if not state.generation or not state.slots:
-        raise _invalid("a half without a generation or without slots")
-    if reader.number(_NUMBER, children_max):
-        state.child_state = StoreState()
-        yield from _read_body(reader, state.child_state, is_half, children_max=0)
+    if is_half:
+        state.generation = reader.number(NUMBER, GENERATION_MAX)
+        state.slots = range(reader.number(NUMBER, SLOTS), reader.number(NUMBER, SLOTS))
+        if not state.generation or not state.slots:
+            raise invalid("a half without a generation or without slots")
+        if reader.number(NUMBER, children_max):
+            state.child_state = StoreState()
+            yield from _read_body(reader, state.child_state, version, is_half, children_max=0)
+    if version >= 3:
+        yield from _read_parts(reader, state)
 
 
-def _read_keys(reader: _Reader, data: keyspace.Keyspace) -> Iterator[None]:
-    def read_field(key: bytes, name: bytes) -> Iterator[None]:
-        """Read the value of a hash field that the fast C loader could not load, and store it."""
-        data.set_fields(key, [name, (yield from reader.string())])
-
-    def read_value(key: bytes) -> Iterator[None]:
-        """Read the string or hash of a key that the fast C loader could not load, and store it."""
-        if key in data:
-            raise _invalid("a key occurs twice")
-        if int.from_bytes(reader.peek(1), "big") in _BYTES:
-            value = yield from reader.string()
-            yield
-            data.put(key, value, False)
-        elif not (
-            yield from reader.pairs(partial(data.load_fields, key), partial(read_field, key))
-        ):
-            raise _invalid("an empty hash")
-
-    def read_expiry(key: bytes) -> Iterator[None]:
-        """Read the expiry of a key that the fast C loader could not load, and store it."""
-        if not data.expire(key, reader.number(_NUMBER, INT64_MAX)):
-            raise _invalid("a missing key has an expiry")
-        yield
-
-    before = len(data)
-    if before + (yield from reader.pairs(data.load, read_value)) != len(data):
-        raise _invalid("a key occurs twice")
-    yield from reader.pairs(data.load_expiries, read_expiry)
+def _read_parts(reader: Reader, state: StoreState) -> Iterator[None]:
+    for _ in range(reader.number(MAP)):
+        name = yield from reader.string()
+        if name not in PART_READERS or name in state.parts:
+            raise invalid("a part is unknown or occurs twice")
+        state.parts[name] = yield from PART_READERS[name](reader)
 
 
-def _read_watches(reader: _Reader, state: StoreState) -> Iterator[None]:
-    for at in range(1, reader.number(_MAP) + 1):
+def _read_watches(reader: Reader, state: StoreState) -> Iterator[None]:
+    for at in range(1, reader.number(MAP) + 1):
         key = yield from reader.string()
-        state.watched[key] = reader.number(_NUMBER)
+        state.watched[key] = reader.number(NUMBER)
         if state.watched[key] > state.watch_version:
-            raise _invalid("a watched key has a version above the store's")
+            raise invalid("a watched key has a version above the store's")
         if at % 128 == 0:
             yield
     last = 0
-    for at in range(1, reader.number(_MAP) + 1):
+    for at in range(1, reader.number(MAP) + 1):
         key = yield from reader.string()
-        moment = reader.number(_NUMBER, INT64_MAX)
+        moment = reader.number(NUMBER, INT64_MAX)
         if key not in state.watched:
-            raise _invalid("a deadline for a key that is not watched")
+            raise invalid("a deadline for a key that is not watched")
         if moment < last or key in state.watched_until:
-            raise _invalid("watched keys out of order")
+            raise invalid("watched keys out of order")
         last = state.watched_until[key] = moment
         if at % 128 == 0:
             yield
     if len(state.watched) != len(state.watched_until):
-        raise _invalid("watched keys without a deadline")
+        raise invalid("watched keys without a deadline")

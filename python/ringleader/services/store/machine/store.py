@@ -312,13 +312,13 @@ class Store(Keys, ReplicaMachine):
         name = args[0]
         if len(args) == 2 and (name == b"GET" or name == b"get"):
             value = self.data.get(args[1])
-            return value if value.__class__ is not keyspace.Fields else _WRONG_TYPE_REPLY
+            return value if value.__class__ is bytes or value is None else _WRONG_TYPE_REPLY
         self.clock = self.now if hide_due_ms is None else max(self.now, hide_due_ms)
         return self._read(args)
 
     @property
     def getter(self) -> Callable[[bytes], object]:
-        """Return the function that gives a key's string or hash, and ignores expiry."""
+        """Return the function that gives a key's value, and ignores expiry."""
         return self.data.get
 
     def long_read(

@@ -237,7 +237,7 @@ def _add(store: Keys, key: bytes, amount: int) -> Reply:
     else:
         start = parse_int(old) if old.__class__ is bytes else None
         if start is None:
-            store.string(key)  # raises WRONGTYPE for a hash
+            store.string(key)  # raises WRONGTYPE for a collection
             raise CommandError(NOT_INTEGER)
         total = start + amount
     if not INT64_MIN <= total <= INT64_MAX:

@@ -1,0 +1,6 @@
+from typing import Self, final
+
+@final
+class Glob:
+    def __new__(cls, masks: list[int], stars: int, length: int) -> Self: ...
+    def matches(self, key: bytes, /) -> bool: ...
