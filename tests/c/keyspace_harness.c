@@ -30,19 +30,53 @@ static void *digest(void *argument) {
     return (void *)sum;
 }
 
+/* Adds an item to a collection, or removes one. */
+static int change_items(
+    rl_keyspace *space, rl_key key, rl_kind kind, rl_key name, const uint8_t *value, uint32_t size
+) {
+    static uint32_t next_id;
+    uint8_t id[RL_ID_BYTES] = {0};
+    rl_change change;
+    int result = rl_change_open(&change, space, key, kind);
+    if (result < 0) return result;
+    size_t count = rl_tree_count(change.items.table.by_hash);
+    if (value == NULL) {
+        result = count == 0 ? 0 : rl_change_remove_at(&change, (size_t)rand() % count);
+    } else if (kind == RL_LIST) {
+        result = rl_change_insert(&change, (size_t)rand() % (count + 1), value, size);
+    } else if (kind == RL_STREAM) {
+        next_id++;
+        for (int i = 0; i < 4; i++) id[9 - i] = (uint8_t)(next_id >> 8 * i);
+        result = rl_change_append(&change, id, value, size);
+    } else {
+        result = rl_change_put(&change, name, value, kind == RL_HASH ? size : 0, rand() % 5);
+    }
+    rl_change_close(&change);
+    return result;
+}
+
 static int change(rl_keyspace *space, int key_count, int removes) {
-    static uint8_t value[RL_POOL_SMALL_BYTES];
+    static const rl_collection empty;
+    static uint8_t value[70000];
     int kind = rand() % 4, other = rand() % key_count;
-    int name = kind == 0 ? -1 - rand() % 2 : rand() % key_count; /* hashes are negative */
-    uint32_t size = rand() % key_count < 5 ? sizeof value : (uint32_t)rand() % 3;
+    int name = kind == 0 ? -1 - rand() % RL_STREAM : rand() % key_count; /* or minus an rl_kind */
+    uint32_t size = rand() % key_count < 5 ? RL_POOL_SMALL_BYTES : (uint32_t)rand() % 3;
     rl_key key = rl_key_of((uint8_t *)&name, sizeof name);
     rl_key field = rl_key_of((uint8_t *)&other, sizeof other);
     if (name % 3 == 0) key.hash = 7;
+    if (kind == 2 && rand() % key_count < 2) size = sizeof value;
     value[0]++;
     if (kind == 0 && rl_table_find(&space->table, key) == NULL) {
-        return rl_keyspace_put(space, key, &(rl_table){0}, RL_KEYSPACE_HASH, 3);
+        if (-name == RL_STREAM) return rl_keyspace_put(space, key, &empty, RL_TAG(RL_STREAM), 3);
+        removes = 0;
     }
-    if (kind == 0 && other > 0) return rl_keyspace_field(space, key, field, removes ? NULL : value, size);
+    if (kind == 0 && other > 0) {
+        return change_items(space, key, (rl_kind)-name, field, removes ? NULL : value, size);
+    }
+    if (kind == 3 && other % 4 == 1) {
+        if (other % 3 == 0) field.hash = 7;
+        return rl_keyspace_rename(space, key, field);
+    }
     if (kind == 1) return rl_keyspace_expire(space, key, removes ? RL_NO_NUMBER : other % 9u);
     if (kind == 0 || removes) return rl_keyspace_remove(space, key);
     return rl_keyspace_put(space, key, value, size, other % 2 ? RL_SAME_NUMBER : RL_NO_NUMBER);

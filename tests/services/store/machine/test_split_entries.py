@@ -122,9 +122,9 @@ def test_damaged_bytes() -> None:
 
 
 @pytest.mark.parametrize(
-    ("byte", "error"), [(3, VersionError), (0x83, VersionError), (0x81, FormatError)]
+    ("byte", "error"), [(4, VersionError), (0x84, VersionError), (0x81, FormatError)]
 )
-def test_version_3_stays_free(byte: int, error: type[Exception]) -> None:
+def test_version_4_stays_free(byte: int, error: type[Exception]) -> None:
     with pytest.raises(error, match="version"):
         Store().restore(BytesSource(SNAPSHOT[:7] + bytes([byte]) + SNAPSHOT[8:]))
 

@@ -15,7 +15,7 @@ from support.store_parts import Shard
 from ringleader import hashing, kernels, limits
 from ringleader.consensus.ready import BytesSource
 from ringleader.errors import FormatError
-from ringleader.services.store.machine import snapshots
+from ringleader.services.store.machine import snapshot_reader, snapshots
 from ringleader.services.store.machine.keys import sweeping
 from ringleader.services.store.machine.store import Store
 
@@ -79,7 +79,7 @@ def test_a_cut_outlives_writes_and_a_restore(
     store = shard.store
     store.level = lambda: level
     wanted = store.snapshot()
-    monkeypatch.setattr(snapshots, "STORE_PIECE_BYTES", 10_000)
+    monkeypatch.setattr(snapshot_reader, "STORE_PIECE_BYTES", 10_000)
     cut = store.cut()
     change(shard)
     pieces = [cut.read() for _ in range(9)]
@@ -121,8 +121,8 @@ def test_damage_behind_a_right_checksum_at_any_border_of_steps(
     step_bytes: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What version 2 accepts is what an independent decoder reads."""
-    monkeypatch.setattr(snapshots, "STORE_RESTORE_BYTES", step_bytes)
-    monkeypatch.setattr(snapshots, "_READ_BYTES", step_bytes + 2)
+    monkeypatch.setattr(snapshot_reader, "STORE_RESTORE_BYTES", step_bytes)
+    monkeypatch.setattr(snapshot_reader, "_READ_BYTES", step_bytes + 2)
     data = {b"": b"", b"h": {b"f": b"1", b"": bytes(30)}, b"i": {b"f": b""}, b"k": b"v"}
     good = msgpack.encode([2**40, 300, 2, data, {b"h": 2**41, b"k": 9}, {b"k": 1}, {b"k": 70_000}])
     random, accepted = Random(step_bytes), 0

@@ -23,8 +23,8 @@ NEVER: Final = 2**63
 #: The value of `hide_ms` that hides no key, because it is before every expiry.
 HIDE_NONE: Final = -1
 
-# The measured memory overhead of a key; of a collection; of an item of a hash or a sorted set, which
-# is in two trees; and of an item of any other collection.
+# The measured memory overhead of a key; of a collection; of an item of a hash or a sorted set,
+# which is in two trees; and of an item of any other collection.
 KEY_OVERHEAD_BYTES: Final = 48
 COLLECTION_OVERHEAD_BYTES: Final = 100
 FIELD_OVERHEAD_BYTES: Final = 66

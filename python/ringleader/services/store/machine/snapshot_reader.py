@@ -96,8 +96,8 @@ class Reader:
     ) -> Iterator[None]:
         """Read `left` items in steps. Each begins with a byte string, such as the key of a pair.
 
-        The C function `many` loads many items at a time. If it cannot load the next, `one` is called
-        with that item's first string, and reads the rest.
+        The C function `many` loads many items at a time. If it cannot load the next, `one` is
+        called with that item's first string, and reads the rest.
         """
         while left:
             used, done = many(self.peek(STORE_RESTORE_BYTES), left)

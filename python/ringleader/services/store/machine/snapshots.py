@@ -1,8 +1,9 @@
 """Writes and reads a store's snapshot in pieces. docs/formats/log.md describes the bytes.
 
 Version 1 has its checksum before the body, so writing it takes two passes. Version 2 has the
-checksum after the body. Version 3 adds lists, sets, sorted sets, streams and named parts. The flag `_HALF` beside the version marks a store that resulted from a
-split; see `split_entries` and `LayeredSnapshot`.
+checksum after the body. Version 3 adds lists, sets, sorted sets, streams and named parts. The flag
+`_HALF` beside the version marks a store that resulted from a split; see `split_entries` and
+`LayeredSnapshot`.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ class Part(Protocol):
         """Return an independent copy, in constant time."""
 
     def pieces(self, size: int) -> Iterator[bytes]:
-        """Yield the part's bytes, about `size` at a time. Another thread may call this on a copy."""
+        """Yield the part's bytes, about `size` at a time. Any thread may call this on a copy."""
 
 
 #: For the name of each part, the function that reads what its `pieces` wrote.
@@ -202,7 +203,8 @@ class LayeredSnapshot:
     `sizes` has the bytes of each layer so far.
 
     The version follows from the feature level `level` at the start. The level may rise while the
-    layers are written, so readers accept all types of values in any version. A new shard has no parts.
+    layers are written, so readers accept all types of values in any version. A new shard begins
+    without parts.
     """
 
     def __init__(self, level: int = 1) -> None:
