@@ -79,7 +79,7 @@ def test_a_cut_outlives_writes_and_a_restore(
     store = shard.store
     store.level = lambda: level
     wanted = store.snapshot()
-    monkeypatch.setattr(snapshot_reader, "STORE_PIECE_BYTES", 10_000)
+    monkeypatch.setattr(snapshots, "STORE_PIECE_BYTES", 10_000)
     cut = store.cut()
     change(shard)
     pieces = [cut.read() for _ in range(9)]
