@@ -7,6 +7,8 @@
     set, frozenset      set (RESP2: an array)   Push     push (RESP2: an array)
     ReplyError          error                   NULL_ARRAY   null (in RESP2 the null array)
 
+`Members`, `Pairs` and `Rows` are lists to which RESP3 gives another shape than RESP2.
+
 Both protocols are specified at https://redis.io/docs/latest/develop/reference/protocol-spec.
 """
 
@@ -89,13 +91,70 @@ class Push(list[Any]):
     __slots__ = ()
 
 
+class Shaped(list[Any]):
+    """The base class of the flat lists whose shape depends on the version of the protocol."""
+
+    __slots__ = ()
+    #: Names the shape between nodes, and in a `ReplyStream`.
+    kind = b""
+
+
+@final
+class Members(Shaped):
+    """Holds a set in a fixed order, which Python's sets lack. RESP2 sends it as an array."""
+
+    __slots__ = ()
+    kind = b"~"
+
+
+@final
+class Pairs(Shaped):
+    """Holds [member, score, ...]: an array of pairs in RESP3, and a flat array in RESP2."""
+
+    __slots__ = ()
+    kind = b"p"
+
+
+@final
+class Rows(Shaped):
+    """Holds [key, value, ...]: a map in RESP3, and an array of pairs in RESP2."""
+
+    __slots__ = ()
+    kind = b"r"
+
+
+SHAPES: Final = {shape.kind: shape for shape in (Members, Pairs, Rows)}
+
+
+def in_pairs(items: list[Reply]) -> list[Reply]:
+    """Return [[a, b], [c, d], ...] for [a, b, c, d, ...]."""
+    return [items[at : at + 2] for at in range(0, len(items), 2)]
+
+
+def is_paired(kind: bytes, protocol: int) -> bool:
+    """Return whether a protocol sends a list of this kind as an array of pairs."""
+    return kind == (Pairs.kind if protocol == 3 else Rows.kind)
+
+
+def head_of(count: int, kind: bytes, protocol: int) -> bytes:
+    """Return the RESP header of a string of `count` bytes, or of `count` items. Two items make one
+    pair of a map."""
+    if is_paired(kind, protocol):
+        return b"*%d\r\n" % (count // 2)
+    if protocol == 3 and kind in (b"%", Rows.kind):
+        return b"%%%d\r\n" % (count // 2)
+    is_kept = kind == b"$" or (protocol == 3 and kind == Members.kind)
+    return b"%b%d\r\n" % (kind if is_kept else b"*", count)
+
+
 class ReplyStream:
     """The base class of long replies that are produced piece by piece, and can be read once.
 
-    A stream is a string, or an array or map of strings. `streams.py` has the local kinds.
+    `streams.py` has the local streams.
 
     Attributes:
-        kind: b"$", b"*" or b"%", as in RESP3.
+        kind: b"$", b"*" or b"%" for a string, or an array or map of strings, whose pieces are RESP.
+            The pieces of the kinds in `streams.PACKED_KINDS` are packed lists of any replies.
         count: the number of its bytes or items, with two items for each pair of a map. It is None
             until they are counted.
         args: the command that it answers, for SLOWLOG.
@@ -211,6 +270,10 @@ def _encode_rare(value: Reply, protocol: int, out: list[bytes]) -> None:
         out.append(b"%b%d\r\n" % (sign, len(value)))
         for item in value:
             encode(item, protocol, out)
+    elif isinstance(value, Shaped):
+        out.append(head_of(len(value), value.kind, protocol))
+        for item in in_pairs(value) if is_paired(value.kind, protocol) else value:
+            encode(item, protocol, out)
     else:
         raise TypeError(f"{kind.__name__} is not a reply")
 
@@ -237,6 +300,7 @@ _EXT_ERROR: Final = 1
 _EXT_NULL_ARRAY: Final = 2
 _EXT_SET: Final = 3
 _EXT_STREAM: Final = 4
+_EXT_SHAPED: Final = 5
 _BULKS: Final = frozenset((bytes, type(None)))
 _PLAIN: Final = frozenset((bytes, int, str, type(None), bool, float))
 
@@ -277,6 +341,9 @@ def _to_wire(value: Reply, export: Callable[[ReplyStream], Reply] | None = None)
         return _Ext(_EXT_NULL_ARRAY, b"")
     if kind is set or kind is frozenset:
         return _Ext(_EXT_SET, _encode([_to_wire(item) for item in value]))
+    if isinstance(value, Shaped):
+        # The mark is the first item, so that decoding needs no recursion of its own.
+        return [_Ext(_EXT_SHAPED, value.kind), *_to_wire(list(value), export)]
     if kind is StreamHandle:
         return _Ext(_EXT_STREAM, bytes(value))
     if export is not None and isinstance(value, ReplyStream):
@@ -287,7 +354,8 @@ def _to_wire(value: Reply, export: Callable[[ReplyStream], Reply] | None = None)
 def _from_ext(
     code: int, data: memoryview, open_remote: Callable[[bytes], ReplyStream] | None = None
 ) -> Reply:
-    """Decode a msgpack extension value: an error, the null array, a set or a stream handle."""
+    """Decode a msgpack extension value: an error, the null array, a set, a stream handle, or the
+    class of a `Shaped` list, which `_check` applies."""
     if code == _EXT_STREAM and open_remote is not None:
         return open_remote(bytes(data))
     if code == _EXT_ERROR:
@@ -295,13 +363,15 @@ def _from_ext(
         if _one_line(text) is not text:
             raise FormatError("an error reply of several lines")
         return ReplyError(text)
+    if code == _EXT_SHAPED and bytes(data) in SHAPES:
+        return SHAPES[bytes(data)]
     if code == _EXT_NULL_ARRAY and not data:
         return NULL_ARRAY
     if code == _EXT_SET:
         items = _decode(bytes(data))
         if items.__class__ is not list:
             raise FormatError("a set reply that is not a list")
-        _check(items, REPLY_DEPTH_MAX)
+        items = _check(items, REPLY_DEPTH_MAX)
         try:
             return set(items)
         except TypeError:
@@ -335,15 +405,15 @@ def unpack(
     except (msgspec.DecodeError, ValueError, TypeError, OverflowError, RecursionError) as error:
         raise FormatError(f"invalid packed reply: {error}") from None
     if value.__class__ is not bytes and value is not None:
-        _check(value, REPLY_DEPTH_MAX)
+        return _check(value, REPLY_DEPTH_MAX)
     return value
 
 
-def _check(value: Any, depth: int) -> None:
-    """Raise `FormatError` for a value that is valid msgpack, but not a valid reply."""
+def _check(value: Any, depth: int) -> Reply:
+    """Return the reply for a decoded value, and raise `FormatError` if it is not a valid one."""
     kind = value.__class__
     if kind is bytes or value is None or kind is bool or kind is float or kind is ReplyError:
-        return
+        return value
     if kind is int:
         if not INT64_MIN <= value <= INT64_MAX:
             raise FormatError(f"the integer {value} has more than 64 bits")
@@ -351,22 +421,30 @@ def _check(value: Any, depth: int) -> None:
         if _one_line(value) is not value:
             raise FormatError("a simple string of several lines")
     elif value is NULL_ARRAY or isinstance(value, ReplyStream):
-        return
+        return value
     elif depth == 0:
         raise FormatError(f"a reply nested deeper than {REPLY_DEPTH_MAX}")
     elif kind is list or kind is set:
         kinds = set(map(type, value))
         if kinds <= _BULKS:
-            return
-        for item in set(value) if kinds == {str} else value:  # a pipeline's replies are all "OK"
-            _check(item, depth - 1)
+            return value
+        if kind is set or kinds == {str}:  # a pipeline's replies are all "OK"
+            for item in set(value):
+                _check(item, depth - 1)
+        elif value[0].__class__ is type:
+            if value[0] is not Members and len(value) % 2 == 0:
+                raise FormatError("a list of pairs has an odd length")
+            return value[0]([_check(item, depth - 1) for item in value[1:]])
+        else:
+            return [_check(item, depth - 1) for item in value]
     elif kind is dict:
         if {*map(type, value), *map(type, value.values())} == {bytes}:
-            return
+            return value
         for key, item in value.items():
             if key.__class__ not in (bytes, str, int):
                 raise FormatError(f"{key.__class__.__name__} as a key of a map")
             _check(key, 0)
-            _check(item, depth - 1)
+            value[key] = _check(item, depth - 1)
     else:
         raise FormatError(f"{kind.__name__} is not a reply")
+    return value

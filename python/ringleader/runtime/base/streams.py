@@ -6,26 +6,45 @@ produced before the reader asks for it. Dropping the last reference frees what a
 
 from __future__ import annotations
 
+import struct
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, islice
-from typing import Final, Protocol, final
+from typing import Final, Protocol, TypeAlias, final
 
+from ringleader.errors import FormatError
 from ringleader.limits import SCHEDULER_STEP_ITEMS, STREAM_PIECE_BYTES, STREAM_VALUE_BYTES
 from ringleader.runtime.base.replies import (
+    SHAPES,
     CommandError,
+    Members,
+    Pairs,
     Reply,
     ReplyError,
     ReplyStream,
+    Shaped,
     encode,
+    head_of,
+    in_pairs,
+    is_paired,
     pack,
     unpack,
 )
 from ringleader.runtime.base.scheduler import DeferredReply, Steps
 
-_NESTED: Final = (list, tuple, dict)
+#: The kinds of a stream that is an array of any replies, and of one that is a single reply.
+VALUES: Final = b"v"
+SINGLE: Final = b"1"
+#: The kinds of a `ValueStream`.
+PACKED_KINDS: Final = frozenset((VALUES, SINGLE, Members.kind, Pairs.kind))
+#: Starts to yield the items of a reply, in short lists that may be empty.
+Parts: TypeAlias = Callable[[], Iterator[list[Reply]]]
+
+#: Precedes each packed list in the pieces of a stream, and holds its size.
+_PART: Final = struct.Struct("<I")
+_NESTED: Final = frozenset((list, tuple, dict, *SHAPES.values()))
 _STRINGS: Final = frozenset((bytes, str))
-_FLAT: Final = frozenset((bytes, int, str, type(None)))
+_FLAT: Final = frozenset((bytes, int, float, str, type(None)))
 
 
 class ItemSource(Protocol):
@@ -88,6 +107,120 @@ class ListingStream(ReplyStream):
         """Read all items at once, and return them as a list or a dictionary."""
         items = chain.from_iterable(self._items)
         return dict(zip(items, items, strict=True)) if self.kind == b"%" else list(items)
+
+
+@final
+class ValueStream(ReplyStream):
+    """Streams a long array of any replies, or a single reply that takes long to compute.
+
+    Only the client's node knows the version of the protocol, and how it encodes a double or a null.
+    So the items travel packed. This stream can be read several times.
+
+    Attributes:
+        parts: starts to yield the items. A list of `Pairs` is never divided within a pair.
+    """
+
+    def __init__(self, parts: Parts, count: int | None, kind: bytes) -> None:
+        super().__init__(count, kind)
+        self.parts = parts
+
+    def counted(self) -> Steps[int]:
+        """Return the number of items, after counting them in steps if it is not known."""
+        if self.count is None:
+            count = 0
+            for items in self.parts():
+                count += len(items)
+                yield None
+            self.count = count
+        return self.count
+
+    def pieces(self) -> Iterator[bytes | None]:
+        """Yield the packed lists of items. A None before each lets the caller pause."""
+        for items in self.parts():
+            yield None
+            if items:
+                yield from packed_part(items)
+
+    def whole(self) -> Reply:
+        """Read all items at once, and return the reply."""
+        return shaped(list(chain.from_iterable(self.parts())), self.kind)
+
+
+def shaped(items: list[Reply], kind: bytes) -> Reply:
+    """Return the ordinary reply that has the same items as a `ValueStream` of this kind."""
+    if kind == SINGLE:
+        return items[0]
+    return items if kind == VALUES else SHAPES[kind](items)
+
+
+def listing(parts: Parts, count: int | None = None, kind: bytes = VALUES) -> Reply:
+    """Return the items that `parts` yields: as an ordinary reply if there is only one list of them,
+    and otherwise as a `ValueStream`.
+
+    Args:
+        parts: it must read only values that never change, because it may be called much later.
+        count: the number of items, with two for each pair, or None if it is not known.
+    """
+    rest = parts()
+    first = next(rest, [])
+    if len(first) == count or (count is None and next(rest, None) is None):
+        return shaped(first, kind)
+    return ValueStream(parts, count, kind)
+
+
+def computed(steps: Callable[[], Steps[Reply]]) -> Reply:
+    """Return the result of a generator if it ends without a pause, and otherwise a `ValueStream`
+    that runs it when the reply is read. The generator must read only values that never change."""
+
+    def parts() -> Iterator[list[Reply]]:
+        """Yield an empty list for each pause, and then a list with the result."""
+        running = steps()
+        try:
+            while True:
+                next(running)
+                yield []
+        except StopIteration as end:
+            yield [end.value]
+
+    return listing(parts, 1, SINGLE)
+
+
+def packed_part(
+    items: list[Reply], export: Callable[[ReplyStream], Reply] | None = None
+) -> Iterator[bytes]:
+    """Yield the size of a packed list of replies, and its bytes, in pieces of bounded size."""
+    packed = pack(items, export)
+    return in_pieces([_PART.pack(len(packed)), packed])
+
+
+def unpacked_parts(
+    stream: ReplyStream, open_remote: Callable[[bytes], ReplyStream] | None = None
+) -> Iterator[list[Reply] | DeferredReply | None]:
+    """Yield the lists of replies of a counted stream whose pieces were made by `packed_part`.
+    Between them, None and a `DeferredReply` mean the same as in `ReplyStream.pieces`.
+
+    Raises:
+        CommandError: the source of the stream is lost.
+        FormatError: the stream's bytes are invalid.
+    """
+    data, left = bytearray(), stream.count or 0
+    for piece in stream.pieces():
+        if not isinstance(piece, bytes):
+            yield piece
+            continue
+        data += piece
+        while len(data) >= _PART.size:
+            end = _PART.size + _PART.unpack_from(data)[0]
+            if len(data) < end:
+                break
+            part = unpack(data[_PART.size : end], open_remote)
+            if part.__class__ is not list or len(part) > left:
+                raise FormatError("a part of a long array is no array, or is too long")
+            left -= len(part)
+            del data[:end]
+            yield part
+    if data or left:
+        raise FormatError("a long array ends early")
 
 
 @final
@@ -251,13 +384,6 @@ def portions(items: Iterable[Reply]) -> Iterator[list[Reply]]:
         yield [rest.popleft() for _ in range(count)]
 
 
-def _head(count: int, kind: bytes, protocol: int) -> bytes:
-    """Return the RESP header of a string, array or map. RESP2 sends a map as a flat array."""
-    if kind == b"%":
-        kind, count = (kind, count // 2) if protocol == 3 else (b"*", count)
-    return b"%b%d\r\n" % (kind, count)
-
-
 def parts_of(reply: Reply, protocol: int) -> Iterator[list[bytes] | ReplyStream]:
     """Encode a reply in the Redis protocol (RESP) a portion at a time, and yield lists of bytes.
 
@@ -270,7 +396,10 @@ def parts_of(reply: Reply, protocol: int) -> Iterator[list[bytes] | ReplyStream]
         yield _without_head([reply], protocol)
     else:
         is_map = reply.__class__ is dict
-        yield [_head(len(reply) * (1 + is_map), b"%" if is_map else b"*", protocol)]
+        kind = b"%" if is_map else reply.kind if isinstance(reply, Shaped) else b"*"
+        yield [head_of(len(reply) * (1 + is_map), kind, protocol)]
+        if is_paired(kind, protocol):
+            reply = in_pairs(reply)
         rest = portions(chain.from_iterable(reply.items()) if is_map else reply)
         del reply
         for items in rest:
@@ -291,5 +420,17 @@ def bytes_of(stream: ReplyStream, protocol: int) -> Iterator[bytes | DeferredRep
     except CommandError as error:
         yield from _without_head([error.reply], protocol)
         return
-    yield _head(count, stream.kind, protocol)
-    yield from stream.pieces()
+    if stream.kind != SINGLE:
+        yield head_of(count, stream.kind, protocol)
+    if stream.kind not in PACKED_KINDS:
+        yield from stream.pieces()
+        return
+    try:
+        for part in stream.parts() if isinstance(stream, ValueStream) else unpacked_parts(stream):
+            if isinstance(part, list):
+                items = in_pairs(part) if is_paired(stream.kind, protocol) else part
+                yield from in_pieces(_without_head(items, protocol))
+            else:
+                yield part
+    except FormatError as error:
+        raise CommandError(f"ERR {error}") from None

@@ -51,7 +51,15 @@ from ringleader.runtime.base.replies import (
     StreamHandle,
 )
 from ringleader.runtime.base.scheduler import DeferredReply, Job, Scheduler, Steps
-from ringleader.runtime.base.streams import StringStream, held_bytes, in_pieces, is_long, portions
+from ringleader.runtime.base.streams import (
+    PACKED_KINDS,
+    StringStream,
+    held_bytes,
+    is_long,
+    packed_part,
+    portions,
+    unpacked_parts,
+)
 from ringleader.runtime.datadir.level import FIRST, Level
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.peer import Done, Responder
@@ -63,8 +71,7 @@ _LEVEL: Final = 3
 _ARRAYS_LEVEL: Final = 5
 #: The `ReplyStream.kind` of an array of any replies.
 ARRAY: Final = b"a"
-#: Precedes each packed part of such an array, and holds its size.
-_PART: Final = struct.Struct("<I")
+_KINDS: Final = PACKED_KINDS | {b"*", b"%", b"$", ARRAY}
 _COUNT, _NEXT, _KEEP = b"STREAM.COUNT", b"STREAM.NEXT", b"STREAM.KEEP"
 #: A handle holds the id, `ReplyStream.count` or -1, and `ReplyStream.kind`.
 _HANDLE: Final = struct.Struct("<16sqc")
@@ -143,8 +150,7 @@ class _Array(ReplyStream):
     def pieces(self) -> Iterator[bytes]:
         """Yield the packed parts of the array, each preceded by its size."""
         for items in self._portions:
-            packed = replies.pack(items, self._export)
-            yield from in_pieces([_PART.pack(len(packed)), packed])
+            yield from packed_part(items, self._export)
 
 
 @final
@@ -152,7 +158,7 @@ class _RemoteStream(ReplyStream):
     """Reads a long reply that another node holds, by pulling its pieces from that node."""
 
     def __init__(self, relay: StreamRelay, peer: str, handle: bytes) -> None:
-        if len(handle) != _HANDLE.size or handle[-1] not in b"*%$" + ARRAY:
+        if len(handle) != _HANDLE.size or handle[-1:] not in _KINDS:
             raise FormatError("not the handle of a stream")
         self.id, count, kind = _HANDLE.unpack(handle)
         super().__init__(count if count >= 0 else None, kind)
@@ -321,24 +327,12 @@ class StreamRelay:
         assert isinstance(stream, _RemoteStream)
         open_remote = partial(self.open_remote, stream.peer, stream.args)
         items: list[Reply] = []
-        data = bytearray()
-        for piece in stream.pieces():
-            if not isinstance(piece, bytes):
-                yield piece
-                continue
-            data += piece
-            while len(data) >= _PART.size:
-                end = _PART.size + _PART.unpack_from(data)[0]
-                if len(data) < end:
-                    break
-                part = replies.unpack(data[_PART.size : end], open_remote)
-                if part.__class__ is not list or len(items) + len(part) > (stream.count or 0):
-                    raise FormatError("a part of a long array is no array, or is too long")
+        for part in unpacked_parts(stream, open_remote):
+            if isinstance(part, list):
                 items += part
-                del data[:end]
                 yield None
-        if data or len(items) != stream.count:
-            raise FormatError("a long array ends early")
+            else:
+                yield part
         return items
 
     def open_remote(self, peer: str, args: list[bytes], handle: bytes) -> ReplyStream:

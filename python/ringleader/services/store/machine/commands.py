@@ -6,6 +6,7 @@ A session checks a command (`has_arity`, `check_sizes`), a router sends it to th
 
 from __future__ import annotations
 
+import random
 from collections.abc import Callable, Sequence
 from operator import itemgetter
 from typing import Any, Final, TypeAlias, final
@@ -24,6 +25,9 @@ from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.strings import wrong_arity
 
 Run: TypeAlias = Callable[[Keys, list[bytes]], Reply]
+FindKeys: TypeAlias = Callable[[list[bytes]], list[bytes]]
+#: The flags that COMMAND INFO does not show.
+HIDDEN_FLAGS: Final = frozenset(("internal", "level3", "level5", "push", "random", "value"))
 #: The errors that a bug in a command raises.
 BUG_ERRORS: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 
@@ -36,11 +40,17 @@ class DataCommand:
         name: the command's name, in upper case.
         arity: the number of arguments, including the name; -n means at least n.
         flags: "write" or "read"; "fast" for O(1) or nearly; "denyoom" if it may make the store
-            larger, and so is refused when no memory is left; "internal" if it is not for clients.
+            larger, and so is refused when no memory is left; "internal" if it is not for clients;
+            "noscript" if scripts may not call it; "push" if it is refused before memory is full;
+            "random" if it needs the seed of `seeded`; "value" for a write whose reply may hold a
+            stored value; "level3" or "level5" for the feature level that it needs.
         first_key, last_key, step: the positions of its keys, as in COMMAND INFO. A `last_key` of
             -1 is the last argument, and a command without keys has 0, 0, 0.
+        find_keys: returns the keys if their positions depend on the arguments; or None. The
+            positions are then 1, -1, 1.
         run: executes the command and returns the reply, or raises `CommandError` and changes
-            nothing.
+            nothing. A write with much to do returns a generator that does it in steps (`stepwise`).
+        level: the feature level that the command needs, or 0.
         is_write: True if the command may change the store.
         denyoom: True if it has that flag. For EXEC, use `may_grow`.
     """
@@ -48,10 +58,12 @@ class DataCommand:
     __slots__ = (
         "arity",
         "denyoom",
+        "find_keys",
         "first_key",
         "flags",
         "is_write",
         "last_key",
+        "level",
         "name",
         "run",
         "step",
@@ -66,6 +78,7 @@ class DataCommand:
         last_key: int,
         step: int,
         run: Run,
+        find_keys: FindKeys | None = None,
     ) -> None:
         self.name = name
         self.arity = arity
@@ -74,6 +87,8 @@ class DataCommand:
         self.last_key = last_key
         self.step = step
         self.run = run
+        self.find_keys = find_keys
+        self.level = max((int(flag[5:]) for flag in self.flags if flag[:5] == "level"), default=0)
         self.is_write = "write" in self.flags
         self.denyoom = "denyoom" in self.flags
 
@@ -84,7 +99,10 @@ class DataCommand:
         return find, (self.name,)
 
 
-def _table(*rows: tuple[str, int, str, int, int, int, Run]) -> dict[bytes, DataCommand]:
+def _table(
+    *rows: tuple[str, int, str, int, int, int, Run]
+    | tuple[str, int, str, int, int, int, Run, FindKeys],
+) -> dict[bytes, DataCommand]:
     return {row[0].encode(): DataCommand(row[0].encode(), *row[1:]) for row in rows}
 
 
@@ -101,10 +119,10 @@ COMMANDS: Final = _table(
     ("EXPIREAT", -3, "write fast", 1, 1, 1, generic.expireat),
     ("EXPIRETIME", 2, "read fast", 1, 1, 1, generic.expiretime),
     ("GET", 2, "read fast", 1, 1, 1, strings.get),
-    ("GETDEL", 2, "write fast", 1, 1, 1, strings.getdel),
-    ("GETEX", -2, "write fast", 1, 1, 1, strings.getex),
+    ("GETDEL", 2, "write fast value", 1, 1, 1, strings.getdel),
+    ("GETEX", -2, "write fast value", 1, 1, 1, strings.getex),
     ("GETRANGE", 4, "read", 1, 1, 1, strings.getrange),
-    ("GETSET", 3, "write denyoom fast", 1, 1, 1, strings.getset),
+    ("GETSET", 3, "write denyoom fast value", 1, 1, 1, strings.getset),
     ("HDEL", -3, "write fast", 1, 1, 1, hashes.hdel),
     ("HEXISTS", 3, "read fast", 1, 1, 1, hashes.hexists),
     ("HGET", 3, "read fast", 1, 1, 1, hashes.hget),
@@ -149,25 +167,20 @@ COMMANDS: Final = _table(
 #: The commands that only nodes send: see `ringleader.services.store.machine.internal`.
 INTERNAL: Final = _table(
     ("EXEC", 3, "write internal", 0, 0, 0, internal.exec_),
-    ("FLUSHDB", 1, "write internal", 0, 0, 0, generic.flushdb),
-    ("HSCAN", -3, "read internal", 1, 1, 1, hashes.hscan),
-    ("INCRBY.EXISTING", 3, "write denyoom fast internal", 1, 1, 1, internal.incrby_existing),
+    ("FLUSHDB", 1, "write internal level3", 0, 0, 0, generic.flushdb),
+    ("HSCAN", -3, "read internal level3", 1, 1, 1, hashes.hscan),
+    ("INCRBY.EXISTING", 3, "write denyoom fast internal level3", 1, 1, 1, internal.incrby_existing),
     ("LOCK.EXTEND", 5, "write fast internal", 1, 1, 1, internal.lock_extend),
     # Through the log like the other scripts, so that READONLY cannot make it stale.
-    ("LOCK.OWNED", 3, "write fast internal", 1, 1, 1, internal.lock_owned),
+    ("LOCK.OWNED", 3, "write fast internal level3", 1, 1, 1, internal.lock_owned),
     ("LOCK.REACQUIRE", 4, "write fast internal", 1, 1, 1, internal.lock_reacquire),
     ("LOCK.RELEASE", 3, "write fast internal", 1, 1, 1, internal.lock_release),
-    ("LOCK.SHORTEN", 4, "write fast internal", 1, 1, 1, internal.lock_shorten),
-    ("MEMORY", -3, "read internal", 2, 2, 1, internal.memory),
-    ("OBJECT", 3, "read fast internal", 2, 2, 1, internal.object_),
+    ("LOCK.SHORTEN", 4, "write fast internal level3", 1, 1, 1, internal.lock_shorten),
+    ("MEMORY", -3, "read internal level3", 2, 2, 1, internal.memory),
+    ("OBJECT", 3, "read fast internal level3", 2, 2, 1, internal.object_),
     ("SLOT.COUNT", 2, "read internal", 0, 0, 0, internal.slot_count),
     ("SLOT.KEYS", 3, "read internal", 0, 0, 0, internal.slot_keys),
     ("WATCH", -2, "write fast internal", 1, -1, 1, internal.watch),
-)
-
-#: The feature level that each command needs, if the first release lacks it.
-_LEVELS: Final = dict.fromkeys(
-    b"FLUSHDB HSCAN INCRBY.EXISTING LOCK.OWNED LOCK.SHORTEN MEMORY OBJECT".split(), 3
 )
 
 _ALL: Final = COMMANDS | INTERNAL
@@ -215,7 +228,7 @@ def check_level(command: DataCommand, active_level: int) -> None:
     Raises:
         CommandError: the command needs a higher level.
     """
-    if active_level < (needed := _LEVELS.get(command.name, 0)):
+    if active_level < (needed := command.level):
         raise CommandError(
             f"ERR {command.name.decode()} needs level {needed}: see `ringleader cluster upgrade`"
         )
@@ -238,6 +251,12 @@ def check_sizes(command: DataCommand, args: list[bytes]) -> None:
         raise CommandError(f"ERR key exceeds maximum allowed size ({STORE_KEY_BYTES_MAX} bytes)")
 
 
+def seeded(command: DataCommand, args: list[bytes]) -> list[bytes]:
+    """Return a client's command as it enters the log. A "random" command gets a seed as its last
+    argument, so that all replicas choose alike."""
+    return [*args, random.randbytes(8)] if "random" in command.flags else args
+
+
 def may_grow(command: DataCommand, args: list[bytes]) -> bool:
     """Return whether a command, or any command of a transaction, may make the store larger."""
     if command.name != b"EXEC":
@@ -257,10 +276,12 @@ def keys_of(command: DataCommand, args: list[bytes]) -> list[bytes]:
     Raises:
         CommandError: the number of arguments is wrong.
     """
-    first = command.first_key
-    if first == command.last_key:
+    first, last = command.first_key, command.last_key
+    if first == last:
         return [args[first]] if first and len(args) > first else []
-    keys = args[first :: command.step]
+    if command.find_keys is not None:
+        return command.find_keys(args)
+    keys = args[first : last + 1 or None : command.step]
     if command.step == 2 and len(args) % 2 == 0:
         raise wrong_arity(args)
     return keys

@@ -3,11 +3,16 @@
 The resulting state is exactly that of running them at once, down to the versions of watched keys.
 So replicas agree wherever each of them pauses, and the clock may decide where a step ends. Nothing
 may read the store between two steps.
+
+A write that has much to do returns a generator instead of its reply. That yields after each step of
+work, and returns the reply.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from functools import partial
+from types import GeneratorType
 from typing import Final, TypeAlias, final
 
 from ringleader.limits import (
@@ -31,7 +36,8 @@ from ringleader.services.store.machine.internal import (
 from ringleader.services.store.machine.keys import HIDE_NONE, Keys
 from ringleader.services.store.machine.strings import set_plain
 
-#: Runs one command at once. It also gets the invalid commands, and returns their errors.
+#: Begins one command, and returns its reply or its remaining steps. It also gets the invalid
+#: commands, and returns their errors.
 Run: TypeAlias = Callable[[list[bytes]], Reply]
 Steps: TypeAlias = Generator[None, None, Reply]
 #: Maps a name and a number of arguments to the command's function, and whether it is in `_QUICK`.
@@ -51,6 +57,25 @@ _QUICK: Final = frozenset(
 _SHORT: Final = 2**10
 #: The estimated cost of a command in `Direct`.
 _DIRECT_ITEMS: Final = 2 * STORE_COMMAND_ITEMS
+
+
+def resumed(store: Keys, steps: Steps) -> Steps:
+    """Run the steps that a command has returned, and turn their errors into replies."""
+    try:
+        return (yield from steps)
+    except CommandError as error:
+        return error.reply
+    except BUG_ERRORS as error:
+        return store.internal_error(error)
+
+
+def finished(steps: Steps) -> Reply:
+    """Run steps to their end without a pause, and return their result."""
+    try:
+        while True:
+            next(steps)
+    except StopIteration as end:
+        return end.value
 
 
 def _skip(store: Keys, args: list[bytes]) -> None:
@@ -136,6 +161,8 @@ class EntryRunner:
                 elif type(reply := run(args)) in _LISTS:
                     reply = self._held_form(args, reply)
                 work += STORE_COMMAND_ITEMS + count + self._listed - listed
+            if type(reply) is GeneratorType:
+                reply = yield from resumed(store, reply)
             # The arguments give only a lower bound of the cost. The rest depends on the data, such
             # as the keys that a SCAN visits or the value that APPEND copies, and shows in the time.
             if not has_time():
@@ -173,10 +200,11 @@ class EntryRunner:
             return run(args)
         if not is_unchanged(self._store, watches):
             return NULL_ARRAY
-        return (yield from self.all(commands, self._run_inside, is_transaction=True))
+        return (yield from self.all(commands, partial(self._run_inside, run), is_transaction=True))
 
-    def _run_inside(self, args: list[bytes]) -> Reply:
-        return self._store.run_all([args])[0]
+    def _run_inside(self, run: Run, args: list[bytes]) -> Reply:
+        is_refused = args[0].upper() in NOT_IN_TRANSACTION
+        return self._store.run_all([args])[0] if is_refused else run(args)
 
     def _held_form(self, args: list[bytes], reply: Reply) -> Reply:
         """Return a command's reply in the form in which it is kept until the whole log entry is

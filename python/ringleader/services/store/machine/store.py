@@ -18,6 +18,7 @@ Rules:
 from __future__ import annotations
 
 from itertools import islice, takewhile
+from types import GeneratorType
 from typing import TYPE_CHECKING, Final, cast, final
 
 from ringleader.kernels import keyspace
@@ -262,10 +263,18 @@ class Store(Keys, ReplicaMachine):
         self.clock = self.now
 
     def _run_one(self, args: list[bytes]) -> Reply:
-        return set_plain(self, args) if len(args) == 3 and args[0] in _SET else self._run(args)
+        return set_plain(self, args) if len(args) == 3 and args[0] in _SET else self._begin(args)
 
     def _run(self, args: list[bytes]) -> Reply:
-        """Check and run one command of a log entry, and turn its errors into replies."""
+        """Run one command of a log entry to its end, without a pause."""
+        reply = self._begin(args)
+        if type(reply) is GeneratorType:
+            return stepwise.finished(stepwise.resumed(self, reply))
+        return reply
+
+    def _begin(self, args: list[bytes]) -> Reply:
+        """Check and begin one command of a log entry, and turn its errors into replies. A write
+        with much to do returns its remaining steps, for `stepwise.resumed`."""
         command = _known(args[0]) or find(args[0])
         if command is None:
             return ReplyError("ERR unknown command")

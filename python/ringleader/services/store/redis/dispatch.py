@@ -12,7 +12,7 @@ from typing import Any, Final, Generic, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
 from ringleader.runtime.groups.routing import Gather, ReplyWaiter
-from ringleader.services.store.machine.commands import COMMANDS, DataCommand
+from ringleader.services.store.machine.commands import COMMANDS, DataCommand, keys_of
 from ringleader.services.store.redis.requests import Oversized
 
 #: The type of the session on which commands run. `RedisSession` imports this module.
@@ -159,9 +159,7 @@ Entry: TypeAlias = tuple[Any, int, LocalCommand[Any] | None]
 #: The writes whose reply is short if they have the minimum number of arguments, because it holds no
 #: stored value. The replies to a pipeline of them can travel between nodes in one response.
 SHORT_WRITES: Final = frozenset(
-    command
-    for command in COMMANDS.values()
-    if command.is_write and command.name not in (b"GETDEL", b"GETEX", b"GETSET")
+    command for command in COMMANDS.values() if command.is_write and "value" not in command.flags
 )
 
 _BY_HAND: Final = "read the value, and write it with another command"
@@ -201,12 +199,20 @@ def unknown_subcommand(args: list[bytes]) -> CommandError:
     return CommandError(f"ERR unknown subcommand '{given}'. Try {name} HELP.")
 
 
+def fast_count(command: DataCommand) -> int:
+    """Return the number of arguments with which a command can take the session's fast path, which
+    sends it unchanged to the shard of its first argument. Return -1 if it never can."""
+    count = abs(command.arity)
+    if command.first_key != 1 or command.find_keys is not None or "random" in command.flags:
+        return -1
+    return count if len(keys_of(command, [b""] * count)) == 1 else -1
+
+
 def build_table(local_commands: Iterable[LocalCommand[Any]]) -> dict[bytes, Entry]:
     """Return the table of all data commands and these local ones, by upper and lower case name."""
     table: dict[bytes, Entry] = {}
     for command in COMMANDS.values():
-        count = abs(command.arity) if command.first_key == 1 else -1
-        table[command.name] = (command, count, None)
+        table[command.name] = (command, -1 if command.level else fast_count(command), None)
     for local in local_commands:
         known = table.get(local.name)
         if known is not None:

@@ -108,7 +108,7 @@ class ServerState(Generic[S]):
         self.clock_s = clock_s
         self._warn = warn
         self._warned_s = 0.0
-        self.table = table
+        self.table = dict(table)  # `commands.gates` changes it
         self.version = REDIS_VERSION
         self.started_s = clock_s()
         self.sessions: dict[int, S] = {}

@@ -16,7 +16,13 @@ from ringleader.limits import DATABASES, SLOWLOG_ENTRIES, SLOWLOG_SECONDS
 from ringleader.runtime.base.replies import OK, CommandError, Reply
 from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.routing import ReplyWaiter
-from ringleader.services.store.machine.commands import INTERNAL, check_level, has_arity, keys_of
+from ringleader.services.store.machine.commands import (
+    HIDDEN_FLAGS,
+    INTERNAL,
+    check_level,
+    has_arity,
+    keys_of,
+)
 from ringleader.services.store.machine.globs import matcher
 from ringleader.services.store.machine.numbers import parse_int
 from ringleader.services.store.redis.commands.connection import text_of
@@ -57,10 +63,13 @@ def _described(state: ServerState[RedisSession], name: bytes) -> Reply:
         if is_in
     ]
     keys = (command.first_key, command.last_key, command.step) if command is not None else (0, 0, 0)
+    if command is not None and command.find_keys is not None:
+        flags.add("movablekeys")
+        keys = (0, 0, 0)
     return [
         shown.name.lower(),
         shown.arity,
-        sorted(flags - {"internal"}),
+        sorted(flags - HIDDEN_FLAGS),
         *keys,
         categories,
         [],

@@ -7,6 +7,7 @@ from typing import Final
 from ringleader.services.store.redis.commands import (
     cluster,
     connection,
+    gates,
     keyspace,
     scripts,
     server,
@@ -17,6 +18,7 @@ from ringleader.services.store.redis.dispatch import Entry, build_table
 #: All commands, by name in upper and in lower case; the same for every node.
 TABLE: Final[dict[bytes, Entry]] = build_table(
     [
+        *gates.COMMANDS,  # first, so that a command with a handler of its own keeps that
         *connection.COMMANDS,
         *server.COMMANDS,
         *cluster.COMMANDS,
