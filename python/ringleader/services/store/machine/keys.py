@@ -208,8 +208,7 @@ class Keys(ABC):
             result = self.data.set_fields(key, pairs)
         except keyspace.WrongTypeError:
             raise CommandError(WRONG_TYPE) from None
-        if key in self.watched:
-            self.touched(key)
+        self.touched(key)
         return result
 
     def push(self, key: bytes, elements: list[bytes], left: bool) -> int:
@@ -218,8 +217,7 @@ class Keys(ABC):
             result = self.data.push(key, elements, left)
         except keyspace.WrongTypeError:
             raise CommandError(WRONG_TYPE) from None
-        if key in self.watched:
-            self.touched(key)
+        self.touched(key)
         return result
 
     def pop(self, key: bytes, count: int, left: bool, size: int = INT64_MAX) -> list[bytes]:
@@ -228,7 +226,7 @@ class Keys(ABC):
             result = self.data.pop(key, count, left, size)
         except keyspace.WrongTypeError:
             raise CommandError(WRONG_TYPE) from None
-        if result and key in self.watched:
+        if result:
             self.touched(key)
         return result
 
@@ -238,8 +236,7 @@ class Keys(ABC):
             self.data.insert(key, position, element)
         except keyspace.WrongTypeError:
             raise CommandError(WRONG_TYPE) from None
-        if key in self.watched:
-            self.touched(key)
+        self.touched(key)
 
     def replace(self, key: bytes, position: int, element: bytes) -> None:
         """Replace the element at an existing position of a list."""
@@ -247,8 +244,7 @@ class Keys(ABC):
             self.data.replace(key, position, element)
         except keyspace.WrongTypeError:
             raise CommandError(WRONG_TYPE) from None
-        if key in self.watched:
-            self.touched(key)
+        self.touched(key)
 
     def remove_range(self, key: bytes, start: int, count: int) -> int:
         """Remove up to `count` items of any collection from a position on, and return how many."""
@@ -256,7 +252,7 @@ class Keys(ABC):
             result = self.data.remove_range(key, start, count)
         except keyspace.WrongTypeError:
             raise CommandError(WRONG_TYPE) from None
-        if result and key in self.watched:
+        if result:
             self.touched(key)
         return result
 
@@ -266,7 +262,7 @@ class Keys(ABC):
             result = self.data.add_members(key, members)
         except keyspace.WrongTypeError:
             raise CommandError(WRONG_TYPE) from None
-        if result and key in self.watched:
+        if result:
             self.touched(key)
         return result
 
@@ -276,7 +272,7 @@ class Keys(ABC):
             result = self.data.remove_members(key, members)
         except keyspace.WrongTypeError:
             raise CommandError(WRONG_TYPE) from None
-        if result and key in self.watched:
+        if result:
             self.touched(key)
         return result
 
@@ -286,7 +282,7 @@ class Keys(ABC):
             result = self.data.set_score(key, member, score)
         except keyspace.WrongTypeError:
             raise CommandError(WRONG_TYPE) from None
-        if key in self.watched and result != score:
+        if result != score:
             self.touched(key)
         return result
 
@@ -296,7 +292,7 @@ class Keys(ABC):
             result = self.data.remove_scores(key, members)
         except keyspace.WrongTypeError:
             raise CommandError(WRONG_TYPE) from None
-        if result and key in self.watched:
+        if result:
             self.touched(key)
         return result
 
@@ -306,8 +302,7 @@ class Keys(ABC):
             self.data.append(key, entry_id, fields)
         except keyspace.WrongTypeError:
             raise CommandError(WRONG_TYPE) from None
-        if key in self.watched:
-            self.touched(key)
+        self.touched(key)
 
     # --- single keys -----------------------------------------------------------------------------
 
@@ -364,7 +359,8 @@ class Keys(ABC):
         """Move a value and its expiry to another key, and return whether `key` existed."""
         exists = self.data.rename(key, new_key)
         if exists and key != new_key:
-            self._touched_all([key, new_key])
+            self.touched(key)
+            self.touched(new_key)
         return exists
 
     def expire_at(self, key: bytes, moment: int) -> None:
