@@ -1,0 +1,1 @@
+"""Task queues while a datacenter fails. `python -m bench.queues --help` has the options."""
