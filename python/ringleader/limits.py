@@ -506,6 +506,8 @@ SCAN_COUNT_MAX: Final = 2**12
 STORE_STEP_ITEMS: Final = 2**10
 STORE_STEP_BYTES: Final = 2**18
 STORE_STEP_PAGES: Final = 16
+#: A command with more arguments than this is applied in steps.
+STORE_FEW_ARGS: Final = 16
 #: Once the replies of one entry have this many items, further lists of more than
 #: STORE_PACKED_ITEMS_MIN strings are kept as one object each.
 STORE_UNPACKED_ITEMS_MAX: Final = 2**15

@@ -20,7 +20,16 @@ from ringleader.limits import (
     STORE_VALUE_BYTES_MAX,
 )
 from ringleader.runtime.base.replies import CommandError, Reply
-from ringleader.services.store.machine import cross_shard, generic, hashes, internal, strings
+from ringleader.services.store.machine import (
+    bits,
+    cross_shard,
+    generic,
+    hashes,
+    internal,
+    lists,
+    sets,
+    strings,
+)
 from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.strings import wrong_arity
 
@@ -162,6 +171,44 @@ COMMANDS: Final = _table(
     ("TTL", 2, "read fast", 1, 1, 1, generic.ttl),
     ("TYPE", 2, "read fast", 1, 1, 1, generic.type_),
     ("UNLINK", -2, "write fast", 1, -1, 1, generic.delete),
+    ("BITCOUNT", -2, "read level5", 1, 1, 1, bits.bitcount),
+    ("BITFIELD", -2, "write denyoom value level5", 1, 1, 1, bits.bitfield),
+    ("GETBIT", 3, "read fast level5", 1, 1, 1, bits.getbit),
+    ("SETBIT", 4, "write denyoom level5", 1, 1, 1, bits.setbit),
+    ("RENAME", 3, "write level5", 1, 2, 1, generic.rename),
+    ("RENAMENX", 3, "write fast level5", 1, 2, 1, generic.renamenx),
+    ("LINDEX", 3, "read level5", 1, 1, 1, lists.lindex),
+    ("LINSERT", 5, "write denyoom push level5", 1, 1, 1, lists.linsert),
+    ("LLEN", 2, "read fast level5", 1, 1, 1, lists.llen),
+    ("LMOVE", 5, "write denyoom value level5", 1, 2, 1, lists.lmove),
+    ("LPOP", -2, "write fast value level5", 1, 1, 1, lists.lpop),
+    ("LPOS", -3, "read level5", 1, 1, 1, lists.lpos),
+    ("LPUSH", -3, "write denyoom fast push level5", 1, 1, 1, lists.lpush),
+    ("LPUSHX", -3, "write denyoom fast push level5", 1, 1, 1, lists.lpushx),
+    ("LRANGE", 4, "read level5", 1, 1, 1, lists.lrange),
+    ("LREM", 4, "write level5", 1, 1, 1, lists.lrem),
+    ("LSET", 4, "write denyoom level5", 1, 1, 1, lists.lset),
+    ("LTRIM", 4, "write level5", 1, 1, 1, lists.ltrim),
+    ("RPOP", -2, "write fast value level5", 1, 1, 1, lists.rpop),
+    ("RPOPLPUSH", 3, "write denyoom value level5", 1, 2, 1, lists.rpoplpush),
+    ("RPUSH", -3, "write denyoom fast push level5", 1, 1, 1, lists.rpush),
+    ("RPUSHX", -3, "write denyoom fast push level5", 1, 1, 1, lists.rpushx),
+    ("SADD", -3, "write denyoom fast level5", 1, 1, 1, sets.sadd),
+    ("SCARD", 2, "read fast level5", 1, 1, 1, sets.scard),
+    ("SDIFF", -2, "read level5", 1, -1, 1, sets.sdiff),
+    ("SDIFFSTORE", -3, "write denyoom level5", 1, -1, 1, sets.sdiffstore),
+    ("SINTER", -2, "read level5", 1, -1, 1, sets.sinter),
+    ("SINTERSTORE", -3, "write denyoom level5", 1, -1, 1, sets.sinterstore),
+    ("SISMEMBER", 3, "read fast level5", 1, 1, 1, sets.sismember),
+    ("SMEMBERS", 2, "read level5", 1, 1, 1, sets.smembers),
+    ("SMISMEMBER", -3, "read fast level5", 1, 1, 1, sets.smismember),
+    ("SMOVE", 4, "write fast level5", 1, 2, 1, sets.smove),
+    ("SPOP", -2, "write fast random value level5", 1, 1, 1, sets.spop),
+    ("SRANDMEMBER", -2, "read random level5", 1, 1, 1, sets.srandmember),
+    ("SREM", -3, "write fast level5", 1, 1, 1, sets.srem),
+    ("SSCAN", -3, "read level5", 1, 1, 1, sets.sscan),
+    ("SUNION", -2, "read level5", 1, -1, 1, sets.sunion),
+    ("SUNIONSTORE", -3, "write denyoom level5", 1, -1, 1, sets.sunionstore),
 )
 
 #: The commands that only nodes send: see `ringleader.services.store.machine.internal`.

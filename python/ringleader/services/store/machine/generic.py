@@ -14,6 +14,9 @@ from ringleader.services.store.machine.strings import SYNTAX, integer
 
 #: The default of SCAN's option COUNT.
 SCAN_COUNT: Final = 10
+#: A hash or set of this size is scanned in one call, whatever the COUNT. Programs rely on it.
+SCAN_WHOLE_ITEMS: Final = 128
+NO_SUCH_KEY: Final = "ERR no such key"
 
 
 def delete(store: Keys, args: list[bytes]) -> Reply:
@@ -29,6 +32,23 @@ def exists(store: Keys, args: list[bytes]) -> Reply:
 def type_(store: Keys, args: list[bytes]) -> Reply:
     """Run TYPE: return the type of the key's value, or "none"."""
     return store.data.type_of(args[1])
+
+
+def rename(store: Keys, args: list[bytes]) -> Reply:
+    """Run RENAME: give a key and its expiry a new name, and replace any key of that name."""
+    if args[1] not in store.data:
+        raise CommandError(NO_SUCH_KEY)
+    if args[1] != args[2]:
+        store.rename(args[1], args[2])
+    return OK
+
+
+def renamenx(store: Keys, args: list[bytes]) -> Reply:
+    """Run RENAMENX: rename a key unless the new name is taken, and return 1 if it was renamed."""
+    if args[1] in store.data and args[2] in store.data:
+        return 0
+    rename(store, args)
+    return 1
 
 
 # --- expiry ------------------------------------------------------------------------------------

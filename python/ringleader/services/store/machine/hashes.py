@@ -7,7 +7,7 @@ from typing import Final
 from ringleader.limits import STORE_STEP_BYTES, STORE_STEP_ITEMS
 from ringleader.runtime.base.replies import INT64_MAX, INT64_MIN, OK, CommandError, Reply
 from ringleader.services.store.machine import scan, strings
-from ringleader.services.store.machine.generic import parse_cursor, scan_options
+from ringleader.services.store.machine.generic import SCAN_WHOLE_ITEMS, parse_cursor, scan_options
 from ringleader.services.store.machine.keys import HIDE_NONE, Keys
 from ringleader.services.store.machine.numbers import parse_int
 from ringleader.services.store.machine.strings import (
@@ -20,8 +20,6 @@ from ringleader.services.store.machine.strings import (
 
 NOT_INTEGER: Final = "ERR hash value is not an integer"
 NOT_FLOAT: Final = "ERR hash value is not a float"
-#: Redis scans a hash of this many fields in one call, whatever the COUNT. Programs rely on it.
-_SMALL_FIELDS: Final = 128
 
 
 def _set_pairs(store: Keys, args: list[bytes]) -> int:
@@ -106,7 +104,7 @@ def hscan(store: Keys, args: list[bytes]) -> Reply:
     if fields is None:
         return [b"0", []]
     count, pattern, no_values = scan_options(args[3:], b"NOVALUES")
-    count = _SMALL_FIELDS if len(fields) <= _SMALL_FIELDS else min(count, STORE_STEP_ITEMS)
+    count = SCAN_WHOLE_ITEMS if len(fields) <= SCAN_WHOLE_ITEMS else min(count, STORE_STEP_ITEMS)
     values, size = {}, 0
     if no_values is None:  # long values end the step early
         for name in fields.walk(fields.position_of(cursor), count, scan.step_bytes(pattern))[1]:

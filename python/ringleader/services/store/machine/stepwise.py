@@ -18,13 +18,14 @@ from typing import Final, TypeAlias, final
 from ringleader.limits import (
     CLIENT_OUTPUT_PAUSE_BYTES,
     STORE_COMMAND_ITEMS,
+    STORE_FEW_ARGS,
     STORE_PACKED_ITEMS_MIN,
-    STORE_STEP_BYTES,
     STORE_STEP_ITEMS,
     STORE_UNPACKED_ITEMS_MAX,
 )
 from ringleader.runtime.base.replies import NULL_ARRAY, OK, CommandError, Reply
 from ringleader.runtime.base.streams import PackedStream, held_bytes, too_large
+from ringleader.services.store.machine.arguments import parts
 from ringleader.services.store.machine.batches import BAD_BATCH, decoding_commands
 from ringleader.services.store.machine.commands import BUG_ERRORS, KNOWN, find, has_arity
 from ringleader.services.store.machine.commands import Run as Function
@@ -42,8 +43,6 @@ Run: TypeAlias = Callable[[list[bytes]], Reply]
 Steps: TypeAlias = Generator[None, None, Reply]
 #: Maps a name and a number of arguments to the command's function, and whether it is in `_QUICK`.
 Direct: TypeAlias = Mapping[tuple[bytes, int], tuple[Function, bool]]
-#: With more arguments, the commands below have passed the check of their arity.
-_FEW_ARGS: Final = 16
 _LISTS: Final = frozenset((list, dict))
 #: The commands whose short request can return many strings, without and with a cursor.
 _LISTINGS: Final = frozenset((b"HGETALL", b"HKEYS", b"HVALS", b"KEYS", b"SLOT.KEYS"))
@@ -52,7 +51,8 @@ _SCANS: Final = frozenset((b"HSCAN", b"SCAN"))
 #: neither an error nor a string of `_SHORT` bytes or more, nobody needs to look at the clock.
 _QUICK: Final = frozenset(
     b"DECR DECRBY INCR INCRBY INCRBY.EXISTING GET GETSET PSETEX SETEX SETNX EXISTS TYPE "
-    b"HGET HINCRBY HLEN HMSET HSET EXPIRE EXPIREAT PEXPIRE PEXPIREAT PERSIST PTTL TTL".split()
+    b"HGET HINCRBY HLEN HMSET HSET EXPIRE EXPIREAT PEXPIRE PEXPIREAT PERSIST PTTL TTL "
+    b"LLEN LPUSH RPUSH SADD SCARD SISMEMBER SREM".split()
 )
 _SHORT: Final = 2**10
 #: The estimated cost of a command in `Direct`.
@@ -90,7 +90,7 @@ def _direct(*, skips_reads: bool) -> Direct:
     for name, command in KNOWN.items():
         is_skipped = skips_reads and not command.is_write
         found = (_skip, True) if is_skipped else (command.run, command.name in _QUICK)
-        for count in range(1, _FEW_ARGS + 1):
+        for count in range(1, STORE_FEW_ARGS + 1):
             if command.name not in others and has_arity(command, [name] * count):
                 table[name, count] = found
     table[b"SET", 3] = table[b"set", 3] = set_plain, True
@@ -154,7 +154,7 @@ class EntryRunner:
                 count, listed = len(args), self._listed
                 if is_too_large and (command := find(args[0])) and not command.is_write:
                     reply = None
-                elif count > _FEW_ARGS:
+                elif count > STORE_FEW_ARGS:
                     reply = yield from self._long(args, run)
                 elif count == 3 and args[0] == b"EXEC" and not is_transaction:
                     reply = yield from self._transaction(args, run)
@@ -183,9 +183,12 @@ class EntryRunner:
     def _long(self, args: list[bytes], run: Run) -> Steps:
         """Run a command with many arguments in short steps. Then clear `args` in steps too, because
         freeing them at once would take long."""
-        if (long := _LONG.get(args[0].upper())) is None:
-            return self._held_form(args, run(args))
-        reply = yield from long(self._store, args, run)
+        if long := _LONG.get(args[0].upper()):
+            reply = yield from long(self._store, args, run)
+        elif type(reply := run(args)) is GeneratorType:
+            reply = yield from resumed(self._store, reply)
+        else:
+            return self._held_form(args, reply)
         while len(args) > STORE_STEP_ITEMS:
             del args[-8 * STORE_STEP_ITEMS :]
             yield
@@ -224,20 +227,10 @@ class EntryRunner:
         return PackedStream(strings) if is_long else strings
 
 
-def _parts(args: list[bytes], first: int) -> Iterator[list[bytes]]:
-    """Yield a command's arguments from index `first` on, in lists that are quick to process. A key
-    is never separated from its value."""
-    while part := args[first : first + STORE_STEP_ITEMS]:
-        while len(part) >= 4 and sum(map(len, part)) > STORE_STEP_BYTES:
-            del part[len(part) // 4 * 2 :]
-        first += len(part)
-        yield part
-
-
 def _drop_due(store: Keys, args: list[bytes], step: int) -> Iterator[None]:
     """Remove those of a command's keys that have expired, in steps."""
     if store.hide_ms != HIDE_NONE:
-        for part in _parts(args, 1):
+        for part in parts(args, 1):
             store.remove_all(part[::step], store.now)
             yield
 
@@ -248,11 +241,11 @@ def _mset(store: Keys, args: list[bytes], run: Run) -> Steps:
         return run(args)
     yield from _drop_due(store, args, 2)
     if only_new := args[0].upper() == b"MSETNX":
-        for part in _parts(args, 1):
+        for part in parts(args, 1):
             if store.data.count_of(part[::2]):
                 return 0
             yield
-    for part in _parts(args, 1):
+    for part in parts(args, 1):
         store.set_all(part)
         yield
     return 1 if only_new else OK
@@ -262,7 +255,7 @@ def _delete(store: Keys, args: list[bytes], run: Run) -> Steps:
     """Run a long DEL or UNLINK in steps."""
     yield from _drop_due(store, args, 1)
     count = 0
-    for part in _parts(args, 1):
+    for part in parts(args, 1):
         count += store.remove_all(part)
         yield
     return count
@@ -271,7 +264,7 @@ def _delete(store: Keys, args: list[bytes], run: Run) -> Steps:
 def _exists(store: Keys, args: list[bytes], run: Run) -> Steps:
     """Run a long EXISTS or TOUCH in steps."""
     count = 0
-    for part in _parts(args, 1):
+    for part in parts(args, 1):
         found = run([args[0], *part])
         if found.__class__ is not int:
             return found  # this replica skips reads
@@ -288,7 +281,7 @@ def _change_hash(store: Keys, args: list[bytes], run: Run) -> Steps:
     if (sets and len(args) % 2) or (key in data and not data.is_hash(key)):
         return run(args)
     count = 0
-    for part in _parts(args, 2):
+    for part in parts(args, 2):
         count += data.set_fields(key, part) if sets else data.remove_fields(key, part)
         yield
     if sets or count:

@@ -1,0 +1,54 @@
+"""Parses the arguments that several types of values share, and divides long argument lists."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from ringleader.limits import STORE_STEP_BYTES, STORE_STEP_ITEMS
+from ringleader.runtime.base.replies import INT64_MAX, INT64_MIN, CommandError
+from ringleader.services.store.machine.numbers import parse_int
+from ringleader.services.store.machine.strings import integer
+
+NOT_POSITIVE: Final = "ERR value is out of range, must be positive"
+
+
+def natural(text: bytes, error: str = NOT_POSITIVE) -> int:
+    """Parse an argument as a 64-bit integer that is not negative, or raise `error`."""
+    number = parse_int(text)
+    if number is None or number < 0:
+        raise CommandError(error)
+    return number
+
+
+def signed_count(text: bytes) -> int:
+    """Parse an argument as a 64-bit integer whose absolute value is one too."""
+    number = integer(text)
+    if number == INT64_MIN:
+        raise CommandError(
+            f"ERR value is out of range, value must between {-INT64_MAX} and {INT64_MAX}"
+        )
+    return number
+
+
+def index_range(start: int, stop: int, length: int) -> range:
+    """Return the positions from `start` to `stop`, both included, that exist among `length`
+    elements. A negative index counts from the end."""
+    start = min(start, length) if start >= 0 else max(start + length, 0)
+    stop = min(stop, length - 1) if stop >= 0 else stop + length
+    return range(start, max(start, stop + 1))
+
+
+def is_short(args: list[bytes]) -> bool:
+    """Return whether all of a command's arguments can be processed without a pause."""
+    return len(args) <= STORE_STEP_ITEMS and sum(map(len, args)) <= STORE_STEP_BYTES
+
+
+def parts(args: list[bytes], first: int) -> Iterator[list[bytes]]:
+    """Yield a command's arguments from index `first` on, in lists that are quick to process. A key
+    is never separated from its value."""
+    while part := args[first : first + STORE_STEP_ITEMS]:
+        while len(part) >= 4 and sum(map(len, part)) > STORE_STEP_BYTES:
+            del part[len(part) // 4 * 2 :]
+        first += len(part)
+        yield part
