@@ -6,8 +6,13 @@ in whole seconds or not at all.
 
 from __future__ import annotations
 
+import io
+import random
+import sys
 import time
 from collections.abc import Iterator
+from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -15,10 +20,24 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from redis.lock import Lock
+from support.random_commands import FAMILIES, random_sequence
 from support.store_parts import Redis, Shard, redis_server
 
-from ringleader.runtime.base.replies import CommandError, encoded
-from ringleader.services.store.machine.commands import COMMANDS
+from ringleader.runtime.base.replies import (
+    NULL_ARRAY,
+    CommandError,
+    Reply,
+    ReplyStream,
+    StreamHandle,
+    encoded,
+    pack,
+    unpack,
+)
+from ringleader.runtime.base.scheduler import finish
+from ringleader.runtime.base.streams import bytes_of, parts_of
+from ringleader.services.store.machine.commands import COMMANDS, has_arity, seeded
+from ringleader.services.store.machine.internal import exec_args
+from ringleader.services.store.machine.store import Store, encode_batch
 from ringleader.services.store.redis.commands.scripts import translate
 
 #: Where Redis 7.0 has nothing to compare with, or chance answers.
@@ -166,7 +185,8 @@ any_arity = st.one_of(
 
 
 def test_nothing_is_left_out() -> None:
-    assert {name.encode() for name in ARGUMENTS} | NOT_COMPARED == set(COMMANDS)
+    names = chain(ARGUMENTS, *FAMILIES.values())
+    assert {name.encode() for name in names} | NOT_COMPARED == set(COMMANDS)
 
 
 def comparable(args: list[bytes], reply: bytes) -> Any:
@@ -351,3 +371,163 @@ def test_scan(redis: Redis) -> None:
         b"SCAN 0 MATCH", b"SCAN 0 FOO 1", b"SCAN 99999999999999999999999", b"SCAN 0 COUNT -1",
     ):  # fmt: skip
         assert encoded(shard(*wrong.split()), 2) == redis(*wrong.split()), wrong
+
+
+# --- lists, sets, sorted sets, streams and bits ------------------------------------------------
+
+#: For each type, the command that returns all of a value.
+WHOLE = {
+    "string": "GET %s",
+    "hash": "HGETALL %s",
+    "list": "LRANGE %s 0 -1",
+    "set": "SMEMBERS %s",
+    "zset": "ZRANGE %s 0 -1 WITHSCORES",
+    "stream": "XRANGE %s - +",
+}
+UNORDERED = {b"SDIFF", b"SINTER", b"SMEMBERS", b"SUNION"}
+
+
+class Forwarded(ReplyStream):
+    """A stream as another node sees it: only its pieces."""
+
+    def __init__(self, stream: ReplyStream) -> None:
+        super().__init__(None, stream.kind)
+        self.count = finish(stream.counted())
+        self.counted, self.pieces = stream.counted, stream.pieces  # type: ignore[method-assign]
+
+
+def sent(reply: Reply, protocol: int, is_forwarded: bool) -> bytes:
+    """The bytes that a client gets for a reply."""
+    if is_forwarded:
+        streams: list[ReplyStream] = []
+
+        def export(stream: ReplyStream) -> Reply:
+            streams.append(Forwarded(stream))
+            return StreamHandle(b"%d" % (len(streams) - 1))
+
+        reply = unpack(pack(reply, export), lambda handle: streams[int(handle)])
+    pieces = (
+        part if isinstance(part, list) else bytes_of(part, protocol)
+        for part in parts_of(reply, protocol)
+    )
+    return b"".join(piece for piece in chain.from_iterable(pieces) if isinstance(piece, bytes))
+
+
+def parsed(source: io.BytesIO, has_scores: bool) -> tuple[bytes, Any]:
+    """One reply as its type and content. Redis 7.0 prints scores with 17 digits, and we with as few
+    as Redis 7.2, so scores are compared as numbers."""
+    line = source.readline()
+    kind, text = line[:1], line[1:-2]
+    if kind in b"*%~" and text != b"-1":
+        return kind, [parsed(source, has_scores) for _ in range(int(text) * (1 + (kind == b"%")))]
+    if kind == b"$" and text != b"-1":
+        text = source.read(int(text) + 2)[:-2]
+    if has_scores and kind in b"$,":
+        with suppress(ValueError):
+            return kind, float(text)
+    return kind, text
+
+
+def normal(name: bytes, reply: bytes) -> Any:
+    """A reply without the order that Redis does not promise."""
+    source = io.BytesIO(reply)
+    kind, content = parsed(source, b"Z" in name[:2])
+    assert not source.read()
+    if name in UNORDERED and kind != b"-":
+        content.sort()
+    elif name in (b"SSCAN", b"ZSCAN") and kind != b"-":
+        found, width = content[1][1], 1 + (name == b"ZSCAN")
+        content[1] = sorted(repr(found[at : at + width]) for at in range(0, len(found), width))
+    return kind, content
+
+
+def compare_chosen(redis: Redis, args: list[bytes], own: Any) -> None:
+    """Check the members that SPOP or SRANDMEMBER has chosen, and let Redis pop the same ones."""
+    is_pop = args[0].upper() == b"SPOP"
+    redis(b"COPY", args[1], b"copy", b"REPLACE")
+    theirs = normal(b"", redis(args[0], b"copy", *args[2:]))
+    redis(b"DEL", b"copy")
+    is_list = isinstance(own[1], list)
+    if theirs[0] in b"-_" or theirs == (b"$", b"-1") or theirs[1] == []:
+        assert own == theirs
+        return
+    assert own[0] == theirs[0]
+    assert not is_list or len(own[1]) == len(theirs[1])
+    members = [member for _, member in own[1]] if is_list else [own[1]]
+    assert len(set(members)) == len(members) or int(args[2]) < 0
+    for member in members:
+        assert redis(b"SREM" if is_pop else b"SISMEMBER", args[1], member) == b":1\r\n"
+
+
+def compare_types(redis: Redis, seed: int) -> None:
+    """Compare the replies to a random sequence, its effect on watches, and the keys at its end."""
+    source = random.Random(seed)
+    protocol, is_forwarded = source.choice((2, 3)), source.random() < 0.5
+    redis.pipeline([[b"HELLO", b"%d" % protocol], [b"FLUSHALL"]])
+    store = Store()
+
+    def ours(*args: bytes) -> Reply:
+        entry = encode_batch(int(time.time() * 1000), [args])
+        return finish(store.applying(store.applied + 1, entry))[0]
+
+    def check(args: list[bytes]) -> None:
+        name = args[0].upper()
+        command = COMMANDS[name]
+        logged = seeded(command, args) if has_arity(command, args) else args
+        own = normal(name, sent(ours(*logged), protocol, is_forwarded))
+        if logged is not args:
+            compare_chosen(redis, args, own)
+        elif name in (b"SSCAN", b"ZSCAN") and len(args) > 2:
+            if args[2] == b"0":  # other cursors mean something else, and a small value is one call
+                more = [] if own[0] == b"-" else [b"COUNT", b"1000"]
+                assert own == normal(name, redis(*args, *more))
+        elif "blocking" in command.flags and has_arity(command, args):  # so that it does not wait
+            theirs = redis.pipeline([[b"MULTI"], args, [b"EXEC"]])[2].removeprefix(b"*1\r\n")
+            assert own == normal(name, theirs)
+        else:
+            assert own == normal(name, redis(*args))
+
+    def value(key: bytes) -> bytes:
+        kind = ours(b"TYPE", key)
+        if kind == "none":
+            return b""
+        return sent(ours(*(WHOLE[kind].encode() % key).split()), 2, False)
+
+    sequence = random_sequence(seed)
+    for at, args in enumerate(sequence):
+        key = source.choice((b"k", b"l", b"m"))
+        version, before = ours(b"WATCH", key), value(key)
+        try:
+            check(args)
+            is_watch_broken = ours(*exec_args([(key, version)], [])) is NULL_ARRAY
+            assert is_watch_broken or value(key) == before, f"WATCH missed a change of {key!r}"
+            assert not is_watch_broken or COMMANDS[args[0].upper()].is_write
+            has_expiry = redis(b"TTL", key)[1:2] != b"-"
+            assert (ours(b"TTL", key) >= 0) == has_expiry, f"the expiry of {key!r} differs"
+        except AssertionError as error:
+            error.add_note(f"seed {seed}, RESP{protocol}: {sequence[max(at - 3, 0) : at + 1]}")
+            raise
+    assert redis(b"DBSIZE") == b":%d\r\n" % len(store.data)
+    for key in list(store.data):
+        check([b"TYPE", key])
+        check([part.replace(b"%s", key) for part in WHOLE[ours(b"TYPE", key)].encode().split()])
+    assert not store.faults
+
+
+@pytest.fixture(params=["whole", "in steps"])
+def steps(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make steps so short that a few elements need several of them, and a stream for the reply."""
+    if request.param == "in steps":
+        for name, module in list(sys.modules.items()):
+            if name.startswith("ringleader.services.store.machine.") and name[-8:] != "stepwise":
+                for limit, size in (("STORE_STEP_ITEMS", 2), ("STORE_STEP_BYTES", 3)):
+                    if hasattr(module, limit) and not name.endswith(("batches", "store", "scan")):
+                        monkeypatch.setattr(module, limit, size)
+
+
+@pytest.mark.usefixtures("steps")
+@pytest.mark.parametrize("count", [30, pytest.param(3000, marks=pytest.mark.soak)])
+def test_random_commands_on_every_type(redis: Redis, count: int) -> None:
+    first = 0 if count < 100 else random.randrange(2**32)
+    for seed in range(first, first + count):
+        compare_types(redis, seed)

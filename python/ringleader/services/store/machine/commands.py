@@ -36,7 +36,7 @@ from ringleader.services.store.machine.strings import wrong_arity
 Run: TypeAlias = Callable[[Keys, list[bytes]], Reply]
 FindKeys: TypeAlias = Callable[[list[bytes]], list[bytes]]
 #: The flags that COMMAND INFO does not show.
-HIDDEN_FLAGS: Final = frozenset(("internal", "level3", "level5", "push", "random", "value"))
+HIDDEN_FLAGS: Final = frozenset(("internal", "level3", "level5", "pop", "push", "random", "value"))
 #: The errors that a bug in a command raises.
 BUG_ERRORS: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 
@@ -180,8 +180,8 @@ COMMANDS: Final = _table(
     ("LINDEX", 3, "read level5", 1, 1, 1, lists.lindex),
     ("LINSERT", 5, "write denyoom push level5", 1, 1, 1, lists.linsert),
     ("LLEN", 2, "read fast level5", 1, 1, 1, lists.llen),
-    ("LMOVE", 5, "write denyoom value level5", 1, 2, 1, lists.lmove),
-    ("LPOP", -2, "write fast value level5", 1, 1, 1, lists.lpop),
+    ("LMOVE", 5, "write pop value level5", 1, 2, 1, lists.lmove),
+    ("LPOP", -2, "write pop fast value level5", 1, 1, 1, lists.lpop),
     ("LPOS", -3, "read level5", 1, 1, 1, lists.lpos),
     ("LPUSH", -3, "write denyoom fast push level5", 1, 1, 1, lists.lpush),
     ("LPUSHX", -3, "write denyoom fast push level5", 1, 1, 1, lists.lpushx),
@@ -189,8 +189,8 @@ COMMANDS: Final = _table(
     ("LREM", 4, "write level5", 1, 1, 1, lists.lrem),
     ("LSET", 4, "write denyoom level5", 1, 1, 1, lists.lset),
     ("LTRIM", 4, "write level5", 1, 1, 1, lists.ltrim),
-    ("RPOP", -2, "write fast value level5", 1, 1, 1, lists.rpop),
-    ("RPOPLPUSH", 3, "write denyoom value level5", 1, 2, 1, lists.rpoplpush),
+    ("RPOP", -2, "write pop fast value level5", 1, 1, 1, lists.rpop),
+    ("RPOPLPUSH", 3, "write pop value level5", 1, 2, 1, lists.rpoplpush),
     ("RPUSH", -3, "write denyoom fast push level5", 1, 1, 1, lists.rpush),
     ("RPUSHX", -3, "write denyoom fast push level5", 1, 1, 1, lists.rpushx),
     ("SADD", -3, "write denyoom fast level5", 1, 1, 1, sets.sadd),
@@ -203,7 +203,7 @@ COMMANDS: Final = _table(
     ("SMEMBERS", 2, "read level5", 1, 1, 1, sets.smembers),
     ("SMISMEMBER", -3, "read fast level5", 1, 1, 1, sets.smismember),
     ("SMOVE", 4, "write fast level5", 1, 2, 1, sets.smove),
-    ("SPOP", -2, "write fast random value level5", 1, 1, 1, sets.spop),
+    ("SPOP", -2, "write pop fast random value level5", 1, 1, 1, sets.spop),
     ("SRANDMEMBER", -2, "read random level5", 1, 1, 1, sets.srandmember),
     ("SREM", -3, "write fast level5", 1, 1, 1, sets.srem),
     ("SSCAN", -3, "read level5", 1, 1, 1, sets.sscan),
