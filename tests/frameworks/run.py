@@ -35,8 +35,8 @@ ENVIRONMENT = Path(os.environ.get("RINGLEADER_FRAMEWORKS", ROOT / "build/venv-fr
 WITH_OLD_REDIS = {"arq", "limits", "saq"}
 #: The quick starts that fail, by database. docs/howto/redis-clients.md gives the reasons.
 FAILING = {
-    0: {"pottery"},
-    1: {"pottery"},
+    0: {"taskiq"},
+    1: {"taskiq"},
 }
 SECONDS_MAX = 60
 LINES_SHOWN = 40

@@ -45,7 +45,6 @@ assert (double(5), double(5), double.cache_info().hits) == (10, 10, 1)
 names = pottery.BloomFilter(num_elements=100, false_positives=0.01, redis=redis, key="names")
 names.add("rajiv")
 assert ("rajiv" in names, "raj" in names, len(names)) == (True, False, 1)
-print("Everything but HyperLogLog works.", flush=True)
 
 searches = pottery.HyperLogLog(redis=redis, key="searches")
 searches.add("sonic the hedgehog")

@@ -42,6 +42,7 @@ from ringleader.services.store.redis.commands.scripts import translate
 
 #: Where Redis 7.0 has nothing to compare with, or chance answers.
 NOT_COMPARED = {b"DELIFEQ", b"RANDOMKEY", b"SCAN"}
+NOT_COMPARED |= {b"PFADD", b"PFCOUNT", b"PFMERGE"}  # test_hyperloglog.py compares these
 #: Milliseconds pass between the two: what they count is compared with some room.
 IN_MILLISECONDS = {b"PTTL", b"PEXPIRETIME"}
 

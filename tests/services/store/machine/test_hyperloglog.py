@@ -1,0 +1,62 @@
+"""PFADD, PFCOUNT and PFMERGE give the replies of a real Redis, and store the same registers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from random import Random
+
+import pytest
+from support.store_parts import Redis, Shard, redis_server
+
+from ringleader.runtime.base.replies import encoded
+from ringleader.runtime.base.streams import ValueStream
+
+HEADER = b"HYLL".ljust(15, b"\0") + b"\x80"
+
+
+@pytest.fixture
+def redis(tmp_path: Path) -> Iterator[Redis]:
+    with redis_server(tmp_path) as path, closing(Redis(path)) as connection:
+        connection(b"CONFIG", b"SET", b"hll-sparse-max-bytes", b"0")
+        yield connection
+
+
+def check(redis: Redis, shard: Shard, *args: bytes) -> None:
+    reply = shard(*args)
+    reply = reply.whole() if isinstance(reply, ValueStream) else reply
+    assert encoded(reply, 2) == redis(*args), args[:3]
+
+
+def test_random_commands(redis: Redis) -> None:
+    shard, random = Shard(), Random(1)
+    check(redis, shard, b"SET", b"string", b"HYLL")
+    check(redis, shard, b"HSET", b"hash", b"f", b"v")
+    for _ in range(150):
+        keys = random.choices([b"a", b"b", b"c", b"string", b"hash"], [5, 5, 5, 1, 1], k=3)
+        name = random.choice([b"PFADD", b"PFADD", b"PFCOUNT", b"PFCOUNT", b"PFMERGE", b"DEL"])
+        if name == b"PFADD":
+            count = random.choice([0, 1, 1, 400])
+            elements = [random.randbytes(random.randrange(20)) for _ in range(count)]
+            check(redis, shard, name, keys[0], *elements)
+        elif name == b"DEL":
+            check(redis, shard, name, random.choice([b"a", b"b", b"c"]))
+        else:
+            check(redis, shard, name, *keys[: random.randint(1, 3)])
+    check(redis, shard, b"PFADD", b"a", random.randbytes(20_001))
+    check(redis, shard, b"GETRANGE", b"a", b"16", b"-1")
+
+
+@pytest.mark.parametrize("ranks", [range(1, 12), range(20, 30), (0, 40, 51), (0, 1, 63)])
+def test_large_counts_and_forged_registers(redis: Redis, ranks: range) -> None:
+    digits = "".join(f"{rank:06b}" for rank in Random(1).choices(ranks, k=2**14))
+    shard = Shard()
+    check(redis, shard, b"SET", b"k", HEADER + int(digits, 2).to_bytes(12_288, "little"))
+    check(redis, shard, b"PFCOUNT", b"k")
+
+
+def test_registers_that_no_elements_can_give() -> None:
+    shard = Shard()
+    shard("SET", "k", HEADER + b"\xff" * 12_288)
+    assert shard("PFCOUNT", "k") == 2**63 - 1
