@@ -44,6 +44,50 @@ FAMILIES: Final = {
         "SUNION": "key+",
         "SUNIONSTORE": "key key+",
     },
+    "sorted sets": {
+        "ZADD": "key NX|XX|GT|LT|CH|INCR? score,item+",
+        "ZCARD": "key",
+        "ZCOUNT": "key bound bound",
+        "ZINCRBY": "key score item",
+        "ZMSCORE": "key item+",
+        "ZPOPMAX": "key count?",
+        "ZPOPMIN": "key count?",
+        "ZRANGE": "key index,index|bound,bound,BYSCORE REV|WITHSCORES|LIMIT,few,few*",
+        "ZRANGEBYSCORE": "key bound bound WITHSCORES|LIMIT,few,few*",
+        "ZRANK": "key item",
+        "ZREM": "key item+",
+        "ZREMRANGEBYRANK": "key index index",
+        "ZREMRANGEBYSCORE": "key bound bound",
+        "ZREVRANGE": "key index index WITHSCORES|REV|LIMIT,few,few?",
+        "ZREVRANGEBYSCORE": "key bound bound WITHSCORES|LIMIT,few,few*",
+        "ZREVRANK": "key item",
+        "ZSCAN": "key 0 MATCH,pattern|COUNT,count*",
+        "ZSCORE": "key item",
+    },
+    "options of ZADD": {
+        "ZADD": "key NX|XX|GT|LT|CH|INCR* score,item score,item?",
+        "ZRANGE": "key 0 -1 WITHSCORES",
+        "ZREM": "key item",
+    },
+    # Ranges of members are defined only if all scores are equal, so these have a key of their own.
+    "sorted sets by member": {
+        "ZADD": "EQUAL 0,item,0,item,0,item",
+        "ZLEXCOUNT": "EQUAL edge edge",
+        "ZRANGE": "EQUAL edge edge BYLEX REV|WITHSCORES|BYSCORE|LIMIT,few,few*",
+        "ZRANGEBYLEX": "EQUAL edge edge LIMIT,few,few?",
+        "ZREMRANGEBYLEX": "EQUAL edge edge",
+        "ZREVRANGEBYLEX": "EQUAL edge edge LIMIT,few,few?",
+    },
+    # The id * depends on the clock, and Redis trims less for ~. Neither is compared.
+    "streams": {
+        "XADD": "key NOMKSTREAM|MAXLEN,count|MINID,=,id|LIMIT,count? id|next|next item,item+",
+        "XDEL": "key id+",
+        "XLEN": "key",
+        "XRANGE": "key id|span id|span COUNT,few?",
+        "XREAD": "COUNT,few|NOACK? STREAMS key,id|key,$|key,key,0,id|key,key,key,0,0,0",
+        "XREVRANGE": "key id|span id|span COUNT,few?",
+        "XTRIM": "key MAXLEN,count|MAXLEN,=,count|MINID,id|LIMIT,count+",
+    },
     "bits": {
         "BITCOUNT": "key index,index|index,index,unit?",
         "BITFIELD": "key GET,type,field|SET,type,field,number|INCRBY,type,field,number"
@@ -83,7 +127,15 @@ OTHERS: Final = {
     "TYPE": "key",
 }
 _EXTREMES: Final = " 9223372036854775807 -9223372036854775807"
+_TOP: Final = str(2**64 - 1)
 WORDS: Final = {
+    "bound": "-inf -inf +inf inf (-inf (inf 0 -0 (0 1 (1 2 (2 2.5 -1 0.1 1e400 0x2 ( nan ((1",
+    "edge": "- - + + [a (a [b (c [d (f [ ( [1 a",
+    "id": f"0 0-0 0-1 1 1-0 1-1 1-2 2 2-1 3-0 3-{_TOP} 4 5-1 7 + > 1- 1-1-1 {2**64}",
+    "next": f"0-* 1-* 1-* 2-* 3-* 3-* 5-* 5-* 5-* 5-* 5-* 5-* {_TOP}-{_TOP}",
+    "score": "0 -0 -0.0 1 1 1 2 2 2.5 -1 0.1 .5 5. 3e0 inf -inf +Infinity 1e308 -1e308 5e-324 "
+    "0x1p1 1798293600123456789 1e400 1e-400 nan 1_0",
+    "span": f"- - + + (0-0 (1 (1-1 (3 (- (+ ({_TOP}-{_TOP} (",
     "count": "0 1 1 2 2 3 5 20 -1",
     "end": "LEFT RIGHT left right",
     "few": "0 1 2 3 5 20 -1 -2 -7",

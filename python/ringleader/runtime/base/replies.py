@@ -291,6 +291,8 @@ def format_double(value: float) -> bytes:
         return b"inf" if value > 0 else b"-inf"
     if math.isnan(value):
         return b"nan"
+    if value and value.is_integer() and abs(value) < 2**62:
+        return b"%d" % value  # `repr` would give a time in nanoseconds an exponent
     return repr(value).removesuffix(".0").encode()
 
 

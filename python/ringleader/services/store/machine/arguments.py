@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from ringleader.limits import STORE_STEP_BYTES, STORE_STEP_ITEMS
+from ringleader.limits import STORE_FEW_ARGS, STORE_STEP_BYTES, STORE_STEP_ITEMS
 from ringleader.runtime.base.replies import INT64_MAX, INT64_MIN, CommandError
 from ringleader.services.store.machine.numbers import parse_int
 from ringleader.services.store.machine.strings import integer
 
 NOT_POSITIVE: Final = "ERR value is out of range, must be positive"
+#: The most arguments that are searched for options. Redis allows repeating an option without end.
+OPTIONS_MAX: Final = 4 * STORE_FEW_ARGS
 
 
 def natural(text: bytes, error: str = NOT_POSITIVE) -> int:

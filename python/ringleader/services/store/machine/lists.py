@@ -17,6 +17,7 @@ from ringleader.runtime.base.streams import computed, listing
 from ringleader.services.store.machine.arguments import index_range, natural, parts, signed_count
 from ringleader.services.store.machine.generic import NO_SUCH_KEY
 from ringleader.services.store.machine.keys import Keys
+from ringleader.services.store.machine.ranges import removing
 from ringleader.services.store.machine.strings import SYNTAX, integer, wrong_arity
 
 if TYPE_CHECKING:
@@ -43,14 +44,6 @@ def listed(elements: List, positions: range, reverse: bool = False) -> Iterator[
     while at < stop:
         at, found = elements.listed(at, min(stop - at, STORE_STEP_ITEMS), STORE_STEP_BYTES, reverse)
         yield found
-
-
-def _removing(store: Keys, key: bytes, start: int, count: int) -> Iterator[None]:
-    """Remove `count` elements from position `start` on, in steps."""
-    while count > 0:
-        count -= store.remove_range(key, start, min(count, STORE_STEP_ITEMS))
-        if count:
-            yield
 
 
 # --- the ends of a list ------------------------------------------------------------------------
@@ -109,7 +102,7 @@ def _popping(store: Keys, key: bytes, count: int, left: bool) -> Steps[Reply]:
     if count == len(elements):
         store.remove(key)
     else:
-        yield from _removing(store, key, 0 if left else len(elements) - count, count)
+        yield from removing(store, key, 0 if left else len(elements) - count, count)
     return listing(partial(listed, elements, range(count), not left), count)
 
 
@@ -197,8 +190,8 @@ def ltrim(store: Keys, args: list[bytes]) -> Steps[Reply]:
     key, start, stop = args[1], integer(args[2]), integer(args[3])
     length = _length(store, key)
     if kept := index_range(start, stop, length):
-        yield from _removing(store, key, kept.stop, length - kept.stop)
-        yield from _removing(store, key, 0, kept.start)
+        yield from removing(store, key, kept.stop, length - kept.stop)
+        yield from removing(store, key, 0, kept.start)
         store.touched(key)  # as in Redis, even if nothing was removed
     else:
         store.remove(key)
