@@ -11,6 +11,7 @@ from ringleader.consensus.driver import Driver
 from ringleader.consensus.paxos import Config as PaxosConfig
 from ringleader.consensus.paxos import MultiPaxos
 from ringleader.consensus.raft import Config, Raft
+from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.groups.routing import PENDING, Origin
@@ -96,11 +97,12 @@ class Node:
         size = 16384 // len(hosts)
         slots = [min(slot // size, len(hosts) - 1) for slot in range(16384)]
         self.router = Router(name, hosts, slots, commands, self, self.time, timeout_s=1.0)
+        self.router.relay.level = Level(group.level)
         self.shards = [self._shard(number) for number, names in enumerate(hosts) if name in names]
         self.origin = Origin(0.5)
 
     def _shard(self, number: int) -> Replica:
-        store = Store()
+        store = Store(lambda: self.group.level)
         members, seed = self.group.hosts[number], ord(self.name)
         core: Raft | MultiPaxos
         if self.group.consensus == "raft":
@@ -183,7 +185,10 @@ class _Transport:
 class NodeGroup:
     """Nodes "a", "b", "c"; `hosts` names the replicas of each shard."""
 
-    def __init__(self, hosts: Sequence[Sequence[str]] = (NAMES,), consensus: str = "raft") -> None:
+    def __init__(
+        self, hosts: Sequence[Sequence[str]] = (NAMES,), consensus: str = "raft", level: int = 1
+    ) -> None:
+        self.level = level
         self.hosts = hosts
         self.consensus = consensus
         self.messages: list[tuple[int, Any]] = []

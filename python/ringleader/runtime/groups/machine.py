@@ -7,14 +7,20 @@ encode, apply and read, and its `CommandTable` whether a command writes.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence, Sized
-from typing import TYPE_CHECKING, Any, Protocol
+from collections.abc import Callable, Generator, Sequence, Sized
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 
 from ringleader.errors import MisuseError
 
 if TYPE_CHECKING:
     from ringleader.consensus.log import Entries
     from ringleader.consensus.ready import SnapshotSource
+    from ringleader.runtime.groups.chain import Chain
+
+#: The `last_batch` of a machine in which no chain of batches has begun.
+NO_BATCH: Final = bytes(16)
+#: The steps that rewrite a batch on its leader. They return the commands that enter the log.
+Rewriting: TypeAlias = Generator[None, None, list[list[bytes]]]
 
 
 class RoutedCommand(Protocol):
@@ -71,6 +77,7 @@ class ReplicaMachine(ABC):
         divergence: None, or a sentence that says how this machine differs from the other replicas,
             with the remedy. The replica then still stores the log and votes. It takes and sends no
             snapshot, leads only while no other replica can, and is reported as a fault.
+        last_batch: the id of the last linked batch that took effect (`chain.py`).
     """
 
     if not TYPE_CHECKING:  # type checkers would forbid setting `answering`
@@ -79,6 +86,7 @@ class ReplicaMachine(ABC):
     divergence: str | None = None
     answering: bool = False
     generation: int = 0
+    last_batch: bytes = NO_BATCH
 
     @abstractmethod
     def encode(self, time_ms: int, commands: list[list[bytes]], /) -> bytes:
@@ -126,6 +134,35 @@ class ReplicaMachine(ABC):
     def snapshot_size(self) -> int:
         """Return the approximate bytes of a snapshot, from which replica moves are planned."""
         return self.size
+
+    # --- the chain of batches ------------------------------------------------------------------
+
+    @property
+    def is_chained(self) -> bool:
+        """Return whether a leader must link its batches, by `encode_linked` instead of `encode`."""
+        return False
+
+    def encode_linked(self, link: bytes, time_ms: int, commands: list[list[bytes]], /) -> bytes:
+        """Return a log entry like `encode`, whose `link` holds its predecessor's id and its own.
+
+        The entry must do nothing, and its result must be None, unless `last_batch` is that
+        predecessor. The same holds for an entry without a link, unless `last_batch` is `NO_BATCH`.
+
+        Raises:
+            MisuseError: the subclass has no chain.
+        """
+        raise MisuseError(f"{type(self).__name__} does not link its batches")
+
+    def rewrite(self, chain: Chain, time_ms: int, commands: list[list[bytes]]) -> Rewriting | None:
+        """Return the steps that turn a linked batch into the one to propose, or None to keep it.
+
+        The steps return one command for each of the first commands, and at least one. The others
+        form the next batch. They must not change `commands`, which may be routed again.
+        """
+        return None
+
+    def drop_trial(self) -> None:  # noqa: B027
+        """Forget the batches that `rewrite` has seen. They have ended, or may not take effect."""
 
     # --- expiry --------------------------------------------------------------------------------
 

@@ -22,6 +22,8 @@ guarantees:
     intervals between its calls.
  8. A command is executed only by a machine of the `generation` that it was routed by. Otherwise it
     is refused.
+ 9. If the machine `is_chained`, a batch takes effect only directly after the one that its leader
+    proposed before it (`chain.py`). Otherwise it is refused.
 
 Before a lease is trusted, `ReplicaClock.catch_up()` delivers all elapsed ticks to all drivers. So
 reads are safe however long the process was stopped.
@@ -48,6 +50,7 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.groups.arrivals import ArrivalTimes
+from ringleader.runtime.groups.chain import Chain
 from ringleader.runtime.groups.interfaces import (
     CommandMeter,
     NullMeter,
@@ -78,7 +81,6 @@ class _Batch:
         "begun_s",
         "commands",
         "ended",
-        "generation",
         "is_new",
         "is_refused",
         "last",
@@ -102,7 +104,6 @@ class _Batch:
         self.origins = origins
         self.last = last
         self.begun_s = begun_s
-        self.generation = replica.generation
         #: True until `Driver.propose` returns.
         self.is_new = True
         self.ended = False
@@ -120,8 +121,10 @@ class _Batch:
         count = len(self.commands)
         kind = outcome.kind
         is_overloaded = kind == "refused" and self.is_new and replica.is_backpressured
-        if self.generation != replica.machine.generation and [*outcome.results] == [None]:
-            kind = "refused"  # a split came before it in the log
+        if kind == "applied" and outcome.results[0] is None:
+            kind = "refused"  # a split came before it in the log, or its predecessor did not
+        if kind != "applied":
+            replica.chain.end()
         if kind == "refused" and not is_overloaded:
             self.is_refused = replica._has_refused_batch = True
         refused_batches: list[_Batch] = []
@@ -173,6 +176,7 @@ class Replica(GroupMember):
         reads, stale_reads: the numbers of reads answered outside the log since `report_reads`.
         fresh_s: a time such that the state machine has every write that was acknowledged before it.
         stale_read_s, stale_lag_s: when `read_stale` was last called, and with which bound.
+        chain: links the batches, if the machine asks for that.
         title: the shard's name in errors. The caller replaces it for a database.
         generation: the shard's split counter in the table by which the caller routes commands.
             Change it only after `drain` has returned True.
@@ -230,6 +234,8 @@ class Replica(GroupMember):
         #: The earliest time for another probe, unless the last one is answered.
         self._probe_due_s = 0.0
         self._expiring = False
+        self.chain = Chain(driver, machine)
+        self._has_time = has_time
         self._budget = ReadBudget(has_time, lambda: self.on_dirty(self))
 
     # --- state ---------------------------------------------------------------------------------
@@ -414,11 +420,13 @@ class Replica(GroupMember):
         if self._reads:
             reads, self._reads = self._reads, []
             self.driver.read(lambda outcome: self._on_read_barrier(reads, outcome))
-        if not proposes:
+        chain = self.chain
+        if not proposes and chain.rewriting is None:
             return bool(self._commands)
         now_s = self.clock.now_s()
         while self._commands and not self._has_refused_batch:
-            if self.generation != self.machine.generation:
+            is_chained = self.machine.is_chained
+            if self.generation != self.machine.generation or (is_chained and not self.leads):
                 if not self.inflight:
                     self._refuse_batches([])
                 break
@@ -428,7 +436,13 @@ class Replica(GroupMember):
                 or self.core.term != self._proposed_term
             ):
                 return True
-            self._propose(now_s)
+            if not is_chained:
+                self._propose(now_s, *self._encoded(self.machine.encode, self.time_ms()), False)
+            elif not chain.is_ready():
+                return True
+            elif not self._propose_linked(now_s):
+                self.on_dirty(self)
+                break
         return False
 
     def drain(self) -> bool:
@@ -446,9 +460,35 @@ class Replica(GroupMember):
             self._answer_stale(args, waiter)
         return self.settled == self.sequence
 
-    def _propose(self, now_s: float) -> None:
-        """Take a batch of commands from the queue, and propose it as one log entry."""
+    def _encoded(
+        self, encode: Callable[[int, list[Args]], bytes], time_ms: int
+    ) -> tuple[int, bytes]:
+        """Return how many of the queued commands form the next batch, and its log entry."""
         count = min(len(self._commands), SHARD_BATCH_COMMANDS_MAX)
+        payload = encode(time_ms, self._commands[:count])
+        while len(payload) > BATCH_BYTES and count > 1:
+            count //= 2  # large values made the entry too long
+            payload = encode(time_ms, self._commands[:count])
+        return count, payload
+
+    def _propose_linked(self, now_s: float) -> bool:
+        """Propose the next batch of the chain. Return False if the machine needs another turn to
+        rewrite it. Its commands stay in the queue until then."""
+        chain = self.chain
+        if chain.rewriting is None:
+            time_ms = chain.time_ms = self.time_ms()
+            count, payload = self._encoded(chain.encode, time_ms)
+            chain.rewriting = self.machine.rewrite(chain, time_ms, self._commands[:count])
+        if chain.rewriting is not None:
+            commands = chain.rewritten(self._has_time)
+            if commands is None:
+                return False
+            count, payload = len(commands), chain.encode(chain.time_ms, commands)
+        self._propose(now_s, count, payload, True)
+        return True
+
+    def _propose(self, now_s: float, count: int, payload: bytes, is_linked: bool) -> None:
+        """Take `count` commands from the queue, and propose `payload` as their log entry."""
         if count == len(self._commands):
             commands, self._commands = self._commands, []
             waiters, self._waiters = self._waiters, []
@@ -457,14 +497,6 @@ class Replica(GroupMember):
             commands, waiters = self._commands[:count], self._waiters[:count]
             origins = self._origins[:count]
             del self._commands[:count], self._waiters[:count], self._origins[:count]
-        payload = self.machine.encode(self.time_ms(), commands)
-        while len(payload) > BATCH_BYTES and len(commands) > 1:
-            # Large values made the entry too long. Put half of the commands back into the queue.
-            half = len(commands) // 2
-            self._commands[:0], self._waiters[:0] = commands[half:], waiters[half:]
-            self._origins[:0] = origins[half:]
-            commands, waiters, origins = commands[:half], waiters[:half], origins[:half]
-            payload = self.machine.encode(self.time_ms(), commands)
         self.inflight += 1
         self.machine.answering = True
         last = self.sequence - len(self._commands)
@@ -472,8 +504,22 @@ class Replica(GroupMember):
         self._proposed_term = self.core.term
         batch = _Batch(self, commands, waiters, origins, last, now_s)
         self._batches.append(batch)
-        self.driver.propose((payload,), batch.done)
+        if is_linked:
+            self.chain.propose(payload, batch.done)
+        else:
+            self.driver.propose((payload,), batch.done)
         batch.is_new = False
+
+    def propose_expiry(self, done: Callable[[Outcome], None]) -> None:
+        """Propose an empty batch, whose timestamp makes the state machine expire keys."""
+        chain = self.chain
+        if not self.machine.is_chained:
+            super().propose_expiry(done)
+        elif self.leads and chain.is_ready() and chain.rewriting is None:
+            self.machine.drop_trial()
+            chain.propose(chain.encode(self.time_ms(), []), done)
+        else:
+            done(Outcome("refused"))
 
     def _refuse_batches(self, batches: list[_Batch]) -> None:
         """Report these proposed batches, and then all queued commands, as never to take effect."""
@@ -484,6 +530,7 @@ class Replica(GroupMember):
             self.on_refused(self, batch.commands, batch.waiters, batch.origins, since_s)
         if not self._commands:
             return
+        self.chain.abandon()
         commands, self._commands = self._commands, []
         waiters, self._waiters = self._waiters, []
         origins, self._origins = self._origins, []
@@ -703,7 +750,7 @@ class Replica(GroupMember):
         is_wanted = self.core.commit == 0 or (due_ms is not None and due_ms <= wall_ms)
         if is_wanted and self.leads and not self._expiring and not self._commands:
             self._expiring = True
-            self.driver.propose((self.machine.encode(wall_ms, []),), self._expired)
+            self.propose_expiry(self._expired)
         now_s = self.clock.catch_up()
         if self.driver.reads_now():
             self.fresh_s = now_s  # for READONLY reads after the lease ends

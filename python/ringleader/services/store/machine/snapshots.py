@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field, replace
 from itertools import chain
-from typing import TYPE_CHECKING, Final, Protocol, Self, final
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, Self, final
 
 import msgspec
 
@@ -19,6 +19,7 @@ from ringleader.errors import FormatError, VersionError
 from ringleader.kernels import hashing, keyspace
 from ringleader.limits import CLOCK_MS_MAX, STORE_PIECE_BYTES
 from ringleader.runtime.base.replies import INT64_MAX
+from ringleader.runtime.groups.chain import ID_BYTES
 from ringleader.services.store.machine.keys import SLOTS
 from ringleader.services.store.machine.prepared_splits import changed, keys_of
 from ringleader.services.store.machine.snapshot_reader import (
@@ -56,8 +57,30 @@ class Part(Protocol):
         """Yield the part's bytes, about `size` at a time. Any thread may call this on a copy."""
 
 
+class LastBatch(NamedTuple):
+    """The part that holds the id of the last batch of the chain."""
+
+    id: bytes
+
+    def copy(self) -> LastBatch:
+        """Return this part itself, because it never changes."""
+        return self
+
+    def pieces(self, size: int) -> Iterator[bytes]:
+        """Yield the id."""
+        yield self.id
+
+
+def _read_last_batch(reader: Reader) -> Generator[None, None, LastBatch]:
+    yield
+    return LastBatch(reader.take(ID_BYTES))
+
+
+CHAIN_PART: Final = b"chain"
 #: For the name of each part, the function that reads what its `pieces` wrote.
-PART_READERS: Final[dict[bytes, Callable[[Reader], Generator[None, None, Part]]]] = {}
+PART_READERS: Final[dict[bytes, Callable[[Reader], Generator[None, None, Part]]]] = {
+    CHAIN_PART: _read_last_batch,
+}
 
 
 @dataclass(slots=True)

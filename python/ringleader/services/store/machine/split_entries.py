@@ -7,6 +7,7 @@ snapshot, can start that shard.
 These entries begin with 0xC1, which MessagePack never uses, a letter, and a generation:
 
     B   a batch follows. A batch without this header is of generation 0
+    C   a link of the chain (`runtime.groups.chain`) and a batch follow
     S   split: the first slot, the first slot of the upper half, and the end, as u16; then padding
     R   release the child's state
 
@@ -21,13 +22,16 @@ from typing import Final
 
 from ringleader.kernels import hashing
 from ringleader.limits import APPLY_SLICE_BYTES, STORE_STEP_BYTES, STORE_STEP_ITEMS
+from ringleader.runtime.groups.chain import LINK_BYTES
 from ringleader.services.store.machine.keys import SLOTS, Keys
 from ringleader.services.store.machine.prepared_splits import PreparedSplit
 from ringleader.services.store.machine.snapshots import GENERATION_MAX, StoreState
 
 MARK: Final = b"\xc1"
 BATCH, SPLIT, RELEASE = MARK + b"B", MARK + b"S", MARK + b"R"
+LINKED: Final = MARK + b"C"
 HEAD_BYTES: Final = 3
+LINKED_HEAD_BYTES: Final = HEAD_BYTES + LINK_BYTES
 _SLOTS: Final = struct.Struct("<3H")
 
 
@@ -41,6 +45,14 @@ def generation_of(entry: bytes) -> int:
     """Return the generation (number of shard splits so far) for which a log entry was made, or 0 if
     the entry has no header."""
     return int.from_bytes(entry[2:HEAD_BYTES]) if entry[:1] == MARK else 0
+
+
+def batch_of(entry: bytes) -> bytes | None:
+    """Return the batch in a log entry without any header, or None for an entry of a split."""
+    if entry[:1] != MARK:
+        return entry
+    start = {BATCH: HEAD_BYTES, LINKED: LINKED_HEAD_BYTES}.get(entry[:2])
+    return None if start is None else entry[start:]
 
 
 def split_entry(store: Keys, generation: int, lower: range, upper: range) -> bytes:

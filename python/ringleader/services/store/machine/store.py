@@ -13,6 +13,8 @@ Rules:
     S4  A command that answers an error has changed nothing.
     S5  An invalid batch changes nothing and gets the same error on every replica.
     S6  A batch from before a split changes nothing, and has no replies (`split_entries`).
+    S7  Neither does a batch that names another predecessor than `last_batch`, or that names none
+        once the chain has begun (`runtime.groups.chain`).
 """
 
 from __future__ import annotations
@@ -32,7 +34,8 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base.replies import INT64_MAX, OK, CommandError, Reply, ReplyError
 from ringleader.runtime.base.streams import ListingStream
-from ringleader.runtime.groups.machine import ReplicaMachine
+from ringleader.runtime.groups.chain import ID_BYTES
+from ringleader.runtime.groups.machine import NO_BATCH, ReplicaMachine
 from ringleader.services.store.machine import long_reads, split_entries, stepwise
 from ringleader.services.store.machine.batches import (
     BAD_BATCH,
@@ -47,8 +50,10 @@ from ringleader.services.store.machine.internal import NOT_IN_TRANSACTION
 from ringleader.services.store.machine.keys import HIDE_NONE, WRONG_TYPE, Expiries, Keys, sweeping
 from ringleader.services.store.machine.prepared_splits import PreparedSplit
 from ringleader.services.store.machine.snapshots import (
+    CHAIN_PART,
     SNAPSHOT_MAGIC,
     SNAPSHOT_VERSION,
+    LastBatch,
     StoreCut,
     StoreState,
     reading,
@@ -71,6 +76,8 @@ _MAY_BE_LONG: Final = {
 }
 #: The number of values that MGET copies between two checks of their size.
 _VALUES_TOGETHER: Final = 32
+#: The feature level from which leaders link their batches.
+_CHAIN_LEVEL: Final = 5
 _known = KNOWN.get
 
 
@@ -87,6 +94,7 @@ class Store(Keys, ReplicaMachine):
             become errors.
         has_time: returns whether `applying` may run another command in this step.
         generation: the number of splits that led to this store.
+        last_batch: the id of the last linked batch that took effect.
         child_state: the state of the shard that was last split off this one. It is kept until a log
             entry releases it.
         prepared_split: the keys, divided in advance for a coming split, or None. This saves time,
@@ -105,6 +113,7 @@ class Store(Keys, ReplicaMachine):
         "faults",
         "generation",
         "has_time",
+        "last_batch",
         "level",
         "on_split",
         "prepared_split",
@@ -131,6 +140,7 @@ class Store(Keys, ReplicaMachine):
         self.answering = True
         self.faults = 0
         self.generation = 0
+        self.last_batch = NO_BATCH
         self.slots = range(0)
         self.child_state: StoreState | None = None
         self.prepared_split: PreparedSplit | None = None
@@ -145,21 +155,17 @@ class Store(Keys, ReplicaMachine):
 
         Returns:
             For each entry, the replies to its commands. None stands in their place if `answering`
-            is False, if the entry holds no commands, or if it was encoded before the shard's last
-                split (rule S6).
+            is False, if the entry holds no commands, or if it is void (rules S6 and S7).
         """
         return [self._apply_entry(index, payload) for index, payload in entries]
 
     def _apply_entry(self, index: int, payload: bytes) -> list[Reply] | None:
         self.applied = index
-        if self.generation or payload[:1] == split_entries.MARK:
-            if payload[: split_entries.HEAD_BYTES] != split_entries.head(
-                split_entries.BATCH, self.generation
-            ):
-                for _ in self._splitting(payload):
-                    pass
-                return None
-            payload = payload[split_entries.HEAD_BYTES :]
+        if (start := self._enter(payload)) is None:
+            for _ in self._splitting(payload):
+                pass
+            return None
+        payload = payload[start:]
         if not self.watched:
             replies = self._set_batch(payload)
             if replies is not None:
@@ -182,13 +188,11 @@ class Store(Keys, ReplicaMachine):
         Do not read the store between the steps.
         """
         self.applied = index
-        if self.generation or payload[:1] == split_entries.MARK:
-            if payload[: split_entries.HEAD_BYTES] != split_entries.head(
-                split_entries.BATCH, self.generation
-            ):
-                yield from self._splitting(payload)
-                return None
-            payload = cast("bytes", memoryview(payload)[split_entries.HEAD_BYTES :])
+        if (start := self._enter(payload)) is None:
+            yield from self._splitting(payload)
+            return None
+        if start:
+            payload = cast("bytes", memoryview(payload)[start:])
         replies = None if self.watched else self._set_batch(payload)
         if replies is None:
             commands: Iterable[list[bytes]]
@@ -211,9 +215,32 @@ class Store(Keys, ReplicaMachine):
                 self.hide_ms = HIDE_NONE
         return replies if self.answering else None
 
+    def _enter(self, entry: bytes) -> int | None:
+        """Return where the batch of a log entry begins, and make it the last of the chain. Return
+        None if the entry holds no batch, or one that is void."""
+        if entry[:1] != split_entries.MARK:
+            return None if self.generation or not self._is_next(b"") else 0
+        if len(entry) < split_entries.HEAD_BYTES or entry[2] != self.generation:
+            return None
+        if entry[:2] == split_entries.LINKED:
+            link = bytes(entry[split_entries.HEAD_BYTES : split_entries.LINKED_HEAD_BYTES])
+            if len(link) != 2 * ID_BYTES or not self._is_next(link):
+                return None
+            self.last_batch = link[ID_BYTES:]
+            return split_entries.LINKED_HEAD_BYTES
+        is_next = entry[:2] == split_entries.BATCH and self._is_next(b"")
+        return split_entries.HEAD_BYTES if is_next else None
+
+    def _is_next(self, link: bytes) -> bool:
+        """Return whether a batch with this link, which is b"" if it has none, may take effect."""
+        return self.last_batch == (link[:ID_BYTES] or NO_BATCH)
+
     def _splitting(self, entry: bytes) -> Iterator[None]:
         """Apply a log entry that splits the shard, or that drops the state kept for the split-off
-        shard. Ignore the entry if it was made for another generation (number of splits so far)."""
+        shard. Ignore a void batch, and an entry that was made for another generation."""
+        is_batch = entry[:2] in (split_entries.BATCH, split_entries.LINKED)
+        if is_batch or entry[:1] != split_entries.MARK:
+            return
         if split_entries.generation_of(entry) != self.generation:
             return
         if entry[:2] == split_entries.RELEASE:
@@ -221,6 +248,7 @@ class Store(Keys, ReplicaMachine):
         elif state := (
             yield from split_entries.splitting(self, self.applied, entry, self.prepared_split)
         ):
+            state.parts = self.state().parts
             self._set_state(state)
             self.on_split()
         else:
@@ -431,6 +459,16 @@ class Store(Keys, ReplicaMachine):
             else batch
         )
 
+    @property
+    def is_chained(self) -> bool:
+        """Return whether batches are linked. Another node may have seen the level rise first."""
+        return self.last_batch != NO_BATCH or self.level() >= _CHAIN_LEVEL
+
+    def encode_linked(self, link: bytes, now_ms: int, commands: list[list[bytes]]) -> bytes:
+        """Encode a log entry like `encode`, which also has no effect outside its chain."""
+        head = split_entries.head(split_entries.LINKED, self.generation)
+        return head + link + encode_batch(now_ms, commands)
+
     # --- time ----------------------------------------------------------------------------------
 
     def _expire(self) -> None:
@@ -451,6 +489,10 @@ class Store(Keys, ReplicaMachine):
 
     def cut(self) -> StoreCut:
         """Take a snapshot that another thread can read while writes go on. O(watched keys)."""
+        return StoreCut(writing(self.state().copy(), self.level()))
+
+    def state(self) -> StoreState:
+        """Return the replicated state, which later entries change unless it is copied."""
         state = StoreState(
             self.now, self.applied, self.watch_version, self.data, self.watched, self.watched_until
         )
@@ -459,7 +501,9 @@ class Store(Keys, ReplicaMachine):
             self.slots,
             self.child_state,
         )
-        return StoreCut(writing(state.copy(), self.level()))
+        if self.last_batch != NO_BATCH:
+            state.parts[CHAIN_PART] = LastBatch(self.last_batch)
+        return state
 
     def adopt(self, child_state: StoreState) -> None:
         """Replace this store's state by a copy of the state that a split made for a new shard."""
@@ -521,4 +565,6 @@ class Store(Keys, ReplicaMachine):
             state.slots,
             state.child_state,
         )
+        last = state.parts.get(CHAIN_PART)
+        self.last_batch = last.id if isinstance(last, LastBatch) else NO_BATCH
         self.prepared_split = None

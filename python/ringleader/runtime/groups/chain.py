@@ -1,0 +1,136 @@
+"""Links a leader's batches, so that each takes effect only on the state that the leader expects.
+
+Multi-Paxos can lose one batch and keep the next, or revive a batch of an old leader. So each batch
+of a *chain* carries a *link*: its predecessor's id, and its own. The state machine keeps the id of
+the last batch that took effect, and ignores a batch that names another predecessor.
+
+An id is the leader's term and the log index at which it proposed the batch. A leader begins a chain
+only when it has applied its whole log. It begins again after a split, and after any batch that was
+not applied. docs/design/queues.md gives the reasons.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from typing import Any, Final, final
+
+from ringleader.consensus.driver import Driver, Outcome
+from ringleader.runtime.groups.machine import NO_BATCH, ReplicaMachine, Rewriting
+
+_ID: Final = struct.Struct("<QQ")
+#: The sizes of a batch's id, and of a link.
+ID_BYTES: Final = _ID.size
+LINK_BYTES: Final = 2 * ID_BYTES
+
+
+def _ignore() -> None:
+    """Do nothing, as the callback of a question to the driver."""
+
+
+@final
+class Chain:
+    """Proposes one replica's batches with their links, and lets its machine rewrite them first.
+
+    Attributes:
+        rewriting: the steps that remain of `ReplicaMachine.rewrite` for the next batch, or None.
+        time_ms: the time of the batch that is being rewritten.
+    """
+
+    __slots__ = (
+        "_begun",
+        "_core",
+        "_driver",
+        "_entries",
+        "_last",
+        "_machine",
+        "rewriting",
+        "time_ms",
+    )
+
+    def __init__(self, driver: Driver, machine: ReplicaMachine) -> None:
+        self._driver = driver
+        self._core: Any = driver.core
+        self._machine = machine
+        #: The term and the machine's generation in which the chain began. None while it is broken.
+        self._begun: tuple[int, int] | None = None
+        #: The id that the next batch names as its predecessor.
+        self._last = NO_BATCH
+        #: The proposed entries without an outcome, by log index, oldest first.
+        self._entries: dict[int, bytes] = {}
+        self.rewriting: Rewriting | None = None
+        self.time_ms = 0
+
+    def in_flight(self) -> list[tuple[int, bytes]]:
+        """Return the index and the payload of each batch that has no outcome yet, oldest first."""
+        return list(self._entries.items())
+
+    @property
+    def is_applying(self) -> bool:
+        """Return whether the machine is in the middle of a log entry, and must not be copied."""
+        return self._driver.defers(_ignore)
+
+    def is_ready(self) -> bool:
+        """Return whether this leader knows the state that its next batch will meet. Begin a new
+        chain if that is needed and possible."""
+        core, machine = self._core, self._machine
+        now = core.term, machine.generation
+        if self._begun != now and self._begun is not None:
+            self.end()
+        if self._entries or (self._begun is not None and self._last == machine.last_batch):
+            return self._begun is not None
+        if self._begun is not None:
+            self.end()  # an empty batch was void, which its result does not show
+        if core.last_applied < max(core.log.last, core.term_start) or self._driver.restoring:
+            return False
+        self._begun, self._last = now, machine.last_batch
+        return True
+
+    def end(self) -> None:
+        """Break the chain, because a batch was not applied, or may never be proposed."""
+        self._begun = None
+        self.abandon()
+
+    def abandon(self) -> None:
+        """Stop rewriting the next batch, and let the machine forget those it has seen."""
+        rewriting, self.rewriting = self.rewriting, None
+        if rewriting is not None:
+            rewriting.close()
+        self._machine.drop_trial()
+
+    def rewritten(self, has_time: Callable[[], bool]) -> list[list[bytes]] | None:
+        """Continue `rewriting`. Return the commands to propose, or None if the turn ends first."""
+        assert self.rewriting is not None
+        try:
+            next(self.rewriting)
+            while has_time():
+                next(self.rewriting)
+        except StopIteration as stop:
+            self.rewriting = None
+            commands: list[list[bytes]] = stop.value
+            return commands
+        except BaseException:
+            self.abandon()
+            raise
+        return None
+
+    def encode(self, time_ms: int, commands: list[list[bytes]]) -> bytes:
+        """Return the log entry of the next batch. Call `is_ready` first."""
+        link = self._last + _ID.pack(self._core.term, self._core.log.last + 1)
+        return self._machine.encode_linked(link, time_ms, commands)
+
+    def propose(self, entry: bytes, done: Callable[[Outcome], None]) -> None:
+        """Propose the entry that `encode` has just returned, and pass its outcome to `done`."""
+        index = self._core.log.last + 1
+        self._last = _ID.pack(self._core.term, index)
+        self._entries[index] = entry
+
+        def ended(outcome: Outcome) -> None:
+            self._entries.pop(index, None)
+            if outcome.kind != "applied":
+                self.end()
+            elif not self._entries and self.rewriting is None:
+                self._machine.drop_trial()
+            done(outcome)
+
+        self._driver.propose((entry,), ended)
