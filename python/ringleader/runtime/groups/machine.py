@@ -15,7 +15,6 @@ from ringleader.errors import MisuseError
 if TYPE_CHECKING:
     from ringleader.consensus.log import Entries
     from ringleader.consensus.ready import SnapshotSource
-    from ringleader.runtime.groups.chain import Chain
 
 #: The `last_batch` of a machine in which no chain of batches has begun.
 NO_BATCH: Final = bytes(16)
@@ -59,6 +58,19 @@ class CommandTable(Protocol):
         Raises:
             CommandError: the command cannot be divided.
         """
+        ...
+
+
+class ChainView(Protocol):
+    """The part of a leader's `Chain` that its machine uses to rewrite a batch."""
+
+    @property
+    def is_applying(self) -> bool:
+        """Return whether the machine is in the middle of a log entry, and must not be copied."""
+        ...
+
+    def in_flight(self) -> list[tuple[int, bytes]]:
+        """Return the index and the payload of each batch that has no outcome yet, oldest first."""
         ...
 
 
@@ -153,7 +165,9 @@ class ReplicaMachine(ABC):
         """
         raise MisuseError(f"{type(self).__name__} does not link its batches")
 
-    def rewrite(self, chain: Chain, time_ms: int, commands: list[list[bytes]]) -> Rewriting | None:
+    def rewrite(
+        self, chain: ChainView, time_ms: int, commands: list[list[bytes]]
+    ) -> Rewriting | None:
         """Return the steps that turn a linked batch into the one to propose, or None to keep it.
 
         The steps return one command for each of the first commands, and at least one. The others
