@@ -39,7 +39,7 @@ UNDER_RUNTIME = {
     "storage",
 }
 ALL_RUNTIME = {*UNDER_RUNTIME, *RUNTIME, "runtime"}
-STORE = {"services.store", "services.store.machine", "services.store.redis"}
+STORE = {"services.store", "services.store.lua", "services.store.machine", "services.store.redis"}
 LOCKS = {"services.locks", "services.locks.hosting"}
 SCENARIOS = {f"sim.scenarios.{name}" for name in ("store", "locks", "objects", "cluster")}
 
@@ -70,7 +70,8 @@ MAY_IMPORT: dict[str, set[str]] = {
     "runtime": ALL_RUNTIME,
     "services": set(),
     "services.store.machine": {*UNDER_RUNTIME, "runtime.base", "runtime.groups"},
-    "services.store.redis": {*ALL_RUNTIME, "services.store.machine"},
+    "services.store.lua": {"runtime.base"},
+    "services.store.redis": {*ALL_RUNTIME, "services.store.lua", "services.store.machine"},
     "services.store": ALL_RUNTIME | STORE,
     "services.objects": {"kernels", "consensus", "runtime.base", "runtime.groups"},
     "services.locks": {"locks", "consensus"},
@@ -124,6 +125,7 @@ OUTSIDE: dict[str, set[str]] = {
     "runtime.net": set(),
     "runtime.peers": {"cryptography", "msgspec", "structlog"},
     "services": {"msgspec"},
+    "services.store.lua": {"lupa"},
     "services.store.redis": {"hiredis"},
     "node": {"msgspec"},
     "replicated": {"msgspec"},

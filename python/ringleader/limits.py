@@ -520,6 +520,36 @@ STORE_RESTORE_BYTES: Final = 2**14
 #: Due keys that COUNTKEYSINSLOT examines. Further ones count until they are removed.
 SLOT_DUE_KEYS_MAX: Final = 2**15
 
+# --- Lua scripts ----------------------------------------------------------------------------
+#: The text of a script, which is compiled in one turn, and all texts that stay compiled.
+LUA_TEXT_BYTES_MAX: Final = 2**16
+LUA_COMPILED_BYTES_MAX: Final = 2**21
+#: What a script may use between two calls of Redis, where it cannot be paused.
+LUA_STRETCH_INSTRUCTIONS_MAX: Final = 10**6
+LUA_STRETCH_SECONDS_MAX: Final = 0.01
+LUA_STRETCH_BYTES_MAX: Final = 2**24
+#: What a script may use in all. Each call counts as LUA_CALL_SECONDS more than Lua needed.
+LUA_SECONDS_MAX: Final = 1.0
+LUA_CALL_SECONDS: Final = 2e-6
+LUA_MEMORY_BYTES_MAX: Final = 2**26
+#: A script offers its caller a pause after this time.
+LUA_PAUSE_SECONDS: Final = 0.002
+#: A pattern, and a string that a function of the string library goes through byte by byte.
+LUA_PATTERN_BYTES_MAX: Final = 256
+LUA_STRING_BYTES_MAX: Final = 2**20
+#: A search whose worst case has more steps runs in Lua, where it can be stopped.
+LUA_MATCH_STEPS_MAX: Final = 2**18
+#: A script's reply, and one status or error in it.
+LUA_REPLY_ITEMS_MAX: Final = 2**20
+LUA_REPLY_BYTES_MAX: Final = 2**25
+LUA_LINE_BYTES_MAX: Final = 2**12
+#: Values that pass between Python and Lua at once.
+LUA_PIECE_ITEMS: Final = 2**10
+#: Named parameters of a function that also takes `...`. With more, Lua 5.1 overruns its stack.
+LUA_VARARG_PARAMETERS_MAX: Final = 4
+#: Lines that scripts may write to a node's log in one second.
+LUA_LOG_LINES_MAX: Final = 10
+
 # --- a cluster's file and layout ---------------------------------------------------------------
 CLUSTER_NODES_MAX: Final = 127
 #: An encoded cluster map, or a change of it.

@@ -1,0 +1,1 @@
+"""Runs the Lua scripts of EVAL in a sandbox that knows nothing of the store."""

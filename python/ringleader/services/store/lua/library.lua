@@ -1,0 +1,278 @@
+-- Builds the global variables that scripts see. What is not named here cannot be reached.
+
+local host, guard, patterns = ...
+local create, resume, yield, status =
+  coroutine.create, coroutine.resume, coroutine.yield, coroutine.status
+local charge, floor, STRING_BYTES = guard.charge, math.floor, host.STRING_BYTES
+
+local function pick(from, names, into)
+  for name in names:gmatch("%S+") do into[name] = assert(from[name]) end
+  return into
+end
+
+-- A userdata stands for each library, because `rawset` and `table.insert` can change any table.
+local function read_only(library)
+  local proxy = newproxy(true)
+  local meta = getmetatable(proxy)
+  meta.__index, meta.__metatable = library, false
+  meta.__newindex = function() error("Attempt to modify a readonly table", 2) end
+  return proxy
+end
+
+-- pcall and xpcall ---------------------------------------------------------------------------
+
+-- Lua 5.1 cannot yield across its own pcall, so the function runs in a coroutine of its own.
+local function relay(run, thread, outer, ok, ...)
+  if status(thread) == "suspended" then
+    return relay(run, thread, outer, resume(thread, yield(...)))
+  end
+  guard.release(run, thread)
+  run.innermost = outer
+  if guard.stopped or not ok and ... == "not enough memory" then guard.stop("memory") end
+  if not ok and type((...)) == "string" then -- A position in these files means nothing to a script.
+    local _, last = string.find(..., "^sandbox:%d+: ")
+    if last then return false, string.sub(..., last + 1) end
+  end
+  return ok, ...
+end
+
+local function invoke(callee, ...) return callee(...) end
+
+local function protected(...)
+  local run, thread = guard.run, create(invoke)
+  local outer = run.innermost
+  charge(4096) -- A new coroutine's count of instructions starts from zero.
+  guard.watch(thread)
+  run.innermost = thread
+  return relay(run, thread, outer, resume(thread, ...))
+end
+
+-- As in Redis, pcall turns the error of a command into its text.
+local function as_text(ok, ...)
+  if not ok and type((...)) == "table" and type(rawget(..., "err")) == "string" then
+    return false, rawget(..., "err")
+  end
+  return ok, ...
+end
+
+local function handled(handler, ok, ...)
+  if ok then return true, ... end
+  return false, (select(2, protected(handler, ...)))
+end
+
+-- string -------------------------------------------------------------------------------------
+
+local strings = pick(string, "byte char len sub", pick(patterns, "find gmatch gsub match", {}))
+
+local function bounded(name, bytes)
+  if bytes > STRING_BYTES then
+    error(("string.%s handles at most %d bytes"):format(name, STRING_BYTES))
+  end
+  charge(bytes)
+end
+
+local function size(value) return type(value) == "string" and #value or 24 end
+
+for name, convert in pairs(pick(string, "lower reverse upper", {})) do
+  strings[name] = function(text)
+    bounded(name, size(text))
+    return convert(text)
+  end
+end
+
+local rep, format = string.rep, string.format
+
+function strings.rep(text, count)
+  local times = tonumber(count)
+  if text == "" or times and not (times >= 1) then return "" end
+  bounded("rep", (type(text) == "number" and #tostring(text) or size(text)) * (times or 0))
+  return rep(text, count)
+end
+
+function strings.format(...)
+  local values, bytes = { ... }, 0
+  for at = 1, select("#", ...) do bytes = bytes + size(values[at]) end
+  bounded("format", bytes)
+  return format(...)
+end
+
+local meta = getmetatable("")
+meta.__index, meta.__metatable = strings, false
+
+-- table --------------------------------------------------------------------------------------
+
+local tables = pick(table, "getn", {})
+local concat, insert, remove, sort, unpack = table.concat, table.insert, table.remove, table.sort, unpack
+
+local function length(list) return type(list) == "table" and #list or 0 end
+
+-- Accounts for the elements that move up or down behind a position.
+local function shift(list, position)
+  position = tonumber(position)
+  if not position then return end
+  local moved = length(list) - position
+  if not (moved <= STRING_BYTES / 4 and position < 2 ^ 31) then
+    error("the position is too far from the end of the table")
+  end
+  if moved > 0 then charge(16 * moved) end
+end
+
+function tables.insert(list, ...)
+  if select("#", ...) > 1 then shift(list, ...) end
+  return insert(list, ...)
+end
+
+function tables.remove(list, position)
+  shift(list, position)
+  return remove(list, position)
+end
+
+-- The loop lets the hook run in proportion to what C then does.
+function tables.concat(list, separator, first, last)
+  local bytes = 0
+  if type(list) == "table" then
+    for at = tonumber(first) or 1, tonumber(last) or #list do
+      local value = rawget(list, floor(at))
+      if value == nil then break end
+      bytes = bytes + size(value) + (separator and size(separator) or 0)
+    end
+  end
+  if bytes > 4 * STRING_BYTES then
+    error(("table.concat handles at most %d bytes"):format(4 * STRING_BYTES))
+  end
+  charge(bytes)
+  return concat(list, separator, first, last)
+end
+
+function tables.maxn(list)
+  local most = 0
+  for key in pairs(list) do
+    if type(key) == "number" and key > most then most = key end
+  end
+  return most
+end
+
+-- The comparison is always a Lua function, so that the hook runs.
+function tables.sort(list, before)
+  if before == nil then return sort(list, function(a, b) return a < b end) end
+  return sort(list, function(a, b) return before(a, b) end)
+end
+
+-- math ---------------------------------------------------------------------------------------
+
+local maths = {}
+for name, value in pairs(math) do maths[name] = value end
+
+-- The generator is lrand48, as in Redis. Its 48 bits are kept as two halves, which doubles hold.
+function maths.randomseed(seed)
+  seed = math.modf(tonumber(seed) or error("bad argument #1 to 'randomseed' (number expected)"))
+  local run = guard.run
+  run.high, run.low = floor(seed % 2 ^ 32 / 2 ^ 8), seed % 2 ^ 8 * 2 ^ 16 + 0x330E
+end
+
+function maths.random(...)
+  local run, count, least, most = guard.run, select("#", ...), ...
+  if not run.low then maths.randomseed(host.seed()) end
+  local low = run.low * 0xECE66D + 0xB
+  run.high = (run.high * 0xECE66D + run.low * 0x5DE + floor(low / 2 ^ 24)) % 2 ^ 24
+  run.low = low % 2 ^ 24
+  local fraction = (run.high * 2 ^ 7 + floor(run.low / 2 ^ 17)) % (2 ^ 31 - 1) / (2 ^ 31 - 1)
+  if count == 0 then return fraction end
+  if count > 2 then error("wrong number of arguments") end
+  if count == 1 then least, most = 1, least end
+  least, most = math.modf(least), math.modf(most)
+  if least > most then error(("bad argument #%d to 'random' (interval is empty)"):format(count)) end
+  return floor(fraction * (most - least + 1)) + least
+end
+
+-- redis --------------------------------------------------------------------------------------
+
+-- redis.pcall yields this before its arguments.
+local PROTECTED = {}
+
+local redis = {
+  call = yield, -- A C function keeps its caller's line for errors, even in a tail call.
+  LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
+}
+
+function redis.pcall(...) return yield(PROTECTED, ...) end
+
+function redis.replicate_commands() return true end
+
+function redis.status_reply(...)
+  if select("#", ...) ~= 1 or type((...)) ~= "string" then
+    return { err = "ERR wrong number or type of arguments" }
+  end
+  return { ok = ... }
+end
+
+function redis.error_reply(...)
+  local reply = redis.status_reply(...)
+  if reply.err then return reply end
+  local text = string.sub(reply.ok, string.byte(reply.ok) == 45 and 2 or 1, host.LINE_BYTES)
+  return { err = string.find(text, " ", 1, true) and text or "ERR " .. text }
+end
+
+-- Python returns numbers only, because a string could meet the memory limit inside Python's frames.
+function redis.sha1hex(...)
+  if select("#", ...) ~= 1 then error({ err = "ERR wrong number of arguments" }) end
+  local text = type((...)) == "string" and ... or type((...)) == "number" and tostring(...) or ""
+  if #text > 4 * STRING_BYTES then error("the string is too long for redis.sha1hex") end
+  charge(#text)
+  return format("%08x%08x%08x%08x%08x", host.sha1(text))
+end
+
+function redis.log(level, ...)
+  if select("#", ...) == 0 then
+    error({ err = "ERR redis.log() requires two arguments or more." })
+  elseif not tonumber(level) then
+    error({ err = "ERR First argument must be a number (log level)." })
+  elseif not (tonumber(level) >= 0 and tonumber(level) < 4) then
+    error({ err = "ERR Invalid debug level." })
+  end
+  local words = {}
+  for _, word in ipairs({ ... }) do
+    if #words < 16 and (type(word) == "string" or type(word) == "number") then
+      words[#words + 1] = string.sub(word, 1, host.LINE_BYTES)
+    end
+  end
+  if tonumber(level) >= redis.LOG_NOTICE then host.log(concat(words, " ")) end
+end
+
+-- the base functions -------------------------------------------------------------------------
+
+local globals = pick(_G, [[
+  _VERSION assert error getmetatable ipairs next pairs rawequal rawget rawset select setmetatable
+  tostring type
+]], {
+  math = read_only(maths), redis = read_only(redis),
+  string = read_only(strings), table = read_only(tables),
+})
+
+function globals.pcall(...) return as_text(protected(...)) end
+
+function globals.xpcall(callee, handler) return handled(handler, protected(callee)) end
+
+function globals.tonumber(value, base)
+  if type(value) == "string" and #value > 64 then charge(#value) end
+  return tonumber(value, base)
+end
+
+-- Lua 5.1 computes the number of results in 32 bits, which can overflow.
+function globals.unpack(list, first, last)
+  local from, to = tonumber(first) or 1, tonumber(last) or length(list)
+  if not (math.abs(from) < 2 ^ 30 and math.abs(to) < 2 ^ 30) then
+    error("too many results to unpack")
+  end
+  if to > from then charge(to - from) end
+  return unpack(list, first, last)
+end
+
+setmetatable(globals, {
+  __index = function(_, name)
+    name = string.sub(tostring(name), 1, host.LINE_BYTES)
+    error("Script attempted to access nonexistent global variable '" .. name .. "'", 2)
+  end,
+})
+
+return globals, PROTECTED

@@ -1,0 +1,322 @@
+"""The Lua sandbox: its replies beside a real Redis, its walls, and its limits."""
+
+from __future__ import annotations
+
+import random
+import subprocess
+import sys
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from support.store_parts import Redis, redis_server
+
+from ringleader import limits
+from ringleader.runtime.base.replies import NULL_ARRAY, Reply, ReplyError, encoded
+from ringleader.services.store.lua import sandbox as module
+from ringleader.services.store.lua.sandbox import (
+    UNKNOWN_COMMAND,
+    Sandbox,
+    ScriptLimitError,
+    script_sha,
+)
+
+WRONG_TYPE = ReplyError("WRONGTYPE Operation against a key holding the wrong kind of value")
+#: What the commands of these tests reply, here and on the prepared Redis.
+REPLIES: dict[bytes, Reply] = {
+    b"ping": "PONG",
+    b"get": None,
+    b"hlen": 1,
+    b"hgetall": {b"f": b"v"},
+    b"hmget": (b"v", None),
+    b"zscore": 1.5,
+    b"smembers": {b"m"},
+    b"lpop": NULL_ARRAY,
+    b"scan": [b"0", []],
+    b"incr": WRONG_TYPE,
+    b"many": [b"%d" % number for number in range(5000)],
+}
+
+
+def evaluate(sandbox: Sandbox, text: str, *argv: bytes) -> Reply:
+    run = sandbox.run(script_sha(text.encode()), text.encode(), [b"h"], [*argv])
+    reply = None
+    try:
+        while True:
+            args = run.send(reply)
+            if args is None:
+                reply = None
+            else:
+                reply = args[1] if args[0] == b"echo" else REPLIES.get(args[0], UNKNOWN_COMMAND)
+    except StopIteration as end:
+        return end.value
+
+
+@pytest.fixture(scope="module")
+def sandbox() -> Sandbox:
+    return Sandbox()
+
+
+@pytest.fixture(scope="module")
+def redis(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Redis]:
+    with redis_server(tmp_path_factory.mktemp("redis")) as path:
+        made = Redis(path)
+        made(b"HSET", b"h", b"f", b"v")
+        made(b"ZADD", b"z", b"1.5", b"m")
+        made(b"SADD", b"s", b"m")
+        yield made
+        made.close()
+
+
+AS_IN_REDIS = r"""
+return
+return 1, 2
+return {1.9, -1.9, 'a', true, false, {}, {{2}}, nil, 3}
+return {2^53, 2^63, -2^63, 1/0, 0/0}
+return true
+return false
+return ''
+return function() end
+return {KEYS, ARGV, #ARGV}
+return {ok = 'a\r\nb'}
+return {err = 'MY own'}
+return {{ok = 'x'}, {err = 'E y'}, {ok = 1}, {err = {}, 5}}
+return redis.status_reply('fine')
+return redis.status_reply(1)
+return redis.error_reply('MY fault')
+return redis.error_reply('-MY fault')
+return redis.error_reply('fault')
+return redis.error_reply()
+return redis.call('ping')
+return redis.call('ping').ok
+return type(redis.call('get', 'none'))
+return type(redis.call('lpop', 'none', 2))
+return redis.call('hlen', KEYS[1]) + 1
+return redis.call('hgetall', 'h')
+return redis.call('hmget', 'h', 'f', 'g')
+return redis.call('zscore', 'z', 'm')
+return redis.call('smembers', 's')
+return redis.call('scan', 0, 'match', 'none')
+return {redis.call('echo', 0.1), redis.call('echo', 1e15), redis.call('echo', 2^63)}
+return {redis.call('echo', -0), redis.call('echo', 1/0), redis.call('echo', 1766790000123)}
+return redis.call('incr', 'h')
+local a = 1\nlocal function f()\n return redis.call('incr', 'h') end\nf()
+return redis.pcall('incr', 'h')
+return redis.pcall('incr', 'h').err
+return {pcall(redis.call, 'incr', 'h')}
+return {pcall(function() pcall(redis.call, 'ping'); return redis.call('hlen', 'h'), 2 end)}
+return {pcall(function() pcall(redis.call, 'incr', 'h'); redis.call('incr', 'h') end)}
+return {xpcall(function() redis.call('incr', 'h') end, function(e) return e.err end)}
+return {xpcall(function() return redis.call('hlen', 'h') end, error)}
+return {pcall(error, 'x')}
+return redis.call('nothing')
+return redis.call()
+return redis.call('echo', {})
+return redis.pcall('echo', nil)
+return redis.pcall()
+error('plain')
+error('bare', 0)
+error({err = 'MY table'})
+error()
+return nothing
+return 1 +
+return {} .. 'x'
+string.x = 1
+redis.call = 1
+return {redis.sha1hex(''), redis.sha1hex('abc'), redis.sha1hex(12)}
+return redis.sha1hex()
+return redis.log(redis.LOG_DEBUG, 'x', 1)
+return redis.log(9, 'x')
+return redis.log('x', 'x')
+return redis.log(1)
+return redis.replicate_commands()
+math.randomseed(7) return {math.random(1000), math.random(5, 5000), tostring(math.random())}
+math.randomseed(-123456789) return {math.random(2^30), math.random(2^30)}
+math.random(0)
+local t = {3, 1, 2} table.sort(t) table.insert(t, 1, 9) table.insert(t, 4) return t
+local t = {3, 1, 2} table.sort(t, function(a, b) return a > b end) table.remove(t, 1) return t
+return {table.concat({1, 'b', 3}, ', '), table.remove({1, 2}), table.maxn({[7] = 1}), unpack({1, 2})}
+return {('ab'):rep(2), ('ab'):rep(0), ('aB'):upper(), ('%5.1f %q'):format(1.25, 'a'), ('ab'):reverse()}
+return {tonumber('0x10'), tonumber('z', 36), tostring(1e100), select('#', 1, nil)}
+local n, t = 999, {} while pcall(table.unpack or unpack, t, 1, 2 * n) do n = 2 * n end return n
+return {string.find('a.b', '.', 1, true), string.gsub('abc', '%w', '%0%0')}
+""".strip().splitlines()
+
+
+@pytest.mark.parametrize("text", AS_IN_REDIS)
+def test_replies_are_those_of_redis(sandbox: Sandbox, redis: Redis, text: str) -> None:
+    text = text.replace("\\n", "\n") if text.startswith("local a") else text
+    theirs = redis(b"EVAL", text.encode(), b"1", b"h", b"a\0\xff", b"")
+    assert encoded(evaluate(sandbox, text, b"a\0\xff", b""), 2) == theirs
+
+
+SEARCHES = """
+local s, p, all = ARGV[1], ARGV[2], {}
+for a, b in string.gmatch(s, p) do all[#all + 1] = {a, b} end
+return {{s:find(p)}, {s:find(p, -3)}, {s:match(p, 2)}, {s:gsub(p, '<%1%%%0>')}, all,
+  {s:gsub(p, {a = 1}, 2)}, {s:gsub(p, function(a, b) return b end)}}
+"""
+
+
+def test_searches_in_lua_equal_those_in_c(redis: Redis, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "LUA_MATCH_STEPS_MAX", 0)
+    slow, rng = Sandbox(), random.Random(1)
+    classes = ["a", "b", ".", "%a", "%(", "[ab]", "[^a]", "[]a]", "[%]-]", " ", "]"]
+    items = [name + times for name in classes for times in ("", "*", "+", "-", "?")]
+    items += ["()", "(a*)", "(.-)", "((.)b?)", "%b()", "%f[%w]", "(.)%1", "$", "^"] * 3
+    for _ in range(500):
+        pattern = rng.choice(["", "", "^"]) + "".join(rng.choices(items, k=rng.randrange(4)))
+        argv = "".join(rng.choices("aaabb() ]^$", k=rng.randrange(9))).encode(), pattern.encode()
+        theirs = redis(b"EVAL", SEARCHES.encode(), b"0", *argv)
+        ours = encoded(evaluate(slow, SEARCHES, *argv), 2)
+        assert ours == theirs or ours[:1] == theirs[:1] == b"-", argv
+
+
+def test_only_the_listed_names_exist(sandbox: Sandbox) -> None:
+    absent = """python io os debug package require module load loadstring loadfile dofile getfenv
+        setfenv newproxy coroutine collectgarbage gcinfo print"""
+    for name in absent.split():
+        assert "nonexistent global" in evaluate(sandbox, f"return {name}").text
+    hidden = "getmetatable(''), getmetatable(_G), getmetatable(string), string.dump, ('').dump"
+    assert evaluate(sandbox, f"return not ({hidden.replace(',', ' or')})") == 1
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "shared = 1",
+        "_G.shared = 1; tostring = nil; string = {}",
+        "rawset(string, 'shared', 1)",
+        "table.insert(string, 1)",
+        "setmetatable(_G, nil)",
+        "getmetatable('').__index.shared = 1",
+    ],
+)
+def test_a_script_leaves_nothing_behind(sandbox: Sandbox, text: str) -> None:
+    check = "assert(not (pcall(function() return shared end) or string.shared or string[1]))"
+    for _ in range(2):
+        assert "assertion" not in repr(evaluate(sandbox, f"{check}; tostring(1); {text}"))
+    assert evaluate(sandbox, f"{check}; return tostring(1)") == b"1"
+
+
+def test_runs_of_one_script_take_turns_with_their_own_variables(sandbox: Sandbox) -> None:
+    text = b"mine = ARGV[1]; redis.call('a'); redis.call(mine, ARGV[1])"
+    runs = [sandbox.run(script_sha(text), text, [], [name]) for name in (b"x", b"y")]
+    assert [next(run) for run in runs] == [[b"a"], [b"a"]]
+    assert [run.send(1) for run in runs] == [[b"x", b"x"], [b"y", b"y"]]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        b"\x1bLuaQ",
+        b"-" * (limits.LUA_TEXT_BYTES_MAX + 1),
+        b"return " + b"(" * 5000,
+        b"local a, b = 1.5, 'x'; return function() return function(a, b, c, d, e, ...) end end",
+    ],
+    ids=["bytecode", "long", "deep", "parameters"],
+)
+def test_texts_that_are_refused(sandbox: Sandbox, text: bytes) -> None:
+    assert "Error compiling" in repr(sandbox.check(text))
+    assert sandbox.check(b"local t = true; return function(a, b, c, d, ...) return t end") is None
+
+
+LOOP = "function() while true do end end"
+GREEDY = [
+    "while true do end",
+    f"while true do pcall({LOOP}) end",
+    "while true do pcall(type, 1) end",
+    f"while true do xpcall({LOOP}, {LOOP}) end",
+    f"xpcall(error, {LOOP}) return 1",
+    f"pcall(table.sort, {{1, 2}}, {LOOP}) return 1",
+    f"pcall(string.gsub, 'a', 'a', {LOOP}) return 1",
+    f"pcall(function() return setmetatable({{}}, {{__index = {LOOP}}}).x end) return 1",
+    "while true do redis.pcall() end",
+    "local s = 'x' while true do pcall(function() s = s .. s end) end",
+    "local s = ('x'):rep(2^20) while true do local t = s .. s .. s .. s end",
+    "local s = ('x'):rep(2^20) s = s .. s local t = s .. 'x' while s < t do end",
+    "local s, t = ('x'):rep(2^20), {} for i = 1, 99 do t[i] = s .. i redis.call('ping') end",
+    "local s, t = ('x'):rep(2^20), {} for i = 1, 99 do t[i] = s end redis.call(unpack(t))",
+    "local s, t = ('x'):rep(2^20), {} for i = 1, 99 do t[i] = s end return t",
+    "local t = {} t[1] = t return t",
+    "return ('a'):rep(40):find(('a?'):rep(40) .. ('a'):rep(40) .. 'b')",
+    "return ('a'):rep(5000):match(('.-'):rep(9) .. 'b')",
+    "return ('a'):rep(2^20):gsub('a*b', '')",
+    "return ('('):rep(2^20):find('%b()')",
+]
+
+
+@pytest.mark.parametrize("text", GREEDY)
+def test_greedy_scripts_are_stopped(sandbox: Sandbox, text: str) -> None:
+    with pytest.raises(ScriptLimitError):
+        evaluate(sandbox, text)
+    assert evaluate(sandbox, "return redis.call('hlen', 'h')") == 1
+    assert sandbox._lua.used() < limits.LUA_STRETCH_BYTES_MAX
+
+
+def test_an_endless_script_with_calls_pauses_and_is_stopped(
+    sandbox: Sandbox, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(module, "LUA_SECONDS_MAX", 0.02)
+    text = b"while true do pcall(redis.call, 'get') end"
+    seen: list[Any] = []
+    with pytest.raises(ScriptLimitError):
+        seen.extend(sandbox.run(script_sha(text), text, [], []))
+    assert None in seen
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "return ('x'):rep(2^31 - 1)",
+        "return ('x'):find(('x?'):rep(200))",
+        "table.insert({}, -2^31 + 1, 1)",
+        "return unpack({}, 0, 2^31 - 1)",
+        "return unpack({}, -2^31, 2^31 - 1)",
+        "local function f() return 1 + f() end f()",
+        "local function f() assert(pcall(f)) end f()",
+        f"error(setmetatable({{}}, {{__tostring = {LOOP}, __index = {LOOP}}}))",
+        "table.sort({1, 2}, function() redis.call('ping') end)",
+    ],
+)
+def test_oversized_arguments_are_ordinary_errors(sandbox: Sandbox, text: str) -> None:
+    assert isinstance(evaluate(sandbox, text), ReplyError)
+
+
+def test_no_metamethod_runs_after_the_script(sandbox: Sandbox) -> None:
+    text = f"return setmetatable({{1}}, {{__index = {LOOP}, __gc = {LOOP}, __len = {LOOP}}})"
+    assert evaluate(sandbox, text) == [1]
+    while not sandbox._lua.collect():
+        pass
+
+
+def test_long_values_pass_in_pieces(sandbox: Sandbox) -> None:
+    many, large = REPLIES[b"many"], b"x" * 2**22
+    assert evaluate(sandbox, "return {redis.call('many'), ARGV}", *many) == [many, many]
+    assert evaluate(sandbox, "return redis.call('echo', ARGV[1])", large) == large
+
+
+def test_scripts_leave_no_memory_behind(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "LUA_COMPILED_BYTES_MAX", 2**14)
+    own = Sandbox()
+    for number in range(2000):
+        text = b"pcall(redis.call, '%d')" % number
+        run = own.run(script_sha(text), text, [], [])
+        next(run)
+        run.close()
+    for _ in range(2):
+        while not own._lua.collect():
+            pass
+    assert own._lua.used() < 2**18
+
+
+def test_the_log_gets_a_few_lines() -> None:
+    lines: list[str] = []
+    evaluate(Sandbox(lines.append), "for i = 1, 99 do redis.log(redis.LOG_WARNING, 'a', i) end")
+    assert lines[0] == "a 1"
+    assert len(lines) <= 2 * limits.LUA_LOG_LINES_MAX
+
+
+def test_lupa_is_imported_by_the_first_script() -> None:
+    code = f"import sys, {module.__name__} as m; m.Sandbox(); assert 'lupa' not in sys.modules"
+    subprocess.run([sys.executable, "-c", code], check=True)
