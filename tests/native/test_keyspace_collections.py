@@ -58,7 +58,8 @@ def told(space: Any, key: bytes, seed: int) -> Any:
 
 
 def seen(space: Any, seed: int) -> Any:
-    counts = ["key_bytes", "value_bytes", "hash_count", "collection_count", "score_count", "element_count"]
+    counts = ["key_bytes", "value_bytes", "hash_count", "collection_count"]
+    counts += "score_count", "element_count"
     return (
         b"".join(space.pieces(997)),
         [getattr(space, name) for name in counts],

@@ -460,6 +460,10 @@ def compare_chosen(redis: Redis, args: list[bytes], own: Any) -> None:
         assert redis(b"SREM" if is_pop else b"SISMEMBER", args[1], member) == b":1\r\n"
 
 
+def has_several_scores(store: Store, key: bytes) -> bool:
+    return store.data.type_of(key) == "zset" and len({*store.sorted_set_at(key).values()}) > 1  # type: ignore[union-attr]
+
+
 def compare_types(redis: Redis, seed: int) -> None:
     """Compare the replies to a random sequence, its effect on watches, and the keys at its end."""
     source = random.Random(seed)
@@ -474,6 +478,8 @@ def compare_types(redis: Redis, seed: int) -> None:
     def check(args: list[bytes]) -> None:
         name = args[0].upper()
         command = COMMANDS[name]
+        if (b"LEX" in name or b"BYLEX" in args) and args[1:] and has_several_scores(store, args[1]):
+            return  # Redis leaves the result undefined
         logged = seeded(command, args) if has_arity(command, args) else args
         own = normal(name, sent(ours(*logged), protocol, is_forwarded))
         if logged is not args:
