@@ -167,8 +167,8 @@ class TestRedisPy:
             assert client.info("server")["redis_version"]
 
     def test_what_there_is_not(self, client: redis.Redis) -> None:
-        with pytest.raises(ResponseError, match=r"(?i)unknown command"):
-            client.execute_command("LPUSH", "k", "v")
+        with pytest.raises(ResponseError, match="SORT is not supported"):
+            client.sort("k")
 
     def test_asyncio(self, cluster: Cluster, prefix: str) -> None:
         node = cluster.nodes["eu-3"]

@@ -90,7 +90,7 @@ FAMILIES: Final = {
     },
     "bits": {
         "BITCOUNT": "key index,index|index,index,unit?",
-        "BITFIELD": "key GET,type,field|SET,type,field,number|INCRBY,type,field,number"
+        "BITFIELD": "key GET,type,field|SET,type,field,number|INCRBY,type,field,amount"
         "|OVERFLOW,overflow+",
         "GETBIT": "key offset",
         "SETBIT": "key offset 0|1",
@@ -136,6 +136,7 @@ WORDS: Final = {
     "score": "0 -0 -0.0 1 1 1 2 2 2.5 -1 0.1 .5 5. 3e0 inf -inf +Infinity 1e308 -1e308 5e-324 "
     "0x1p1 1798293600123456789 1e400 1e-400 nan 1_0",
     "span": f"- - + + (0-0 (1 (1-1 (3 (- (+ ({_TOP}-{_TOP} (",
+    "amount": "0 1 -1 2 100 -100 127 128 -129 255 256 4611686018427387904" + _EXTREMES,
     "count": "0 1 1 2 2 3 5 20 -1",
     "end": "LEFT RIGHT left right",
     "few": "0 1 2 3 5 20 -1 -2 -7",
@@ -143,7 +144,8 @@ WORDS: Final = {
     "index": "0 0 1 1 2 3 4 6 9 30 -1 -1 -1 -2 -2 -3 -5 -9 -30" + _EXTREMES,
     "item": "a a b b c d e f g ab 1 2 -7",
     "key": "k l m",
-    "number": "0 1 -1 2 100 -100 127 128 -129 255 256 4611686018427387904" + _EXTREMES,
+    # Redis overflows when it checks a value near -2^63, and saturates that to the maximum.
+    "number": "0 1 -1 2 100 -100 127 128 -129 255 256 -4611686018427387904 9223372036854775807",
     "offset": "0 1 7 8 9 23 100",
     "overflow": "WRAP SAT FAIL sat",
     "pattern": "* a* ? [a-c] z",

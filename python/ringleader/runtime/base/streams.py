@@ -118,11 +118,13 @@ class ValueStream(ReplyStream):
 
     Attributes:
         parts: starts to yield the items. A list of `Pairs` is never divided within a pair.
+        held_bytes: the memory that only this stream holds.
     """
 
     def __init__(self, parts: Parts, count: int | None, kind: bytes) -> None:
         super().__init__(count, kind)
         self.parts = parts
+        self.held_bytes = 0
 
     def counted(self) -> Steps[int]:
         """Return the number of items, after counting them in steps if it is not known."""
@@ -144,6 +146,15 @@ class ValueStream(ReplyStream):
     def whole(self) -> Reply:
         """Read all items at once, and return the reply."""
         return shaped(list(chain.from_iterable(self.parts())), self.kind)
+
+
+def packed_values(items: list[Reply]) -> ValueStream:
+    """Return a stream that keeps a list in one bytes object, for the reason of `PackedStream`."""
+    data = pack(list(items))
+    kind = items.kind if isinstance(items, Shaped) else VALUES
+    stream = ValueStream(lambda: iter([unpack(data)]), len(items), kind)
+    stream.held_bytes = len(data)
+    return stream
 
 
 def shaped(items: list[Reply], kind: bytes) -> Reply:
@@ -347,6 +358,8 @@ def held_bytes(reply: Reply) -> int:
         return len(reply)
     if kind is PackedStream:
         return len(reply.data)
+    if kind is ValueStream:
+        return int(reply.held_bytes)
     if kind not in _NESTED:
         return 0
     items = [*filter(None, chain(reply, reply.values()) if kind is dict else reply)]

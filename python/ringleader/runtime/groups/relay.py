@@ -77,6 +77,11 @@ _COUNT, _NEXT, _KEEP = b"STREAM.COUNT", b"STREAM.NEXT", b"STREAM.KEEP"
 _HANDLE: Final = struct.Struct("<16sqc")
 _LOST: Final = "TRYAGAIN the leader was lost before it answered this read"
 _TOO_MANY: Final = ReplyError(f"TRYAGAIN the leader has {STREAMS_SERVED_MAX} long replies unread")
+#: A stream of values may be the reply to a write, such as LPOP with a count.
+_TOO_MANY_AFTER_WRITE: Final = ReplyError(
+    f"UNCERTAIN the command was executed, but the leader has {STREAMS_SERVED_MAX} long replies "
+    "unread"
+)
 
 
 def _held_bytes(stream: ReplyStream) -> int:
@@ -283,7 +288,7 @@ class StreamRelay:
         if _held_bytes(stream) and not self._has_room:
             return stream.whole()
         if len(self.exported) >= STREAMS_SERVED_MAX:
-            return _TOO_MANY
+            return _TOO_MANY_AFTER_WRITE if stream.kind in PACKED_KINDS else _TOO_MANY
         id = os.urandom(16)  # means nothing after a restart
         self.exported[id] = source = _ExportedStream(stream, self._now_s)
         self._exported_bytes += source.held_bytes

@@ -14,7 +14,7 @@ from support import node_group
 
 from ringleader.limits import STORE_STEP_ITEMS
 from ringleader.runtime.groups.routing import PENDING
-from ringleader.services.store.machine import batches, stepwise
+from ringleader.services.store.machine import arguments, batches, stepwise
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.keys import sweeping
 from ringleader.services.store.machine.store import Store, encode_batch
@@ -23,6 +23,7 @@ KEYS = [b"key:%d" % at for at in range(20_000)]
 PAIRS = [item for key in KEYS for item in (key, b"value")]
 NAMES = b"MSET msetnx DEL UNLINK HSET HMSET hdel WATCH MGET SET PEXPIRE PEXPIRE EXEC".split()
 NAMES += b"incr GET HGET APPEND GETSET SETNX EXISTS Ttl".split()
+NAMES += b"LPUSH rpush RPOP RPOPLPUSH SADD SREM SPOP SUNIONSTORE RENAME".split()
 
 
 def in_steps(store: Store, payload: bytes) -> Any:
@@ -48,10 +49,11 @@ def command(random: Random, depth: int = 0) -> list[bytes]:
 
 @pytest.mark.parametrize("seed", range(4))
 def test_the_same_state_and_replies(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in (batches, stepwise):
+    for module in (arguments, batches):
         monkeypatch.setattr(module, "STORE_STEP_ITEMS", 6)
         monkeypatch.setattr(module, "STORE_STEP_BYTES", 64)
-    monkeypatch.setattr(stepwise, "_FEW_ARGS", 3)
+    monkeypatch.setattr(stepwise, "STORE_STEP_ITEMS", 6)
+    monkeypatch.setattr(stepwise, "STORE_FEW_ARGS", 3)
     monkeypatch.setattr("ringleader.services.store.machine.store.STORE_STEP_BYTES", 200)
     monkeypatch.setattr("ringleader.services.store.machine.store.EXPIRED_KEYS_MAX", seed % 2)
     random, whole, sliced = Random(seed), Store(), Store()

@@ -993,8 +993,8 @@ class TestRedisPy:
                 assert client.command()["get"]["arity"] == 2
                 assert client.cluster("slots")
                 assert client.wait(1, 100) == 1
-                with pytest.raises(RedisError, match="unknown command 'LPUSH'"):
-                    client.lpush("l", 1)
+                with pytest.raises(RedisError, match="SORT is not supported"):
+                    client.sort("l")
 
         beside(talk)
 

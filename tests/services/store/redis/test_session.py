@@ -310,12 +310,8 @@ class TestNames:
         [
             ("foo", "ERR unknown command 'foo', with args beginning with: "),
             ("Foo a b", "ERR unknown command 'Foo', with args beginning with: 'a' 'b' "),
-            ("SUBSCRIBE x", "ERR unknown command 'SUBSCRIBE', with args beginning with: 'x' "),
-            (
-                "DEBUG SLEEP 1",
-                "ERR unknown command 'DEBUG', with args beginning with: 'SLEEP' '1' ",
-            ),
-            ("MONITOR", "ERR unknown command 'MONITOR', with args beginning with: "),
+            ("monitor", "ERR MONITOR is not supported: use SLOWLOG or INFO commandstats"),
+            ("client|pause", "ERR unknown command 'client|pause', with args beginning with: "),
             (
                 "LOCK.RELEASE a b",
                 "ERR unknown command 'LOCK.RELEASE', with args beginning with: 'a' 'b' ",
@@ -328,7 +324,7 @@ class TestNames:
             ("CLIENT", "ERR wrong number of arguments for 'client' command"),
             ("CLIENT SETNAME", "ERR wrong number of arguments for 'client|setname' command"),
             ("CLIENT NOPE", "ERR unknown subcommand 'NOPE'. Try CLIENT HELP."),
-            ("CLUSTER MEET a 1", "ERR unknown subcommand 'MEET'. Try CLUSTER HELP."),
+            ("client unblock 1", "ERR CLIENT UNBLOCK is not supported: use CLIENT KILL"),
             ("SELECT 16", "ERR DB index is out of range"),
             ("SELECT x", "ERR value is not an integer or out of range"),
             ("MSETNX a 1 b 2", CROSSSLOT),
@@ -925,7 +921,7 @@ class TestScripts:
             (f"EVALSHA {RELEASE} -1 a", "ERR Number of keys can't be negative"),
             (f"EVALSHA {RELEASE} x a", "ERR value is not an integer or out of range"),
             ("SCRIPT FLUSH x", "ERR SCRIPT FLUSH only support SYNC|ASYNC option"),
-            ("SCRIPT KILL", "ERR unknown subcommand 'KILL'. Try SCRIPT HELP."),
+            ("SCRIPT KILL", "ERR SCRIPT KILL is not supported"),
         ],
     )
     def test_refusals(self, text: str, error: str) -> None:

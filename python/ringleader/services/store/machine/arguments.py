@@ -41,11 +41,6 @@ def index_range(start: int, stop: int, length: int) -> range:
     return range(start, max(start, stop + 1))
 
 
-def is_short(args: list[bytes]) -> bool:
-    """Return whether all of a command's arguments can be processed without a pause."""
-    return len(args) <= STORE_STEP_ITEMS and sum(map(len, args)) <= STORE_STEP_BYTES
-
-
 def parts(args: list[bytes], first: int) -> Iterator[list[bytes]]:
     """Yield a command's arguments from index `first` on, in lists that are quick to process. A key
     is never separated from its value."""

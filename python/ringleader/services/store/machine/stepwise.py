@@ -24,7 +24,7 @@ from ringleader.limits import (
     STORE_UNPACKED_ITEMS_MAX,
 )
 from ringleader.runtime.base.replies import NULL_ARRAY, OK, CommandError, Reply
-from ringleader.runtime.base.streams import PackedStream, held_bytes, too_large
+from ringleader.runtime.base.streams import PackedStream, held_bytes, packed_values, too_large
 from ringleader.services.store.machine.arguments import parts
 from ringleader.services.store.machine.batches import BAD_BATCH, decoding_commands
 from ringleader.services.store.machine.commands import BUG_ERRORS, KNOWN, find, has_arity
@@ -47,6 +47,11 @@ _LISTS: Final = frozenset((list, dict))
 #: The commands whose short request can return many strings, without and with a cursor.
 _LISTINGS: Final = frozenset((b"HGETALL", b"HKEYS", b"HVALS", b"KEYS", b"SLOT.KEYS"))
 _SCANS: Final = frozenset((b"HSCAN", b"SCAN"))
+#: The reads whose short request can return many items of a collection.
+_RANGES: Final = frozenset(
+    b"LPOS LRANGE SDIFF SINTER SMEMBERS SRANDMEMBER SUNION XRANGE XREVRANGE ZRANGE ZRANGEBYLEX "
+    b"ZRANGEBYSCORE ZREVRANGE ZREVRANGEBYLEX ZREVRANGEBYSCORE".split()
+)
 #: These commands copy no stored value, unless they fail or return it. So after a reply that is
 #: neither an error nor a string of `_SHORT` bytes or more, nobody needs to look at the clock.
 _QUICK: Final = frozenset(
@@ -67,15 +72,6 @@ def resumed(store: Keys, steps: Steps) -> Steps:
         return error.reply
     except BUG_ERRORS as error:
         return store.internal_error(error)
-
-
-def finished(steps: Steps) -> Reply:
-    """Run steps to their end without a pause, and return their result."""
-    try:
-        while True:
-            next(steps)
-    except StopIteration as end:
-        return end.value
 
 
 def _skip(store: Keys, args: list[bytes]) -> None:
@@ -163,6 +159,8 @@ class EntryRunner:
                 work += STORE_COMMAND_ITEMS + count + self._listed - listed
             if type(reply) is GeneratorType:
                 reply = yield from resumed(store, reply)
+            if isinstance(reply, list) and len(reply) > STORE_PACKED_ITEMS_MIN:
+                reply = self._held_range(args, reply)
             # The arguments give only a lower bound of the cost. The rest depends on the data, such
             # as the keys that a SCAN visits or the value that APPEND copies, and shows in the time.
             if not has_time():
@@ -218,6 +216,13 @@ class EntryRunner:
         if name in _SCANS:
             return [reply[0], self._packed(reply[1])]
         return self._packed(reply) if name in _LISTINGS else reply
+
+    def _held_range(self, args: list[bytes], items: list[Reply]) -> Reply:
+        """Do what `_packed` does for a range of a collection, whose items may be any replies."""
+        if not self._reply_bytes_max or args[0].upper() not in _RANGES:
+            return items
+        self._listed += len(items)
+        return packed_values(items) if self._listed > STORE_UNPACKED_ITEMS_MAX else items
 
     def _packed(self, strings: list[bytes] | dict[bytes, bytes]) -> Reply:
         """Pack the strings of a reply into one object, which is cheaper to keep, if the replies to

@@ -33,6 +33,7 @@ from ringleader.limits import (
     STORE_STEP_ITEMS,
 )
 from ringleader.runtime.base.replies import INT64_MAX, OK, CommandError, Reply, ReplyError
+from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.base.streams import ListingStream
 from ringleader.runtime.groups.chain import ID_BYTES
 from ringleader.runtime.groups.machine import NO_BATCH, ReplicaMachine
@@ -297,7 +298,7 @@ class Store(Keys, ReplicaMachine):
         """Run one command of a log entry to its end, without a pause."""
         reply = self._begin(args)
         if type(reply) is GeneratorType:
-            return stepwise.finished(stepwise.resumed(self, reply))
+            return finish(stepwise.resumed(self, reply))
         return reply
 
     def _begin(self, args: list[bytes]) -> Reply:

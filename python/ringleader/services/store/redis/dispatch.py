@@ -13,6 +13,7 @@ from typing import Any, Final, Generic, NamedTuple, Protocol, TypeAlias, TypeVar
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
 from ringleader.runtime.groups.routing import Gather, ReplyWaiter
 from ringleader.services.store.machine.commands import COMMANDS, DataCommand, keys_of
+from ringleader.services.store.redis.missing import missing_error
 from ringleader.services.store.redis.requests import Oversized
 
 #: The type of the session on which commands run. `RedisSession` imports this module.
@@ -162,14 +163,6 @@ SHORT_WRITES: Final = frozenset(
     command for command in COMMANDS.values() if command.is_write and "value" not in command.flags
 )
 
-_BY_HAND: Final = "read the value, and write it with another command"
-#: The commands that can use two databases, which have separate logs here, and what to do instead.
-_INSTEAD: Final = {
-    b"COPY": _BY_HAND,
-    b"MOVE": f"each database has its own log, so {_BY_HAND}",
-    b"SWAPDB": "each database has its own log and replicas, so let clients SELECT the other one",
-}
-
 
 def wrong_arity(name: bytes) -> CommandError:
     """Return Redis's error for a wrong number of arguments. `name` may be "client|setname"."""
@@ -181,8 +174,8 @@ def unknown_command(args: list[bytes]) -> ReplyError:
     """Return Redis's error for an unknown command, or the reason why it was too large."""
     if isinstance(args, Oversized):
         return ReplyError(args.error)
-    if instead := _INSTEAD.get(args[0].upper()):
-        return ReplyError(f"ERR {args[0].upper().decode()} is not supported: {instead}")
+    if error := missing_error(args[0]):
+        return ReplyError(error)
     shown = ""
     for arg in args[1:]:
         if len(shown) >= 128:
@@ -194,6 +187,8 @@ def unknown_command(args: list[bytes]) -> ReplyError:
 
 def unknown_subcommand(args: list[bytes]) -> CommandError:
     """Return Redis's error for a command whose second argument is no known subcommand."""
+    if error := missing_error(*args[:2]):
+        return CommandError(error)
     name = args[0].decode(errors="surrogateescape").upper()
     given = args[1][:128].decode(errors="surrogateescape")
     return CommandError(f"ERR unknown subcommand '{given}'. Try {name} HELP.")

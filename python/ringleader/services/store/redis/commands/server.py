@@ -372,7 +372,7 @@ _MEMORY: Final = Subcommands(
     {"USAGE": (-3, route_internal)},
     (
         "USAGE <key> [SAMPLES <count>]",
-        "    Estimate the bytes of a key on one replica, from <count> fields of a hash; 0: all.",
+        "    Return the bytes of a key on one replica. SAMPLES is ignored.",
     ),
 )
 _OBJECT: Final = Subcommands(

@@ -1,0 +1,76 @@
+"""Lists the commands and subcommands of Redis 7.0 that the store lacks, and what to use instead."""
+
+from __future__ import annotations
+
+from typing import Final
+
+_BY_HAND: Final = "read the value, and write it with another command"
+_OWN_LOG: Final = "each database has its own log"
+_MANUAL: Final = "see the differences from Redis in the manual's page of commands"
+
+#: The names by advice. "A|B" is the subcommand B of A.
+_MISSING: Final = {
+    "use BITFIELD": "BITFIELD_RO",
+    "read the strings with GET, and compute the result in the client": "BITOP BITPOS LCS",
+    "use LPOP or RPOP, which take a count": "LMPOP",
+    "use BLPOP or BRPOP": "BLMPOP",
+    "use ZPOPMIN or ZPOPMAX, which take a count": "ZMPOP",
+    "use BZPOPMIN or BZPOPMAX": "BZMPOP",
+    "use SINTERSTORE, which returns the size of the result": "SINTERCARD",
+    "use HKEYS or HSCAN, and choose in the client": "HRANDFIELD",
+    "use ZCARD, and then ZRANGE with a random rank": "ZRANDMEMBER",
+    "read the members with ZRANGE, and combine them in a script or in the client": (
+        "ZDIFF ZDIFFSTORE ZINTER ZINTERCARD ZINTERSTORE ZRANGESTORE ZUNION ZUNIONSTORE"
+    ),
+    "use a sorted set, or sort in the client": "SORT SORT_RO",
+    "streams have no consumer groups, so use XREAD, or a list with BLMOVE": (
+        "XACK XAUTOCLAIM XCLAIM XGROUP XPENDING XREADGROUP"
+    ),
+    "use XLEN, XRANGE or XREVRANGE": "XINFO",
+    "give XADD an explicit id": "XSETID",
+    "there are no geospatial indexes": (
+        "GEOADD GEODIST GEOHASH GEOPOS GEORADIUS GEORADIUS_RO GEORADIUSBYMEMBER "
+        "GEORADIUSBYMEMBER_RO GEOSEARCH GEOSEARCHSTORE"
+    ),
+    _BY_HAND: "COPY DUMP MIGRATE RESTORE RESTORE-ASKING",
+    f"{_OWN_LOG}, so {_BY_HAND}": "MOVE",
+    f"{_OWN_LOG} and replicas, so let clients SELECT the other one": "SWAPDB",
+    "use PUBLISH and SUBSCRIBE, which reach all nodes": "SPUBLISH SSUBSCRIBE SUNSUBSCRIBE",
+    "use EVAL or EVALSHA": "FCALL FCALL_RO FUNCTION",
+    "a script that runs too long is stopped by itself, and changes nothing": "SCRIPT|KILL",
+    'the only user is "default", and the cluster file sets its password': "ACL",
+    "every write is on disk before its reply; for a copy, use `ringleader backup`": (
+        "BGREWRITEAOF BGSAVE LASTSAVE SAVE"
+    ),
+    "send the node's process SIGTERM": "SHUTDOWN",
+    "use `ringleader cluster` to change the cluster": (
+        "FAILOVER PSYNC REPLCONF REPLICAOF SLAVEOF SYNC CLUSTER|ADDSLOTS CLUSTER|ADDSLOTSRANGE "
+        "CLUSTER|BUMPEPOCH CLUSTER|DELSLOTS CLUSTER|DELSLOTSRANGE CLUSTER|FAILOVER "
+        "CLUSTER|FLUSHSLOTS CLUSTER|FORGET CLUSTER|MEET CLUSTER|REPLICATE CLUSTER|RESET "
+        "CLUSTER|SAVECONFIG CLUSTER|SET-CONFIG-EPOCH CLUSTER|SETSLOT"
+    ),
+    "use CLUSTER SHARDS or `ringleader status`": (
+        "ROLE CLUSTER|COUNT-FAILURE-REPORTS CLUSTER|REPLICAS CLUSTER|SLAVES"
+    ),
+    "use SLOWLOG or INFO commandstats": "LATENCY MONITOR",
+    "use INFO memory or MEMORY USAGE": "MEMORY|DOCTOR MEMORY|MALLOC-STATS MEMORY|STATS",
+    "use CLIENT KILL": "CLIENT|UNBLOCK",
+    "use COMMAND GETKEYS": "COMMAND|GETKEYSANDFLAGS",
+    _MANUAL: (
+        "DEBUG LOLWUT MODULE PFDEBUG PFSELFTEST CLIENT|CACHING CLIENT|PAUSE CLIENT|UNPAUSE "
+        "MEMORY|PURGE SCRIPT|DEBUG"
+    ),
+}
+_ADVICE: Final = {
+    name.encode(): advice for advice, names in _MISSING.items() for name in names.split()
+}
+
+
+def missing_error(*names: bytes) -> str | None:
+    """Return the error for a command, or a command and subcommand, that only Redis has. Return None
+    if Redis lacks it too."""
+    if any(len(name) > 32 or b"|" in name for name in names):
+        return None
+    name = b"|".join(names).upper()
+    advice = _ADVICE.get(name)
+    return advice and f"ERR {name.decode().replace('|', ' ')} is not supported: {advice}"

@@ -1,0 +1,121 @@
+"""What a client sees of lists and sets beyond one shard's replies: levels, shards, seeds, expiry
+and long replies."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+from services.store.redis.conversation import Talk
+from services.store.redis.fake_router import FakeRouter
+from support.store_parts import Shard
+
+from ringleader.errors import FormatError
+from ringleader.runtime.base.replies import Members, Pairs, Rows, encoded, pack, unpack
+from ringleader.runtime.base.scheduler import finish
+from ringleader.runtime.base.streams import ValueStream, held_bytes
+from ringleader.runtime.datadir.level import Level
+from ringleader.services.store.machine.cross_shard import CROSSSLOT
+from ringleader.services.store.machine.internal import exec_args
+from ringleader.services.store.machine.store import Store, encode_batch
+
+MANY = [b"%d" % at for at in range(3000)]
+
+
+def test_an_old_cluster_refuses_until_it_is_upgraded() -> None:
+    upgraded = Talk()
+    assert upgraded.line("LPUSH k a") == 1  # which must not open the gate of another node
+    talk = Talk()
+    talk.router.level = Level(4)
+    for _ in range(2):
+        for line in ("LPUSH k a", "lpush k a", "Lpush k a b", "SPOP k", "LLEN k", "RENAME k k"):
+            assert "ringleader cluster upgrade" in talk.line(line)
+    talk.line("MULTI")
+    assert "ringleader cluster upgrade" in talk.line("SADD k a")
+    assert talk.line("EXEC").startswith("EXECABORT")
+    talk.router.level = upgraded.router.level
+    assert [talk.line("LPUSH k a"), talk.line("lpush k a")] == [1, 2]
+
+
+@pytest.mark.parametrize(
+    "line", ["RENAME a b", "LMOVE a b LEFT LEFT", "RPOPLPUSH a b", "SMOVE a b m", "SUNION a b"]
+)
+def test_keys_in_several_shards(line: str) -> None:
+    talk = Talk()
+    assert talk.line(line) == talk.line(line) == CROSSSLOT
+    assert talk.line(line.replace(" a b", " {t}a {t}b")) != CROSSSLOT
+    assert talk.line(f"COMMAND GETKEYS {line}") == [b"a", b"b"]
+
+
+def test_each_pop_gets_a_seed_of_its_own() -> None:
+    talk, alone, queued = Talk(FakeRouter(deferred=True)), set(), set()
+    for _ in range(80):
+        talk.line("SADD k a b c")
+        alone.add(talk.line("SPOP k"))
+        talk.line("SADD k a b c")
+        queued.add([talk.line(line) for line in ("MULTI", "SPOP k", "EXEC")][2][0])
+    assert alone == queued == {b"a", b"b", b"c"}
+
+
+def test_a_seed_always_chooses_the_same_members() -> None:
+    """Replicas of different releases must agree, so these results can never change."""
+    shard = Shard()
+    shard("SADD", "k", *MANY)
+    assert [shard("SPOP", "k", "seed"), shard("SPOP", "k", 3, "seed")] == [
+        b"2411",
+        [b"2998", b"2804", b"1921"],
+    ]
+    popped = shard("SPOP", "k", 2000, "seed").whole()
+    assert (len(set(popped)), popped[:2], shard("SCARD", "k")) == (2000, [b"778", b"2619"], 996)
+
+
+def test_all_choices_are_equally_likely() -> None:
+    shard = Shard()
+    shard("SADD", "k", *"abcd")
+    counts = Counter(tuple(shard.store.read([b"SRANDMEMBER", b"k", b"2", seed])) for seed in MANY)
+    assert len(counts) == 12
+    assert 190 < min(counts.values()) <= max(counts.values()) < 310
+
+
+def test_a_read_of_several_sets_hides_the_expired_ones() -> None:
+    shard = Shard()
+    for line in ("SADD a 1 2", "SADD b 2 3", "RPUSH c 1", "PEXPIRE b 5", "PEXPIRE c 5"):
+        shard.line(line)
+
+    def later(line: str) -> list[bytes]:
+        return sorted(shard.store.read(line.encode().split(), hide_due_ms=shard.now + 5))
+
+    assert later("SUNION a b c") == later("SDIFF a b") == [b"1", b"2"]
+    assert later("SINTER a b") == later("SMEMBERS b") == later("LRANGE c 0 -1") == []
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_long_replies_show_the_moment_of_their_command(protocol: int) -> None:
+    talk = Talk(FakeRouter(deferred=True))
+    talk.ask("HELLO", protocol)
+    assert talk.ask("RPUSH", "{t}l", *MANY) == talk.ask("SADD", "{t}s", *MANY) == len(MANY)
+    lines = "LRANGE {t}l 0 -1,LPOS {t}l 2999,SUNION {t}s {t}s,RPOP {t}l 2000,DEL {t}l {t}s"
+    for line in ("MULTI", *lines.split(",")):
+        talk.line(line)
+    elements, position, members, popped, _ = talk.line("EXEC")
+    assert (elements, position, popped) == (MANY, 2999, MANY[:999:-1])
+    assert sorted(members) == sorted(MANY)
+
+
+def test_many_short_ranges_in_one_entry_are_kept_packed() -> None:
+    store = Store(reply_bytes_max=2**30)
+    commands = [[b"SADD", b"k", *MANY[:1000]], *[[b"SMEMBERS", b"k"]] * 40]
+    (replies,) = finish(store.applying(1, encode_batch(1, [exec_args([], commands)])))
+    assert isinstance(replies[-1], ValueStream)
+    assert held_bytes(replies[-1]) > held_bytes(replies[1]) > 0
+    assert encoded(replies[-1].whole(), 3) == encoded(replies[1], 3)
+
+
+def test_shapes_between_nodes() -> None:
+    reply = [Members([b"a"]), Pairs([b"a", 1.5]), Rows([b"k", Members()])]
+    packed = pack(reply)
+    assert packed.hex() == "9392d4057ec4016193d40570c40161cb3ff800000000000093d40572c4016b91d4057e"
+    assert encoded(unpack(packed), 3) == encoded(reply, 3)
+    for wrong in ("d4057e", "92d4057001", "9201d4057e", "91d40578", "92d4057ed4057e"):
+        with pytest.raises(FormatError):
+            unpack(bytes.fromhex(wrong))
