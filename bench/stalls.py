@@ -193,6 +193,58 @@ class Client:
             self.call("SET", key, value)
             assert self.call("GET", key) == value
 
+    def _fill(self, name: str, key: str, items: Callable[[int], tuple[Any, ...]]) -> None:
+        for start in range(0, self.million, 1000):
+            self.call(name, key, *(item for at in range(start, start + 1000) for item in items(at)))
+
+    def fill(self) -> None:
+        self.call("SELECT", 1)
+        self.call("DEL", "list", "set", "scores")
+        self._fill("RPUSH", "list", lambda at: (at if at % 2 else "even",))
+        self._fill("SADD", "set", lambda at: (at,))
+        self._fill("ZADD", "scores", lambda at: (at, at))
+
+    def ranges(self) -> None:
+        self.call("SELECT", 1)
+        assert len(self.call("LRANGE", "list", 0, -1)) == self.million
+        assert len(self.call("SMEMBERS", "set")) == self.million
+        assert len(self.call("ZRANGE", "scores", 0, -1, "WITHSCORES")) == 2 * self.million
+        self.connection.send(["MULTI"], ["LRANGE", "list", 0, -1], ["EXEC"])
+        assert len([self.connection.reply() for _ in range(3)][2][0]) == self.million
+
+    def search(self) -> None:
+        self.call("SELECT", 1)
+        last = self.million - 1
+        assert self.call("LPOS", "list", last) == last
+        assert len(self.call("LPOS", "list", "even", "COUNT", 0)) == self.million // 2
+        assert self.call("LINSERT", "list", "BEFORE", last, "new") == self.million + 1
+
+    def union(self) -> None:
+        self.call("SELECT", 1)
+        assert self.call("SUNIONSTORE", "union", "set", "set") == self.million
+
+    def snapshot(self) -> None:
+        self.call("SELECT", 1)
+        for _ in range(self.million // 1000):  # enough log for a snapshot of the collections
+            self.call("SET", "filler", bytes(2**18))
+
+    def remove(self) -> None:
+        self.call("SELECT", 1)
+        assert self.call("LREM", "list", 1, self.million - 1) == 1
+        assert self.call("LTRIM", "list", 0, 0) == b"OK"
+        self._fill("RPUSH", "list", lambda at: ("even",))
+        assert self.call("LREM", "list", 0, "even") == self.million + 1
+        assert self.call("ZREMRANGEBYSCORE", "scores", 1, "inf") == self.million - 1
+        assert self.call("DEL", "set", "union") >= 1
+
+    def script(self) -> None:
+        self.call("SELECT", 1)
+        keys = self.many[: self.million // 100]
+        self._pairs(("MSET",), iter(keys), VALUE)
+        text = "for _, key in ipairs(redis.call('keys', 'key:*')) do redis.call('del', key) end"
+        self.call("EVAL", text, 0)
+        assert self.call("EXISTS", *keys) == 0
+
     def expire(self) -> None:
         due_s = int(time.time() + 2 + 100e-6 * self.million)
         self._pipeline(("SET", at, VALUE, "EXAT", due_s) for at in range(self.million))
@@ -216,8 +268,18 @@ CASES = {
         "pipelines 10^6 `SET`s": Client.pipeline,
         "`SET`, `GET`: 10 MB": Client.large,
     },
+    1: {
+        "fills a list, a set and a sorted set with 10^6 each": Client.fill,
+        "`LRANGE`, also in `MULTI`, `SMEMBERS`, `ZRANGE`: 10^6": Client.ranges,
+        "`LPOS`, `LINSERT`: 10^6": Client.search,
+        "`SUNIONSTORE`: 10^6": Client.union,
+        "writes until these keys are in a snapshot": Client.snapshot,
+        "`LTRIM`, `LREM`, `ZREMRANGEBYSCORE`, `DEL`: 10^6": Client.remove,
+        "a script deletes 10^4 keys": Client.script,
+    },
     24: {"lets 10^6 keys expire at once, 24 shards": Client.expire},
 }
+_NEED_COLLECTIONS = (Client.ranges, Client.search, Client.union, Client.snapshot, Client.remove)
 
 
 def measure(servers: Servers, case: Callable[[Client], None], scale: float) -> list[str]:
@@ -225,6 +287,8 @@ def measure(servers: Servers, case: Callable[[Client], None], scale: float) -> l
     client = Client(next(iter(servers.pids)), scale)
     if case in (Client.keys, Client.scan, Client.costly) and not client.call("DBSIZE"):
         client.write_many()  # `--only` has left out the cases that write
+    if case in _NEED_COLLECTIONS and client.call("SELECT", 1) and not client.call("EXISTS", "set"):
+        client.fill()
     near, far = multiprocessing.Pipe()
     others = multiprocessing.Process(target=ping, args=(servers.pids, far), daemon=True)
     others.start()

@@ -33,6 +33,8 @@ Findings: TypeAlias = Iterator[tuple[list[bytes], list[bytes]]]
 #: Combines sets, with None for a missing one.
 Operation: TypeAlias = Callable[[list["Set | None"]], Findings]
 
+#: Up to this many random members are chosen by a shuffle. The log's format depends on this number.
+_SHUFFLED_MAX: Final = 2**10
 _NUMBERS: Final = struct.Struct("<8Q")
 
 
@@ -138,7 +140,7 @@ def _positions(seed: bytes, length: int, count: int) -> Iterator[int]:
     numbers = _numbers(seed)
     if count < 0:
         yield from (number % length for number in islice(numbers, -count))
-    elif count <= STORE_STEP_ITEMS:  # the first steps of a Fisher-Yates shuffle
+    elif count <= _SHUFFLED_MAX:  # the first steps of a Fisher-Yates shuffle
         moved: dict[int, int] = {}
         for at in range(count):
             chosen = at + next(numbers) % (length - at)
