@@ -105,8 +105,9 @@ def ping(pids: dict[int, int], pipe: Any) -> None:
 class Client:
     """The one who asks for much.  Each reply is checked."""
 
-    def __init__(self, port: int, scale: float) -> None:
-        self.connection = connect(port)
+    def __init__(self, ports: list[int], scale: float) -> None:
+        self.ports = ports
+        self.connection = connect(ports[0])
         self.million = int(1_000_000 * scale)
         self.many = [b"key:%d" % at for at in range(self.million // 10)]
 
@@ -198,38 +199,35 @@ class Client:
             self.call(name, key, *(item for at in range(start, start + 1000) for item in items(at)))
 
     def fill(self) -> None:
-        self.call("SELECT", 1)
         self.call("DEL", "list", "set", "scores")
         self._fill("RPUSH", "list", lambda at: (at if at % 2 else "even",))
         self._fill("SADD", "set", lambda at: (at,))
         self._fill("ZADD", "scores", lambda at: (at, at))
 
     def ranges(self) -> None:
-        self.call("SELECT", 1)
-        assert len(self.call("LRANGE", "list", 0, -1)) == self.million
-        assert len(self.call("SMEMBERS", "set")) == self.million
-        assert len(self.call("ZRANGE", "scores", 0, -1, "WITHSCORES")) == 2 * self.million
-        self.connection.send(["MULTI"], ["LRANGE", "list", 0, -1], ["EXEC"])
-        assert len([self.connection.reply() for _ in range(3)][2][0]) == self.million
+        for port in self.ports:  # the leader's node, and those that forward
+            with connect(port) as other:
+                other.call("SELECT", 1)
+                assert len(other.call("LRANGE", "list", 0, -1)) == self.million
+                assert len(other.call("SMEMBERS", "set")) == self.million
+                assert len(other.call("ZRANGE", "scores", 0, -1, "WITHSCORES")) == 2 * self.million
+                other.send(["MULTI"], ["LRANGE", "list", 0, -1], ["EXEC"])
+                assert len([other.reply() for _ in range(3)][2][0]) == self.million
 
     def search(self) -> None:
-        self.call("SELECT", 1)
         last = self.million - 1
         assert self.call("LPOS", "list", last) == last
         assert len(self.call("LPOS", "list", "even", "COUNT", 0)) == self.million // 2
         assert self.call("LINSERT", "list", "BEFORE", last, "new") == self.million + 1
 
     def union(self) -> None:
-        self.call("SELECT", 1)
         assert self.call("SUNIONSTORE", "union", "set", "set") == self.million
 
     def snapshot(self) -> None:
-        self.call("SELECT", 1)
-        for _ in range(self.million // 1000):  # enough log for a snapshot of the collections
+        for _ in range(self.million // 2500):  # enough log for a snapshot of the collections
             self.call("SET", "filler", bytes(2**18))
 
     def remove(self) -> None:
-        self.call("SELECT", 1)
         assert self.call("LREM", "list", 1, self.million - 1) == 1
         assert self.call("LTRIM", "list", 0, 0) == b"OK"
         self._fill("RPUSH", "list", lambda at: ("even",))
@@ -238,7 +236,6 @@ class Client:
         assert self.call("DEL", "set", "union") >= 1
 
     def script(self) -> None:
-        self.call("SELECT", 1)
         keys = self.many[: self.million // 100]
         self._pairs(("MSET",), iter(keys), VALUE)
         text = "for _, key in ipairs(redis.call('keys', 'key:*')) do redis.call('del', key) end"
@@ -253,7 +250,8 @@ class Client:
         assert self.call("DBSIZE") == 0
 
 
-#: By the number of shards.  Each case finds the keys of those before it.
+#: By the number of shards.  Each case finds the keys of those before it.  Those with one shard use
+#: database 1.
 CASES = {
     6: {
         "writes 5 million keys": Client.write,
@@ -279,16 +277,18 @@ CASES = {
     },
     24: {"lets 10^6 keys expire at once, 24 shards": Client.expire},
 }
-_NEED_COLLECTIONS = (Client.ranges, Client.search, Client.union, Client.snapshot, Client.remove)
 
 
 def measure(servers: Servers, case: Callable[[Client], None], scale: float) -> list[str]:
     """The cells of one row."""
-    client = Client(next(iter(servers.pids)), scale)
+    client = Client(list(servers.pids), scale)
     if case in (Client.keys, Client.scan, Client.costly) and not client.call("DBSIZE"):
         client.write_many()  # `--only` has left out the cases that write
-    if case in _NEED_COLLECTIONS and client.call("SELECT", 1) and not client.call("EXISTS", "set"):
-        client.fill()
+    if case in CASES[1].values():
+        client.call("SELECT", 1)
+        client.call("DEL", "filler")  # creates the database, whose first election must not count
+        if case not in (Client.fill, Client.script) and not client.call("EXISTS", "set"):
+            client.fill()
     near, far = multiprocessing.Pipe()
     others = multiprocessing.Process(target=ping, args=(servers.pids, far), daemon=True)
     others.start()

@@ -91,7 +91,7 @@ def test_every_type_survives(tmp_path: Path) -> None:
             cluster.kill(old)
         assert contents(cluster, "eu-4") == expected
         run("backup", file, "--dir", cluster.nodes["eu-4"].directory)
-    with Cluster(tmp_path / "new", settings=settings) as cluster:
+    with Cluster(tmp_path / "new", settings=settings | {"shards": 3}) as cluster:
         restore(file, cluster, int(time.time()))
         cluster.start()
         cluster.healthy("eu-1")

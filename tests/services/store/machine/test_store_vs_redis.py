@@ -35,7 +35,7 @@ from ringleader.runtime.base.replies import (
 )
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.base.streams import bytes_of, parts_of
-from ringleader.services.store.machine.commands import COMMANDS, has_arity, seeded
+from ringleader.services.store.machine.commands import COMMANDS, has_arity, lookup, seeded
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.store import Store, encode_batch
 from ringleader.services.store.redis.commands.scripts import translate
@@ -469,9 +469,11 @@ def compare_types(redis: Redis, seed: int) -> None:
     source = random.Random(seed)
     protocol, is_forwarded = source.choice((2, 3)), source.random() < 0.5
     redis.pipeline([[b"HELLO", b"%d" % protocol], [b"FLUSHALL"]])
-    store = Store()
+    store = Store(reply_bytes_max=source.choice((0, 2**30)))
 
     def ours(*args: bytes) -> Reply:
+        if (command := lookup(args[0])) and not command.is_write and source.random() < 0.5:
+            return store.read(list(args))  # as a leader does, without the log
         entry = encode_batch(int(time.time() * 1000), [args])
         return finish(store.applying(store.applied + 1, entry))[0]
 

@@ -47,6 +47,20 @@ def test_keys_in_several_shards(line: str) -> None:
     assert talk.line(f"COMMAND GETKEYS {line}") == [b"a", b"b"]
 
 
+def test_the_commands_that_describe_keys() -> None:
+    talk = Talk()
+    lines = "SET string 1,HSET hash f 1,LPUSH list 1,SADD set 1,ZADD zset 1 m,XADD stream * f 1"
+    kinds = [line.split()[1] for line in lines.split(",")]
+    talk.line("SELECT 1")
+    for line in lines.split(","):
+        talk.line(line)
+    for kind in kinds:
+        assert talk.line(f"SCAN 0 TYPE {kind}") == [b"0", [kind.encode()]]
+    encodings = b" ".join(talk.line(f"OBJECT ENCODING {kind}") for kind in kinds)
+    assert encodings == b"raw hashtable quicklist hashtable skiplist stream"
+    assert sum(talk.line(f"MEMORY USAGE {kind}") for kind in kinds) == talk.router.stores[-1].size
+
+
 def test_each_pop_gets_a_seed_of_its_own() -> None:
     talk, alone, queued = Talk(FakeRouter(deferred=True)), set(), set()
     for _ in range(80):
@@ -109,6 +123,12 @@ def test_many_short_ranges_in_one_entry_are_kept_packed() -> None:
     assert isinstance(replies[-1], ValueStream)
     assert held_bytes(replies[-1]) > held_bytes(replies[1]) > 0
     assert encoded(replies[-1].whole(), 3) == encoded(replies[1], 3)
+
+
+def test_many_arguments_and_a_long_reply() -> None:
+    args = [b"BITFIELD", b"k", *[b"INCRBY", b"u16", b"0", b"1"] * 300]
+    replies = finish(Store(reply_bytes_max=2**30).applying(1, encode_batch(1, [args])))
+    assert replies == [list(range(1, 301))]
 
 
 def test_shapes_between_nodes() -> None:

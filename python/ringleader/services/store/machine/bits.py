@@ -123,11 +123,12 @@ class _Operation(NamedTuple):
         low = -(1 << self.width - 1) if self.is_signed else 0
         return (number - low) % (1 << self.width) + low
 
-    def run(self, value: bytearray) -> int | None:
+    def run(self, value: bytes | bytearray) -> int | None:
         """Execute the operation, and return its reply. That is None if it fails by overflow."""
         old = self.wrapped(_read(value, self.offset, self.width))
         if self.name == b"GET":
             return old
+        assert isinstance(value, bytearray)
         if self.name == b"INCRBY":
             new = old + self.operand
         else:  # Redis reads a negative value for an unsigned type as a large one
@@ -171,7 +172,7 @@ def bitfield(store: Keys, args: list[bytes]) -> Steps[Reply]:
         if number % _STEP_OPERATIONS == 0:
             yield None
     old = store.string(args[1]) or b""
-    value, replies = _padded(old, bits), []
+    value, replies = _padded(old, bits) if bits else old, []
     for number, operation in enumerate(_operations(args), 1):
         if operation is not None:
             replies.append(operation.run(value))

@@ -188,7 +188,7 @@ class EntryRunner:
         else:
             return self._held_form(args, reply)
         while len(args) > STORE_STEP_ITEMS:
-            del args[-8 * STORE_STEP_ITEMS :]
+            del args[max(1, len(args) - 8 * STORE_STEP_ITEMS) :]  # the caller needs the name
             yield
         return reply
 

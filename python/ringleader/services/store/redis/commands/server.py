@@ -380,7 +380,7 @@ _OBJECT: Final = Subcommands(
     dict.fromkeys(("ENCODING", "FREQ", "IDLETIME", "REFCOUNT"), (3, route_internal)),
     (
         "ENCODING <key>",
-        "    Return raw for a string, and hashtable for a hash.",
+        "    Return the encoding that Redis has for a large value of the key's type.",
         "REFCOUNT <key>",
         "    Return 1: keys share no values.",
     ),
