@@ -520,6 +520,25 @@ STORE_RESTORE_BYTES: Final = 2**14
 #: Due keys that COUNTKEYSINSLOT examines. Further ones count until they are removed.
 SLOT_DUE_KEYS_MAX: Final = 2**15
 
+# --- pub/sub --------------------------------------------------------------------------------
+#: A channel's name and a pattern. Matching takes time in proportion to their product.
+PUBSUB_CHANNEL_BYTES_MAX: Final = 2**10
+PUBSUB_PATTERN_BYTES_MAX: Final = 2**8
+#: The different patterns on one node. Each message is matched against all of them.
+PUBSUB_PATTERNS_MAX: Final = 2**10
+#: The subscriptions of one connection. A command with more names than a step's runs in steps.
+PUBSUB_SUBSCRIPTIONS_MAX: Final = 2**16
+PUBSUB_STEP_NAMES: Final = 8
+#: A subscriber with more unread messages than this is closed at the next one.
+PUBSUB_UNREAD_BYTES_MAX: Final = 2**24
+#: Messages that wait for their turn on a node. With more, its subscribers are closed.
+PUBSUB_BACKLOG_BYTES_MAX: Final = 2**26
+#: While this much waits to be sent to a node, messages for it are dropped.
+PUBSUB_PEER_BYTES_MAX: Final = 2**24
+#: Deliveries in one turn. The first one to each subscriber counts more, for its write.
+PUBSUB_TURN_WORK: Final = 2**12
+PUBSUB_WAKE_WORK: Final = 2**4
+
 # --- Lua scripts ----------------------------------------------------------------------------
 #: The text of a script, which is compiled in one turn, and all texts that stay compiled.
 LUA_TEXT_BYTES_MAX: Final = 2**16

@@ -599,6 +599,9 @@ class Runtime:
             self._record_cluster_age()
             for service in self.services.all:
                 service.peer_connected()
+        else:
+            for service in self.services.all:
+                service.peer_disconnected()
 
     def _record_cluster_age(self) -> None:
         """Record durably if the cluster was created by a release without feature levels.

@@ -325,6 +325,9 @@ class Service:
     def peer_connected(self) -> None:
         """Handle a peer's connection. `runtime.peers.abouts()` has the state that it reported."""
 
+    def peer_disconnected(self) -> None:
+        """Handle the loss of a peer's connection. Data that was queued for it is gone."""
+
     def status(self) -> LocalNodeStatus:
         """Return the service's fields of the node's status.
 

@@ -280,6 +280,11 @@ class Peers(Connections):
         self._mark(peer)
         return True
 
+    def queued_bytes(self, peer_name: str) -> int:
+        """Return the bytes that wait to be sent to a peer."""
+        peer = self._peer(peer_name)
+        return peer.writer.bytes + (0 if peer.out is None else peer.out.queued_bytes())
+
     def call(self, peer_name: str, request: PeerRequest, done: Done) -> bool:
         """Queue a request to a peer, and set `request.id`. Return False if it cannot be queued.
 

@@ -20,6 +20,7 @@ from ringleader.services.store.catalog import DatabaseCatalog
 from ringleader.services.store.machine import commands as store_commands
 from ringleader.services.store.machine.keys import sweeping
 from ringleader.services.store.machine.store import Store
+from ringleader.services.store.redis import pubsub
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.server import ClientSettings, RedisServer
 from ringleader.services.store.split_log import SplitLog
@@ -38,6 +39,7 @@ class StoreService(Service):
     """
 
     commands = store_commands
+    prefix = pubsub.PREFIX
     polls_lazily = True
     backups: Backups
 
@@ -118,6 +120,7 @@ class StoreService(Service):
         self.server = RedisServer(
             settings, runtime.router, self, logger=runtime.logger, flush_soon=runtime.wake
         )
+        self.server.state.pubsub.links, self.server.state.pubsub.wake = runtime.peers, runtime.wake
 
     def _is_protected(self) -> bool:
         """Return whether only clients on this machine are served while no password is set.
@@ -157,8 +160,29 @@ class StoreService(Service):
     def poll(self) -> None:
         """Expire old redirects and overdue waits for the map, and free deleted keys' memory."""
         self.server.state.redirects.poll()
+        self._announce_messages()
         self.databases.check()
         self.runtime.router.scheduler.add(sweeping())
+
+    # --- pub/sub between nodes ------------------------------------------------------------------
+
+    def receive(self, peer: str, data: bytes) -> None:
+        """Pass a message that was published on another node to this node's subscribers."""
+        self.server.state.pubsub.receive(peer, data)
+
+    def peer_connected(self) -> None:
+        """Close the subscribers, which may have missed messages while the link was broken."""
+        self.server.state.pubsub.link_changed()
+        self._announce_messages()
+
+    def peer_disconnected(self) -> None:
+        """Close the subscribers, which may miss messages from now on."""
+        self.server.state.pubsub.link_changed()
+
+    def _announce_messages(self) -> None:
+        """Let the other nodes notice if they have missed the last messages of this node."""
+        if self.level.active >= level.PUBSUB:
+            self.server.state.pubsub.announce()
 
     # --- reports --------------------------------------------------------------------------------
 

@@ -135,8 +135,10 @@ math.randomseed(-123456789) return {math.random(2^30), math.random(2^30)}
 math.random(0)
 local t = {3, 1, 2} table.sort(t) table.insert(t, 1, 9) table.insert(t, 4) return t
 local t = {3, 1, 2} table.sort(t, function(a, b) return a > b end) table.remove(t, 1) return t
-return {table.concat({1, 'b', 3}, ', '), table.remove({1, 2}), table.maxn({[7] = 1}), unpack({1, 2})}
-return {('ab'):rep(2), ('ab'):rep(0), ('aB'):upper(), ('%5.1f %q'):format(1.25, 'a'), ('ab'):reverse()}
+return {table.concat({1, 'b', 3}, ', '), table.remove({1, 2})}
+return {table.maxn({[7] = 1}), unpack({1, 2})}
+return {('ab'):rep(2), ('ab'):rep(0), ('aB'):upper()}
+return {('%5.1f %q'):format(1.25, 'a'), ('ab'):reverse()}
 return {tonumber('0x10'), tonumber('z', 36), tostring(1e100), select('#', 1, nil)}
 local n, t = 999, {} while pcall(table.unpack or unpack, t, 1, 2 * n) do n = 2 * n end return n
 return {string.find('a.b', '.', 1, true), string.gsub('abc', '%w', '%0%0')}

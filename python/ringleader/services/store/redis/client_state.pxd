@@ -9,6 +9,7 @@ cdef class ClientState:
     cdef public object local_address
     cdef public object origin
     cdef public object transaction
+    cdef public object subscriber
     cdef public object watched
     cdef public object shards
     cdef public object created_s

@@ -11,6 +11,7 @@ from ringleader.runtime.groups.routing import Origin, ReplyWaiter
 from ringleader.services.store.machine.commands import DataCommand
 from ringleader.services.store.redis.databases import NO_SHARD, NO_SHARDS, table_of
 from ringleader.services.store.redis.dispatch import LocalCommand
+from ringleader.services.store.redis.pubsub import Subscriber
 from ringleader.services.store.redis.requests import RequestParser
 from ringleader.services.store.redis.state import ServerState
 from ringleader.services.store.redis.waiters import NO_REPLY
@@ -60,6 +61,7 @@ class ClientState:
         watched: the watched keys, each with the version that its WATCH returned.
         watched_database: the database of the watched keys.
         watches_in_flight: the number of WATCH commands that are not answered yet.
+        subscriber: the connection's subscriptions, or None if it has none.
         replying: False after CLIENT REPLY OFF.
         skips_next: True if the next reply is left out, after CLIENT REPLY SKIP.
         evictable, touches: False after CLIENT NO-EVICT ON, and after CLIENT NO-TOUCH ON.
@@ -87,6 +89,7 @@ class ClientState:
         "shards",
         "skips_next",
         "state",
+        "subscriber",
         "touches",
         "transaction",
         "watched",
@@ -105,6 +108,7 @@ class ClientState:
         self.transaction: OpenTransaction | None = None
         self.watched: dict[bytes, int] = {}
         self.watches_in_flight = 0
+        self.subscriber: Subscriber | None = None
         self.database = self.watched_database = 0
         self.shards: Sequence[int] = state.router.shard_of_slot
         self.replying = True
@@ -134,12 +138,13 @@ class ClientState:
     def update_is_plain(self) -> None:
         """Recompute whether this connection's commands may take the fast path.
 
-        They may if it is authenticated, outside a transaction, has replies on, and its database is
-        open. Call this after changing any of these.
+        They may if it is authenticated, outside a transaction, not subscribed, has replies on, and
+        its database is open. Call this after changing any of these.
         """
         self.is_plain = (
             self.is_authenticated
             and self.transaction is None
+            and self.subscriber is None
             and self.replying
             and not self.skips_next
             and self.shards is not NO_SHARDS

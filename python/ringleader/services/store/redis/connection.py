@@ -397,7 +397,7 @@ class RedisConnection:
             self._partial_count = -1
             idle_s = session.state.clock_s() - session.last_s
             is_idle = settings.idle_s_max and idle_s > settings.idle_s_max
-            if is_idle and not session.unanswered_count:
+            if is_idle and not session.unanswered_count and session.subscriber is None:
                 self._time_out(session, transport, b"")
 
     def _time_out(

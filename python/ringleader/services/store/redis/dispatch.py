@@ -185,6 +185,20 @@ def unknown_command(args: list[bytes]) -> ReplyError:
     return ReplyError(f"ERR unknown command '{name}', with args beginning with: {shown}")
 
 
+def check_while_subscribed(args: list[bytes]) -> None:
+    """Refuse a command that a subscriber may not send in RESP2, where messages look like replies.
+
+    Raises:
+        CommandError: with Redis's error text.
+    """
+    name = args[0].lower().decode()
+    if not name.endswith("subscribe") and name not in ("ping", "quit", "reset"):
+        raise CommandError(
+            f"ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / "
+            "RESET are allowed in this context"
+        )
+
+
 def unknown_subcommand(args: list[bytes]) -> CommandError:
     """Return Redis's error for a command whose second argument is no known subcommand."""
     if error := missing_error(*args[:2]):

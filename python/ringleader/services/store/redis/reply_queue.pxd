@@ -11,6 +11,9 @@ cdef class ReplyQueue(ClientState):
     cdef public bint is_awake
     cdef public bint blocked_output
     cdef public int64_t long_reply_bytes
+    cdef public int64_t pushed_bytes
+    cdef list _held
+    cdef object _long_rest
     cdef object _pending
     cdef list _out
     cdef int64_t _out_bytes
@@ -19,6 +22,7 @@ cdef class ReplyQueue(ClientState):
     cdef int64_t _reads_max
 
     cpdef bytes take(self)
+    cdef _release_pushed(self)
     @cython.locals(slot=ReplySlot, count=int64_t, answered=int64_t)
     cdef _answer(self)
     @cython.locals(target=int64_t, widest=int64_t, left=int64_t)

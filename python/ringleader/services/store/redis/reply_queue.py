@@ -24,6 +24,8 @@ from ringleader.services.store.redis.waiters import NO_REPLY, ReplySlot
 
 #: A string below this size is a short reply, which does not count against the output limit.
 SHORT_BYTES: Final = 1025
+#: The memory of a pushed message, besides its bytes.
+_PUSH_BYTES: Final = 48
 _HEADS: Final = [b"$%d\r\n" % size for size in range(SHORT_BYTES)]
 
 
@@ -39,10 +41,13 @@ class ReplyQueue(ClientState):
             called already.
         blocked_output: True while the socket's write buffer is full.
         long_reply_bytes: the memory of the long reply that is partly sent.
+        pushed_bytes: the memory of the pushed messages that `take` has not returned yet.
     """
 
     __slots__ = (
         "_answered_count",
+        "_held",
+        "_long_rest",
         "_out",
         "_out_bytes",
         "_pending",
@@ -51,6 +56,7 @@ class ReplyQueue(ClientState):
         "blocked_output",
         "is_awake",
         "long_reply_bytes",
+        "pushed_bytes",
         "wake",
     )
 
@@ -66,6 +72,11 @@ class ReplyQueue(ClientState):
         #: The encoded replies that `take` will return, and the bytes of the long ones among them.
         self._out: list[bytes] = []
         self._out_bytes = self.long_reply_bytes = 0
+        #: The pushed messages that wait for room in the socket, or for the end of a long reply.
+        self._held: list[bytes] = []
+        self.pushed_bytes = 0
+        #: The slot for the rest of the last long reply.
+        self._long_rest: ReplySlot | None = None
         self._answered_count = 0
         #: The limit of reads in flight, and how many more may begin now.
         self._reads_max = self._reads_left = CLIENT_READS_FIRST
@@ -76,10 +87,29 @@ class ReplyQueue(ClientState):
 
     def take(self) -> bytes:
         """Remove and return the encoded replies, which the caller writes to the socket."""
+        if self.pushed_bytes:
+            self._release_pushed()
+            if not self._held:
+                self.pushed_bytes = 0
         data = b"".join(self._out)
         self._out.clear()
         self._out_bytes = 0
         return data
+
+    def push(self, data: bytes) -> None:
+        """Queue an encoded pub/sub message, which does not wait for the commands in flight."""
+        self._held.append(data)
+        self.pushed_bytes += len(data) + _PUSH_BYTES
+        self._release_pushed()
+        if not self.is_awake:
+            self.is_awake = True
+            self.wake(self)
+
+    def _release_pushed(self) -> None:
+        """Move the pushed messages to the output, unless that is full or amid a long reply."""
+        if not self.blocked_output and not (self._pending and self._pending[0] is self._long_rest):
+            self._out += self._held
+            self._held.clear()
 
     @property
     def has_output(self) -> bool:
@@ -89,6 +119,8 @@ class ReplyQueue(ClientState):
     def _answer(self) -> None:
         """Encode the ready replies at the front of the queue, up to the output limit."""
         pending = self._pending
+        if self.pushed_bytes:
+            self._release_pushed()
         if not pending:
             return
         count = len(pending)
@@ -170,11 +202,13 @@ class ReplyQueue(ClientState):
                 is_over = len(out) - start > SHORT_BYTES and self.state.turn.is_over()
                 return self._out_bytes <= CLIENT_OUTPUT_TURN_BYTES and not is_over
             del out[start:]
+        self._long_rest = None
         try:
             if rest := (reply if kind is LongReply else LongReply(self, reply, protocol)).write_to(
                 out
             ):
                 self._pending.appendleft(rest)
+                self._long_rest = rest
                 self._reads_left = 0
         except CommandError:  # RESP cannot take back half a reply
             self.state.failed_connections += 1

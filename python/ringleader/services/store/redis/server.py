@@ -209,6 +209,7 @@ class RedisServer:
         )
         self.connections: dict[int, RedisConnection] = {}
         self.writes = WriteBatch(self._call_soon, self.state.turn)
+        self.state.pubsub.call_soon, self.state.pubsub.log = self._call_soon, self.log_info
         self.is_draining = False
         #: The queues for the next turn: unauthenticated clients, those with little input, the rest.
         self._unauthenticated: deque[RedisConnection] = deque()

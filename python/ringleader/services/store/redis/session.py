@@ -66,6 +66,7 @@ from ringleader.services.store.redis.dispatch import (
     SHORT_WRITES,
     Entry,
     LocalCommand,
+    check_while_subscribed,
     unknown_command,
     wrong_arity,
 )
@@ -305,6 +306,8 @@ class RedisSession(ReplyQueue):
         self._drop_input()
         self._chunks.clear()
         self._out.clear()
+        self._held.clear()
+        self.state.pubsub.drop(self)
         self.transaction = None
         self.watched = {}
 
@@ -349,7 +352,9 @@ class RedisSession(ReplyQueue):
     @property
     def waiting_bytes(self) -> int:
         """Return the bytes held until the client reads, or completes a command or transaction."""
-        size = self._out_bytes + self.long_reply_bytes
+        size = self._out_bytes + self.long_reply_bytes + self.pushed_bytes
+        if self.subscriber is not None:
+            size += self.subscriber.held_bytes
         if not self._parser.more:
             size += self._parser.buffered_bytes
         if self.transaction is not None:
@@ -363,10 +368,16 @@ class RedisSession(ReplyQueue):
         """Return the number of commands in flight or in the backlog; unparsed input adds one."""
         return len(self._pending) + len(self._backlog) + self._parser.more
 
+    @property
+    def is_waiting(self) -> bool:
+        """Return whether commands are in flight, so that a command may return BLOCKED."""
+        return bool(self._pending)
+
     def finish(self) -> None:
         """Begin no more commands, answer those in flight, and then close, as QUIT asks."""
         self.closing = True
         self._drop_input()
+        self.state.pubsub.drop(self)
 
     def _drop_input(self) -> None:
         self._backlog.clear()
@@ -606,6 +617,8 @@ class RedisSession(ReplyQueue):
             if not self.is_authenticated and not (local is not None and local.is_open):
                 return NOAUTH
             self.last_command = args[0]
+            if self.subscriber is not None and self.protocol == 2:
+                check_while_subscribed(args)
             if (
                 self._redirects.shards
                 and not self.database

@@ -19,6 +19,7 @@ from ringleader.runtime.config.password import plain
 from ringleader.runtime.groups.routing import ClusterInfo, CommandRouter
 from ringleader.services.store.redis import stats
 from ringleader.services.store.redis.dispatch import Entry
+from ringleader.services.store.redis.pubsub import PubSub
 from ringleader.services.store.redis.redirects import Redirects
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.turn import TurnBudget
@@ -66,6 +67,7 @@ class ServerState(Generic[S]):
     Attributes:
         sessions: the open connections, by id.
         unauthenticated: the sessions that have not authenticated; oldest first.
+        pubsub: the subscriptions of all connections.
         held_bytes: memory held for all clients, as of the last check.
         second_port: the port for Redis Cluster clients, on which KEYS and SCAN return no keys
             (`commands.cluster`), or 0.
@@ -113,6 +115,7 @@ class ServerState(Generic[S]):
         self.started_s = clock_s()
         self.sessions: dict[int, S] = {}
         self.unauthenticated: dict[int, S] = {}
+        self.pubsub = PubSub()
         self.held_bytes = 0
         self.stats = stats.CommandStats(table, clock_s)
         self.reset_counts()
@@ -174,5 +177,6 @@ class ServerState(Generic[S]):
         self.protocol_errors = 0
         self.failed_authentications = 0
         self.failed_connections = 0
+        self.pubsub.evicted_count = self.pubsub.interrupted_count = 0
         self.bytes_in = 0
         self.bytes_out = 0

@@ -49,6 +49,8 @@ def ping(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply
     """Run PING: return PONG, or the argument if there is one."""
     if len(args) > 2:
         raise wrong_arity(args[0])
+    if session.subscriber is not None and session.protocol == 2:
+        return [b"pong", args[1] if len(args) == 2 else b""]
     return args[1] if len(args) == 2 else "PONG"
 
 
@@ -81,6 +83,7 @@ def quit_(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
 
 def reset(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run RESET: return the connection's settings to those of a new connection."""
+    session.state.pubsub.drop(session)
     session.reset()
     return "RESET"
 
@@ -252,7 +255,8 @@ def client_setinfo(session: RedisSession, args: list[bytes], waiter: ReplyWaiter
 def _line(session: RedisSession) -> str:
     """Return the line that describes a connection in CLIENT LIST and CLIENT INFO."""
     now_s = session.state.clock_s()
-    transaction = session.transaction
+    transaction, subscriber = session.transaction, session.subscriber
+    flags = "x" if transaction is not None else "r" if session.origin.readonly else ""
     fields = {
         "id": session.id,
         "addr": session.address,
@@ -260,10 +264,10 @@ def _line(session: RedisSession) -> str:
         "name": text_of(session.name),
         "age": int(now_s - session.created_s),
         "idle": int(now_s - session.last_s),
-        "flags": "x" if transaction is not None else "r" if session.origin.readonly else "N",
+        "flags": ("P" if subscriber else "") + flags or "N",
         "db": session.database,
-        "sub": 0,
-        "psub": 0,
+        "sub": len(subscriber.channels) if subscriber else 0,
+        "psub": len(subscriber.patterns) if subscriber else 0,
         "ssub": 0,
         "multi": -1 if transaction is None else transaction.command_count,
         "watch": len(session.watched),
@@ -297,18 +301,17 @@ def client_list(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -
         wanted = [integer(arg, "ERR Invalid client ID") for arg in args[3:]]
         chosen = [sessions[number] for number in wanted if number in sessions]
     elif len(args) == 4 and args[2].upper() == b"TYPE":
-        if _client_type(args[3]) != b"normal":
-            chosen = []
+        chosen = _of_type(chosen, args[3])
     elif len(args) != 2:
         raise CommandError(SYNTAX)
     return _encoded("".join(_line(other) + "\n" for other in chosen))
 
 
-def _client_type(text: bytes) -> bytes:
+def _of_type(sessions: list[RedisSession], text: bytes) -> list[RedisSession]:
     kind = text.lower()
     if kind not in (b"normal", b"master", b"replica", b"slave", b"pubsub"):
         raise CommandError(f"ERR Unknown client type '{text_of(text)}'")
-    return kind
+    return [it for it in sessions if kind == (b"pubsub" if it.subscriber else b"normal")]
 
 
 def client_kill(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
@@ -336,7 +339,7 @@ def client_kill(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -
         elif name == b"LADDR":
             everyone = [other for other in everyone if other.local_address == text_of(value)]
         elif name == b"TYPE":
-            everyone = everyone if _client_type(value) == b"normal" else []
+            everyone = _of_type(everyone, value)
         elif name == b"USER":
             if value != b"default":
                 raise CommandError(f"ERR No such user '{text_of(value)}'")

@@ -56,7 +56,8 @@ def _described(state: ServerState[RedisSession], name: bytes) -> Reply:
             ("read", "readonly" in flags),
             ("write", "write" in flags),
             ("keyspace", command is not None),
-            ("connection", command is None),
+            ("pubsub", "pubsub" in flags),
+            ("connection", command is None and "pubsub" not in flags),
             ("fast", "fast" in flags),
             ("slow", "fast" not in flags),
         )
@@ -194,6 +195,7 @@ def _sections(state: ServerState[RedisSession]) -> dict[str, dict[str, Any]]:
         "clients": {
             "connected_clients": len(state.sessions),
             "maxclients": state.clients_max,
+            "pubsub_clients": len(state.pubsub.subscribers),
             "blocked_clients": 0,
         },
         "memory": {
@@ -213,6 +215,10 @@ def _sections(state: ServerState[RedisSession]) -> dict[str, dict[str, Any]]:
             "timed_out_connections": state.timed_out_connections,
             "evicted_connections": state.evicted_connections,
             "evicted_clients": state.memory_evicted_connections,
+            "pubsub_channels": len(state.pubsub.channels),
+            "pubsub_patterns": len(state.pubsub.patterns),
+            "evicted_subscribers": state.pubsub.evicted_count,
+            "interrupted_subscribers": state.pubsub.interrupted_count,
         },
         "replication": {"role": "master", "connected_slaves": 0},
         "cluster": {"cluster_enabled": 1},

@@ -9,6 +9,7 @@ from ringleader.services.store.redis.commands import (
     connection,
     gates,
     keyspace,
+    pubsub,
     scripts,
     server,
     transactions,
@@ -25,5 +26,6 @@ TABLE: Final[dict[bytes, Entry]] = build_table(
         *keyspace.COMMANDS,
         *transactions.COMMANDS,
         *scripts.COMMANDS,
+        *pubsub.COMMANDS,
     ]
 )

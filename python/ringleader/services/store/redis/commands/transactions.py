@@ -44,8 +44,9 @@ from ringleader.services.store.machine.cross_shard import CROSSSLOT, SPLIT_MEANW
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.redis.commands.connection import integer, wait_in_transaction
 from ringleader.services.store.redis.commands.keyspace import knows_all_databases
+from ringleader.services.store.redis.commands.pubsub import check_publish, publish_at_once
 from ringleader.services.store.redis.databases import NO_SHARDS
-from ringleader.services.store.redis.dispatch import FanOut, LocalCommand, wrong_arity
+from ringleader.services.store.redis.dispatch import FanOut, LocalCommand, Run, wrong_arity
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.waiters import BLOCKED
 
@@ -54,6 +55,10 @@ _WATCH: Final = INTERNAL[b"WATCH"]
 #: Minimum overhead of an argument, so that empty ones count too.
 _ARGUMENT_BYTES: Final = 8
 _NOT_HERE: Final = "ERR Command not allowed inside a transaction"
+_WITHOUT_WAITING: Final[dict[bytes, Run[RedisSession]]] = {
+    b"WAIT": wait_in_transaction,
+    b"PUBLISH": publish_at_once,
+}
 _ONE_DATABASE: Final = "ERR a transaction cannot use two databases: send SELECT before MULTI"
 
 
@@ -104,6 +109,7 @@ class Transaction:
         "_is_alone",
         "_order",
         "_planned",
+        "_publishes",
         "_session",
         "_slots",
         "failed",
@@ -120,7 +126,7 @@ class Transaction:
         self._slots: set[int] = set()
         #: The names of the queued commands that choose their shards themselves, such as KEYS.
         self._planned: set[bytes] = set()
-        self._is_alone = False
+        self._is_alone = self._publishes = False
         self._bytes = 0
 
     @property
@@ -154,6 +160,11 @@ class Transaction:
         if local is not None and local.name == b"SELECT":
             if integer(args[1]) != self._session.database:
                 raise CommandError(_ONE_DATABASE)
+        elif local is not None and "no_multi" in local.flags:
+            raise CommandError(_NOT_HERE)
+        elif local is not None and local.name == b"PUBLISH":
+            check_publish(args, level)
+            self._publishes = True
         elif local is not None and local.is_alone:
             if local.plan is not None:
                 self._planned.add(local.name)
@@ -190,6 +201,8 @@ class Transaction:
         session = self._session
         watched = session.watched
         _check_watched_database(session)
+        if self._publishes and session.is_waiting:
+            return BLOCKED  # a message must not overtake earlier writes to another shard
         needs_shard = session.shards is NO_SHARDS and (self._data or self._planned)
         if needs_shard and not session.await_database(True):
             return BLOCKED
@@ -226,7 +239,7 @@ class Transaction:
         # EXEC has already cleared the watches, and SELECT names the transaction's own database.
         if local.name in (b"UNWATCH", b"SELECT"):
             return OK
-        run = wait_in_transaction if local.name == b"WAIT" else local.run
+        run = _WITHOUT_WAITING.get(local.name, local.run)
         try:
             return run(self._session, args, waiter)
         except CommandError as error:

@@ -1,0 +1,191 @@
+"""Serves PUBLISH, the commands that subscribe and unsubscribe, and PUBSUB.
+
+All but PUBSUB wait for the connection's earlier commands. So a message never overtakes the writes
+that its publisher sent before it, and a subscription is confirmed in the order of the replies.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from typing import Final
+
+from ringleader.limits import (
+    PUBSUB_PATTERN_BYTES_MAX,
+    PUBSUB_PATTERNS_MAX,
+    PUBSUB_STEP_NAMES,
+    PUBSUB_SUBSCRIPTIONS_MAX,
+    STORE_STEP_ITEMS,
+)
+from ringleader.runtime.base.replies import CommandError, Push, Reply, encoded
+from ringleader.runtime.base.scheduler import Job
+from ringleader.runtime.base.streams import listing
+from ringleader.runtime.datadir import level
+from ringleader.runtime.groups.routing import PENDING, ReplyWaiter
+from ringleader.services.store.machine.globs import matcher
+from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands
+from ringleader.services.store.redis.pubsub import check_channel
+from ringleader.services.store.redis.session import RedisSession
+from ringleader.services.store.redis.waiters import NO_REPLY
+
+
+def _check_level(args: list[bytes], active: int) -> None:
+    if active < level.PUBSUB:
+        name = args[0].decode().upper()
+        raise CommandError(
+            f"ERR {name} needs level {level.PUBSUB}: see `ringleader cluster upgrade`"
+        )
+
+
+def check_publish(args: list[bytes], active_level: int) -> None:
+    """Refuse a PUBLISH that the feature level does not allow, or whose channel is too long.
+
+    Raises:
+        CommandError: it is refused.
+    """
+    _check_level(args, active_level)
+    check_channel(args[1])
+
+
+def publish(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run PUBLISH: send a message to all nodes, and return how many receivers this node has.
+
+    While this node is behind with its deliveries, the reply waits, which slows the publisher down.
+    """
+    count = publish_at_once(session, args, waiter)
+    pubsub = session.state.pubsub
+    if not pubsub.is_behind:
+        return count
+    pubsub.after_backlog(partial(waiter.resolve, count))
+    return PENDING
+
+
+def publish_at_once(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run PUBLISH for a transaction that has taken effect, whose reply cannot wait."""
+    check_publish(args, session.state.cluster.level.active)
+    return session.state.pubsub.publish(args[1], args[2])
+
+
+def _check_limits(session: RedisSession, name: bytes, is_pattern: bool) -> None:
+    """Refuse a subscription that a limit does not allow.
+
+    Raises:
+        CommandError: it does not.
+    """
+    subscriber, patterns = session.subscriber, session.state.pubsub.patterns
+    if subscriber and name in (subscriber.patterns if is_pattern else subscriber.channels):
+        return
+    if subscriber and subscriber.count >= PUBSUB_SUBSCRIPTIONS_MAX:
+        raise CommandError(
+            f"ERR a connection may have at most {PUBSUB_SUBSCRIPTIONS_MAX} subscriptions: "
+            "unsubscribe, or open another connection"
+        )
+    if not is_pattern:
+        check_channel(name)
+    elif len(name) > PUBSUB_PATTERN_BYTES_MAX:
+        raise CommandError(f"ERR a pattern may have at most {PUBSUB_PATTERN_BYTES_MAX} bytes")
+    elif name not in patterns and len(patterns) >= PUBSUB_PATTERNS_MAX:
+        raise CommandError(
+            f"ERR a node's subscribers may have at most {PUBSUB_PATTERNS_MAX} different patterns: "
+            "subscribe to channels instead"
+        )
+
+
+def _changing(session: RedisSession, command: bytes, names: list[bytes]) -> Job:
+    """Subscribe to or unsubscribe from each name in turn, and confirm or refuse each."""
+    pubsub, is_pattern = session.state.pubsub, command.startswith(b"p")
+    for name in names:
+        if session.closing:
+            return
+        reply: Reply
+        try:
+            if command.endswith(b"unsubscribe"):
+                pubsub.unsubscribe(session, name, is_pattern)
+            else:
+                _check_limits(session, name, is_pattern)
+                pubsub.subscribe(session, name, is_pattern)
+            reply = Push((command, name, session.subscriber.count if session.subscriber else 0))
+        except CommandError as error:
+            session.state.errors_count += 1
+            reply = error.reply
+        session.push(encoded(reply, session.protocol))
+        yield None
+
+
+def change(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run SUBSCRIBE, PSUBSCRIBE, UNSUBSCRIBE or PUNSUBSCRIBE, which answer once for each name."""
+    _check_level(args, session.state.cluster.level.active)
+    command, names, subscriber = args[0].lower(), args[1:], session.subscriber
+    if len(names) > PUBSUB_SUBSCRIPTIONS_MAX:
+        raise CommandError(f"ERR one command may name at most {PUBSUB_SUBSCRIPTIONS_MAX} channels")
+    if not names and subscriber:
+        names = [*(subscriber.patterns if command == b"punsubscribe" else subscriber.channels)]
+    if not names:
+        reply = Push((command, None, subscriber.count if subscriber else 0))
+        session.push(encoded(reply, session.protocol))
+        return NO_REPLY
+    steps = _changing(session, command, names)
+    if len(names) <= PUBSUB_STEP_NAMES:
+        for _ in steps:
+            pass
+        return NO_REPLY
+
+    def job() -> Job:
+        yield from steps
+        waiter.resolve(NO_REPLY)
+
+    return session.run_alone(job())
+
+
+def _channels(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run PUBSUB CHANNELS: list the channels with subscribers on this node that match a pattern."""
+    if len(args) > 3:
+        name = args[1][:128].decode(errors="surrogateescape")
+        raise CommandError(
+            f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try PUBSUB HELP."
+        )
+    matches = matcher(args[2]) if len(args) == 3 else None
+    names, step = [*session.state.pubsub.channels], STORE_STEP_ITEMS // 16
+
+    def parts() -> Iterator[list[Reply]]:
+        for at in range(0, len(names) + 1, step):
+            yield [name for name in names[at : at + step] if matches is None or matches(name)]
+
+    return listing(parts)
+
+
+def _numsub(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run PUBSUB NUMSUB: return each channel with the number of its subscribers on this node."""
+    if len(args) - 2 > PUBSUB_SUBSCRIPTIONS_MAX:
+        raise CommandError(f"ERR one command may name at most {PUBSUB_SUBSCRIPTIONS_MAX} channels")
+    channels = session.state.pubsub.channels
+    return [item for name in args[2:] for item in (name, len(channels.get(name, ())))]
+
+
+def _numpat(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run PUBSUB NUMPAT: return the number of different patterns on this node."""
+    return len(session.state.pubsub.patterns)
+
+
+_PUBSUB: Final = Subcommands(
+    "PUBSUB",
+    {"CHANNELS": (-2, _channels), "NUMSUB": (-2, _numsub), "NUMPAT": (2, _numpat)},
+    (
+        "CHANNELS [<pattern>]",
+        "    Return the channels that have subscribers on this node.",
+        "NUMPAT",
+        "    Return the number of different patterns on this node.",
+        "NUMSUB [<channel> ...]",
+        "    Return the number of this node's subscribers for each channel.",
+    ),
+)
+_CHANGE: Final = "pubsub noscript no_multi barrier"
+
+COMMANDS: Final = (
+    LocalCommand("PUBLISH", 3, publish, "pubsub barrier"),
+    LocalCommand("SUBSCRIBE", -2, change, _CHANGE),
+    LocalCommand("PSUBSCRIBE", -2, change, _CHANGE),
+    LocalCommand("UNSUBSCRIBE", -1, change, _CHANGE),
+    LocalCommand("PUNSUBSCRIBE", -1, change, _CHANGE),
+    LocalCommand("PUBSUB", -2, _PUBSUB.run, "pubsub alone"),
+)
