@@ -21,7 +21,7 @@ from ringleader.services.store.redis.commands import pubsub as commands
 
 def pair() -> tuple[Talk, Talk]:
     """Return a publisher, and a subscriber of the channel c on the same node."""
-    publisher = Talk()
+    publisher = Talk(FakeRouter(deferred=True))
     return publisher, subscriber_of(publisher)
 
 
@@ -43,7 +43,7 @@ def test_random_commands_get_the_bytes_of_redis(tmp_path: Path, protocol: int) -
     other = ["PUBLISH a 1", "PUBLISH b 2", "PUBLISH ab 3", "PUBLISH x 4", "PUBLISH a"]
     other += ["PUBSUB NUMSUB a x", "PUBSUB NUMPAT", "PUBSUB CHANNELS a*", "PUBSUB CHANNELS a b"]
     other += ["MULTI;PUBLISH a 5;SET j 1;PUBLISH b 6;EXEC", "MULTI;PUBLISH a 7;DISCARD"]
-    rng, first = random.Random(protocol), Talk()
+    rng, first = random.Random(protocol), Talk(FakeRouter(deferred=True))
     talks = [first, Talk(first.router, state=first.state)]
     with (
         redis_server(tmp_path) as path,
@@ -122,7 +122,7 @@ def test_a_transaction_that_does_not_run_publishes_nothing() -> None:
 
 
 def test_a_message_passes_commands_in_flight_but_splits_no_reply() -> None:
-    publisher = Talk()
+    publisher = Talk(FakeRouter(deferred=True))
     talk = Talk(publisher.router, state=publisher.state)
     value = bytes(3 * limits.CLIENT_OUTPUT_TURN_BYTES)
     talk.ask("HELLO", 3)
@@ -169,7 +169,7 @@ def test_held_messages_precede_later_replies() -> None:
 
 
 def test_many_subscribers_are_served_over_several_turns_in_order() -> None:
-    publisher = Talk()
+    publisher = Talk(FakeRouter(deferred=True))
     talks = [subscriber_of(publisher) for _ in range(600)]
     for talk in talks:
         talk.commit()
