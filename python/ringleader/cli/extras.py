@@ -20,7 +20,15 @@ from ringleader.errors import MissingExtra, RingleaderError
 #: If one command can need two of these extras, the later one includes the earlier one.
 EXTRAS = ("cli", "arrow", "xlsx", "plot", "node", "demo")
 #: The packages that a node needs, beyond those of the extra `cli`.
-NODE_PACKAGES = ("uvloop", "hiredis", "msgspec", "cryptography", "prometheus_client", "structlog")
+NODE_PACKAGES = (
+    "uvloop",
+    "hiredis",
+    "lupa",
+    "msgspec",
+    "cryptography",
+    "prometheus_client",
+    "structlog",
+)
 
 #: The commands that start nodes. They are checked in advance, because a node imports some packages
 #: late, and in a process of its own.

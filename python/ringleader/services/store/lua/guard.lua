@@ -26,9 +26,9 @@ local function check_time()
   if not looked then
     looked = now
   elseif now - looked > SECONDS / 8 then
-    looked, now = now, thread_time()
-    began = began or now
-    if now - began > SECONDS then guard.stop("busy") end
+    local used = thread_time()
+    looked, began = now, began or used - math.min(now - looked, SECONDS / 2)
+    if used - began > SECONDS then guard.stop("busy") end
   end
 end
 
@@ -43,7 +43,7 @@ local function hook()
   instructions = instructions + run.threads[thread]
   if instructions > INSTRUCTIONS then guard.stop("busy") end
   check_time()
-  local count = period(run)
+  local count = math.min(2 * run.threads[thread], period(run))
   if count ~= run.threads[thread] then
     run.threads[thread] = count
     sethook(thread, hook, "", count)
@@ -64,7 +64,8 @@ function guard.release(run, thread)
   sethook(thread)
 end
 
--- Makes the hook run at the next instruction of the script, if that is what runs now.
+-- Makes the hook run at the next instruction of the script, if that is what runs now. The
+-- period then doubles with each run, so a loop of slow instructions is noticed early.
 local function look_soon()
   local run, thread = guard.run, running()
   if run and thread and run.threads[thread] and not run.failure then
