@@ -333,6 +333,10 @@ READONLY_CHOICE_S: Final = 0.25  # the nearest replica is chosen again after thi
 READONLY_FALLBACK_S: Final = 0.5  # after it has failed a read, the leader is asked for this long
 #: Commands of a node's clients that wait for a leader. Further commands are refused.
 PENDING_COMMANDS_MAX: Final = 2**17
+#: Writes that share one request id, and their bytes. Held commands that leave in one turn.
+REQUEST_SHARED_COMMANDS_MAX: Final = 2**8
+REQUEST_SHARED_BYTES_MAX: Final = 2**18
+REQUESTS_TURN_COMMANDS: Final = 2**10
 #: Time for all of a node's long jobs in one turn, and the keys or values in one of their steps.
 SCHEDULER_TURN_SECONDS: Final = 0.004
 SCHEDULER_STEP_ITEMS: Final = 2**11
@@ -676,6 +680,11 @@ SESSION_IDLE_MS: Final = 3_600_000
 SESSIONS_MAX: Final = 2**16
 #: Stored results of one session, and so its commands in flight.
 SESSION_RESULTS_MAX: Final = 4096
+#: Sessions of one shard of the store. Each start of a node opens one.
+STORE_SESSIONS_MAX: Final = 2**10
+#: The store records a reply with more bytes or items only as done.
+REPLY_RECORD_BYTES_MAX: Final = 2**20
+REPLY_RECORD_ITEMS_MAX: Final = 2**15
 
 # --- the machine of replicated objects ------------------------------------------------------
 # Replicas with other values of the first four would disagree: these are part of the format.
@@ -829,7 +838,7 @@ assert WAL_RECYCLED_MAX < WAL_RECYCLE_FREE_SEGMENTS
 assert WAL_GROUP_MAX <= GROUP_ID_MAX
 assert VOTERS_MAX <= MEMBERS_MAX
 assert CLIENT_BULK_BYTES_MAX < CLIENT_COMMAND_BYTES_MAX < PAYLOAD_BYTES_MAX
-assert CLIENT_OUTPUT_PAUSE_BYTES < CLIENT_OUTPUT_BYTES_MAX
+assert REPLY_RECORD_BYTES_MAX <= CLIENT_OUTPUT_PAUSE_BYTES < CLIENT_OUTPUT_BYTES_MAX
 assert GROUPS_MAX <= GROUP_ID_MAX
 assert GROUPS_MAX <= ENVELOPE_ROWS_MAX
 

@@ -167,6 +167,7 @@ class Node:
         return answer.got
 
     def turn(self) -> None:
+        self.router.requests.flush()
         dirty, self.dirty[:] = list(self.dirty), []
         for replica in dirty:
             if replica.flush():
@@ -234,7 +235,14 @@ class NodeGroup:
                 done(PeerResponse(id, "unsent"))
             messages, self.messages = self.messages, []
             wire, self.wire = self.wire, []
-            if not messages and not wire and not any(node.dirty for node in self.nodes.values()):
+            if (
+                not messages
+                and not wire
+                and not any(
+                    node.up and (node.dirty or node.router.requests.is_due)
+                    for node in self.nodes.values()
+                )
+            ):
                 return
             arrived: dict[tuple[str, str, int], list[Any]] = defaultdict(list)
             for number, message in messages:

@@ -187,12 +187,13 @@ class Runtime:
             self.clock.now_s,
             lambda: self.loop.call_soon(self._check_databases),
         )
+        self.router.requests.wake = self.wake
         self.observer = NodeObserver(config, logger, self.router, self.peers)
         self.proposer = Proposer(self.loop, self.wake, self._report)
         #: The groups that hold old log segments and cannot take snapshots; each is logged once.
         self._stuck: set[int] = set()
         self._turn_due = False
-        self._before_turn = self.services.overrides(Service.before_turn)
+        self._before_turn = (*self.services.overrides(Service.before_turn), self._send_requests)
         self._timer = NodeTimer(self.loop, self.clock, self._tick)
         self.observer.turns.on_work = self.wake
         self._needs_ticks = self.services.overrides(Service.needs_ticks)
@@ -378,6 +379,12 @@ class Runtime:
             self.peers.flush,  # messages that waited only for earlier writes
             *self.services.overrides(Service.after_turn),
         )
+
+    def _send_requests(self) -> None:
+        """Send the writes that the router has gathered, and have a turn follow for any it holds."""
+        self.router.requests.flush()
+        if self.router.requests.is_due:
+            self.loop.call_soon(self.wake)
 
     def wake(self) -> None:
         """Have the event loop soon propose the queued commands and send the queued messages."""

@@ -103,6 +103,15 @@ class ListingStream(ReplyStream):
             yield None
             yield from _bulks(items)
 
+    def parts(self) -> Iterator[list[bytes]]:
+        """Yield the items ahead of the stream's reader, and keep those that were yielded for it."""
+        rest = iter(self._items)
+        kept: list[list[bytes]] = []
+        self._items = chain(kept, rest)
+        for items in rest:
+            kept.append(items)
+            yield items
+
     def whole(self) -> Reply:
         """Read all items at once, and return them as a list or a dictionary."""
         items = chain.from_iterable(self._items)

@@ -32,7 +32,10 @@ class RoutedCommand(Protocol):
 
 
 class CommandTable(Protocol):
-    """Tells the router about the commands that a service accepts. A module can be such a table."""
+    """Tells the router about the commands that a service accepts. A module can be such a table.
+
+    A table whose machine knows request ids also has `REQUEST_RULES` (`request_ids.RequestRules`).
+    """
 
     def find(self, name: bytes, /) -> Any:
         """Return the `RoutedCommand` with this name, or None if there is none."""

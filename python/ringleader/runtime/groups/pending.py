@@ -22,6 +22,7 @@ from ringleader.runtime.peers.codec import PeerResponse
 UNCERTAIN = ReplyError(
     "UNCERTAIN the outcome of this command is not known: it may have taken effect, or may yet"
 )
+REMOVED = ReplyError("TRYAGAIN this node was removed from the cluster: ask another one")
 UNANSWERED = ReplyError("TRYAGAIN the leader was lost before it answered this read")
 
 

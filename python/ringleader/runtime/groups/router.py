@@ -7,6 +7,7 @@ leader is lost before it answers, the outcome depends on the command:
     certainly not executed          retried until its deadline, then refused
     a read                          retried; but refused if other commands of its connection were in
                                     flight with it
+    a write with a request id       repeated until its deadline (`requests.py`), then -UNCERTAIN
     a write that may have run       -UNCERTAIN: never a false OK, never a false failure
 
 A command travels to another node as a `PeerRequest`. The requests of one turn share a frame. A
@@ -26,7 +27,7 @@ epoch. A node that routes by another generation refuses it. `splits.py` changes 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from functools import partial
 from typing import Any, Literal, TypeAlias
 
@@ -40,16 +41,29 @@ from ringleader.limits import (
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.datadir.level import Level
-from ringleader.runtime.groups import freshness, nearest, pipelines
+from ringleader.runtime.groups import freshness, nearest, pipelines, request_ids
 from ringleader.runtime.groups.expiry import KeyExpiry
 from ringleader.runtime.groups.interfaces import ReplicaClock
 from ringleader.runtime.groups.leader_cache import LeaderCache, PeerCalls
 from ringleader.runtime.groups.machine import CommandTable, RoutedCommand
-from ringleader.runtime.groups.pending import UNANSWERED, UNCERTAIN, PendingCommand, PendingPipeline
+from ringleader.runtime.groups.pending import (
+    REMOVED,
+    UNANSWERED,
+    UNCERTAIN,
+    PendingCommand,
+    PendingPipeline,
+)
 from ringleader.runtime.groups.pipelines import PipelineWaiter, ServedPipeline
 from ringleader.runtime.groups.relay import NO_SHARD, RemoteWaiter, StreamRelay
 from ringleader.runtime.groups.replica import BUSY, Args, Replica
-from ringleader.runtime.groups.routing import PENDING, LeasedReader, Origin, ReplyWaiter
+from ringleader.runtime.groups.requests import PatientWaiter, Requests
+from ringleader.runtime.groups.routing import (
+    PENDING,
+    HeldCommand,
+    LeasedReader,
+    Origin,
+    ReplyWaiter,
+)
 from ringleader.runtime.groups.splits import SplitRouting
 from ringleader.runtime.groups.waits import ReplicationWaits
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
@@ -57,7 +71,6 @@ from ringleader.runtime.peers.peer import Responder
 
 Mode: TypeAlias = Literal["write", "read", "ordered"]
 
-REMOVED = ReplyError("TRYAGAIN this node was removed from the cluster: ask another one")
 FULL = ReplyError("OOM command not allowed when used memory > 'memory_bytes_max'")
 
 #: The default in `Origin.remote`: no command for this shard is on another node.
@@ -121,6 +134,12 @@ class Router(LeaderCache):
         self.relay = StreamRelay(peers.call, peers.connected, clock.now_s, self.scheduler, level)
         self.nearest = nearest.NearestReads(self, commands, self.relay.pack)
         self._refresher = freshness.Refresher(self)
+        rules: Any = getattr(commands, "REQUEST_RULES", None)
+        self.requests = Requests(self, rules)
+        #: The commands and the shards whose writes get a request id.
+        self._once: Container[RoutedCommand] = rules.once if rules else ()
+        self._once_shards: set[int] = set()
+        self._has_rules = rules is not None
         self.expiry = KeyExpiry(self.scheduler)
         #: Whether the local shards have reached the memory limit.
         self.is_full = False
@@ -167,6 +186,7 @@ class Router(LeaderCache):
         self.local_replicas += [None] * (len(nodes_of_shard) - len(self.local_replicas))
         self.shard_of_database.update(shard_of_database or {})
         opened = self.shard_of_database.values()
+        self._once_shards = set(opened) if self._has_rules else set()
         self._unopened = self._splits.begin(shard_of_slot, generations, opened)
         for number in self._splits.draining:
             self._parked.setdefault(number, [])
@@ -225,6 +245,26 @@ class Router(LeaderCache):
         self._park_parts(pending, self._splits.children(number, old_count))
         return PENDING
 
+    def divide(self, held: HeldCommand) -> list[HeldCommand]:
+        """Divide a held command among the shards into which its shard has been split, if it has."""
+        command, args, number, waiter, old_count = held
+        count = self.shard_count
+        if old_count == count or number in self._once_shards:
+            return [(command, args, number, waiter, count)]
+        children = self._splits.children(number, old_count)
+        writes = zip(args, waiter, strict=True) if command is None else [(args, waiter)]
+        parts: list[HeldCommand] = []
+        for write, own in writes:
+            found = command or self.commands.find(write[0])
+            for child, part, to in self._splits.divide(self.commands, found, write, children, own):
+                kept = PatientWaiter(to, own.on_overdue) if type(own) is PatientWaiter else to
+                parts.append((found, part, child, kept, count))
+        return parts
+
+    def generation_of(self, number: int) -> int:
+        """Return the generation by which a shard's commands are routed, even while it drains."""
+        return self._generations[number]
+
     # --- commands of local clients --------------------------------------------------------------
 
     def execute(
@@ -235,6 +275,17 @@ class Router(LeaderCache):
         Returns:
             The reply, or `PENDING`. After `PENDING`, `waiter.resolve(reply)` is called later, once.
         """
+        if origin.held is not None or (
+            (number in self._once_shards or command in self._once)
+            and command.is_write
+            and self.relay.level.active >= request_ids.LEVEL
+        ):
+            if origin.readonly and not command.is_write:
+                origin.is_paused = (
+                    True  # or the read could wait for its replica behind later writes
+                )
+            self.requests.hold(origin, (command, args, number, waiter, self.shard_count))
+            return PENDING
         replica = self.local_replicas[number]
         if replica is not None:
             if (
@@ -268,9 +319,32 @@ class Router(LeaderCache):
         pending = PendingCommand(self, origin, command, args, number, waiter, self.clock.now_s())
         if number not in self._parked:
             self._send(pending)
+        else:
+            self.submit(pending)
+        return PENDING
+
+    def execute_until_known(
+        self,
+        origin: Origin,
+        command: RoutedCommand,
+        args: Args,
+        number: int,
+        waiter: ReplyWaiter,
+        on_overdue: Callable[[], None],
+    ) -> Any:
+        """See `CommandRouter.execute_until_known`."""
+        patient = PatientWaiter(waiter, on_overdue)
+        self.requests.hold(origin, (command, args, number, patient, self.shard_count))
+        return PENDING
+
+    def submit(self, pending: PendingCommand) -> None:
+        """Send a command to its shard's leader as it is, or park it behind earlier ones."""
+        if self._parked_count >= PENDING_COMMANDS_MAX:
+            pending.waiter.resolve(BUSY)
+        elif pending.number not in self._parked:
+            self._send(pending)
         elif not (pending.is_local and self._send_to_nearest(pending)):
             self.park(pending)
-        return PENDING
 
     def leased_reader(self, number: int, is_first: bool) -> LeasedReader | None:
         """See `CommandRouter.leased_reader`."""
@@ -287,6 +361,16 @@ class Router(LeaderCache):
         After True, each write's reply goes to its entry in `waiters` later. After False, nothing
         was done, and the caller must call `execute` for each write.
         """
+        has_ids = number in self._once_shards and self.relay.level.active >= request_ids.LEVEL
+        if origin.held is None and not has_ids:
+            return self.submit_writes(origin, commands, number, waiters)
+        self.requests.hold(origin, (None, commands, number, waiters, self.shard_count))
+        return True
+
+    def submit_writes(
+        self, origin: Origin, commands: list[Args], number: int, waiters: Sequence[ReplyWaiter]
+    ) -> bool:
+        """Try to begin several writes like `begin_writes`, but without a request id."""
         if number in self._parked:
             return False
         replica = self.local_replicas[number]

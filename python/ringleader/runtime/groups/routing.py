@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, Protocol, final
+from typing import Any, Final, Protocol, TypeAlias, final
 
 from ringleader.runtime.base.replies import Reply
 from ringleader.runtime.base.scheduler import Scheduler
@@ -39,6 +39,11 @@ class ReplyWaiter(Protocol):
         ...
 
 
+#: A command that the router holds: its definition, arguments, shard and waiter, and the number of
+#: shards when that shard was chosen. A pipeline has None, and lists of arguments and of waiters.
+HeldCommand: TypeAlias = tuple[Any, Any, int, Any, int]
+
+
 @dataclass(slots=True)
 class ReadPosition:
     """Tracks one connection's READONLY reads of a shard that other nodes answer (`nearest.py`).
@@ -63,6 +68,8 @@ class Origin:
     Attributes:
         readonly: whether any replica that lags by at most `lag_max_s` may answer its reads.
         databases: has the bit `1 << number` set for each database that the connection has selected.
+        held: its commands that wait for the end of the turn, or for its request in flight
+            (`requests.py`). It is None if later commands need not wait.
         is_closed: whether the client has gone, so that nobody waits for replies.
         is_paused: whether one of its READONLY reads is queued on a replica that is recent enough.
             No further command may begin until that read is answered, or the read could see a later
@@ -77,6 +84,7 @@ class Origin:
 
     __slots__ = (
         "databases",
+        "held",
         "is_closed",
         "is_paused",
         "lag_max_s",
@@ -90,6 +98,7 @@ class Origin:
     def __init__(self, lag_max_s: float) -> None:
         self.readonly = False
         self.databases = 0
+        self.held: list[HeldCommand] | None = None
         self.is_closed = False
         self.is_paused = False
         self.lag_max_s = lag_max_s
@@ -191,6 +200,22 @@ class CommandRouter(Protocol):
         """Execute a command on shard `number`. Return its reply, or `PENDING` if `waiter` gets it.
 
         The caller has checked the command's arity, and that all its keys are in that shard.
+        """
+        ...
+
+    def execute_until_known(
+        self,
+        origin: Origin,
+        command: RoutedCommand,
+        args: list[bytes],
+        number: int,
+        waiter: ReplyWaiter,
+        on_overdue: Callable[[], None],
+    ) -> Reply:
+        """Execute a write with a request id, and repeat it until its outcome is known, even after
+        its client has gone. It must be the connection's only command.
+
+        `on_overdue` is called once if the outcome is still unknown at the router's timeout.
         """
         ...
 

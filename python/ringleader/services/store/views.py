@@ -131,6 +131,7 @@ def clients(state: ServerState[Any]) -> dict[str, Any]:
         "commands": state.commands_count,
         "failed_authentications": state.failed_authentications,
         "failed": state.failed_connections,
+        "unanswered": state.unanswered_connections,
         "refused": {
             "too many clients": state.rejected_connections,
             "too slow to read": state.evicted_connections,

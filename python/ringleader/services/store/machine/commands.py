@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Sequence
+from functools import partial
 from operator import itemgetter
 from typing import Any, Final, TypeAlias, final
 
@@ -20,6 +21,7 @@ from ringleader.limits import (
     STORE_VALUE_BYTES_MAX,
 )
 from ringleader.runtime.base.replies import CommandError, Reply
+from ringleader.runtime.groups.request_ids import ONCE, ONCE_ALL, RequestRules, is_repeat
 from ringleader.services.store.machine import (
     bits,
     cross_shard,
@@ -33,13 +35,16 @@ from ringleader.services.store.machine import (
     streams,
     strings,
 )
+from ringleader.services.store.machine.batches import decode_batch, encode_batch
 from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.strings import wrong_arity
 
 Run: TypeAlias = Callable[[Keys, list[bytes]], Reply]
 FindKeys: TypeAlias = Callable[[list[bytes]], list[bytes]]
 #: The flags that COMMAND INFO does not show.
-HIDDEN_FLAGS: Final = frozenset(("internal", "level3", "level5", "pop", "push", "random", "value"))
+HIDDEN_FLAGS: Final = frozenset(
+    ("internal", "level3", "level5", "once", "pop", "push", "random", "value")
+)
 #: The errors that a bug in a command raises.
 BUG_ERRORS: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 
@@ -54,6 +59,8 @@ class DataCommand:
         flags: "write" or "read"; "fast" for O(1) or nearly; "denyoom" if it may make the store
             larger, and so is refused when no memory is left; "internal" if it is not for clients;
             "noscript" if scripts may not call it; "push" if it is refused before memory is full;
+            "once" or "pop" if it has a request id in database 0 too, and "pop" if its element is
+            recorded whatever its size;
             "random" if it needs the seed of `seeded`; "value" for a write whose reply may hold a
             stored value; "level3" or "level5" for the feature level that it needs.
         first_key, last_key, step: the positions of its keys, as in COMMAND INFO. A `last_key` of
@@ -248,7 +255,7 @@ COMMANDS: Final = _table(
 
 #: The commands that only nodes send: see `ringleader.services.store.machine.internal`.
 INTERNAL: Final = _table(
-    ("EXEC", 3, "write internal", 0, 0, 0, internal.exec_),
+    ("EXEC", 3, "write internal once", 0, 0, 0, internal.exec_),
     ("FLUSHDB", 1, "write internal level3", 0, 0, 0, generic.flushdb),
     ("HSCAN", -3, "read internal level3", 1, 1, 1, hashes.hscan),
     ("INCRBY.EXISTING", 3, "write denyoom fast internal level3", 1, 1, 1, internal.incrby_existing),
@@ -260,6 +267,9 @@ INTERNAL: Final = _table(
     ("LOCK.SHORTEN", 4, "write fast internal level3", 1, 1, 1, internal.lock_shorten),
     ("MEMORY", -3, "read internal level3", 2, 2, 1, internal.memory),
     ("OBJECT", 3, "read fast internal level3", 2, 2, 1, internal.object_),
+    ("ONCE", -3, "write internal level5", 0, 0, 0, internal.request),
+    ("ONCE.ALL", 3, "write internal level5", 0, 0, 0, internal.request),
+    ("ONCE.OPEN", 2, "write internal level5", 0, 0, 0, internal.request),
     ("SLOT.COUNT", 2, "read internal", 0, 0, 0, internal.slot_count),
     ("SLOT.KEYS", 3, "read internal", 0, 0, 0, internal.slot_keys),
     ("WATCH", -2, "write fast internal", 1, -1, 1, internal.watch),
@@ -269,6 +279,43 @@ _ALL: Final = COMMANDS | INTERNAL
 #: All commands, by name in upper and in lower case.
 KNOWN: Final = _ALL | {name.lower(): command for name, command in _ALL.items()}
 _spellings: dict[bytes, DataCommand] = dict(COMMANDS)
+
+
+#: The writes that clients send, and whose replies hold no stored value.
+_SHARING: Final = frozenset(
+    command
+    for command in COMMANDS.values()
+    if command.is_write and command.flags.isdisjoint(("value", "once", "pop"))
+)
+
+
+def may_share(command: DataCommand, args: list[bytes]) -> bool:
+    """Return whether a command is a write with a short reply, which may share its request id."""
+    if len(args) > 3 and command.name == b"SET":
+        return b"GET" not in map(bytes.upper, args[3:])
+    return command in _SHARING
+
+
+REQUEST_RULES: Final = RequestRules(
+    frozenset(it for it in _ALL.values() if not it.flags.isdisjoint(("once", "pop"))),
+    may_share,
+    partial(encode_batch, 0),
+)
+
+
+def commands_in(args: list[bytes]) -> list[list[bytes]]:
+    """Return the commands of a request with an id, or a list of any other command itself.
+
+    The list is empty for a repeat. No limit may refuse that, or its outcome would stay unknown.
+    """
+    if args[0] != ONCE and args[0] != ONCE_ALL:
+        return [args]
+    if len(args) < 3 or is_repeat(args[1]):
+        return []
+    try:
+        return [args[2:]] if args[0] == ONCE else decode_batch(args[2])[1]
+    except FormatError:
+        return []
 
 
 def lookup(name: bytes) -> DataCommand | None:
@@ -341,6 +388,9 @@ def seeded(command: DataCommand, args: list[bytes]) -> list[bytes]:
 
 def may_grow(command: DataCommand, args: list[bytes]) -> bool:
     """Return whether a command, or any command of a transaction, may make the store larger."""
+    if command.name in (ONCE, ONCE_ALL):
+        inside = [(find(each[0]), each) for each in commands_in(args)]
+        return any(found is not None and may_grow(found, each) for found, each in inside)
     if command.name != b"EXEC":
         return command.denyoom
     try:
@@ -381,7 +431,9 @@ def divided(
         CommandError: the command must be atomic, but its keys are now in several shards.
     """
     name = command.name
-    if name == b"SCAN":
+    if name.startswith(ONCE):
+        numbers = [children[0]]  # its records stay with the shard that was split
+    elif name == b"SCAN":
         numbers = [children[0]]  # the others follow it in the scan
     elif name.startswith(b"SLOT."):
         numbers = [shard_of_slot[int(args[1])]]

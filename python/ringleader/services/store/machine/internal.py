@@ -14,6 +14,7 @@
     MEMORY USAGE key [SAMPLES n]    as clients send them, once the level allows it
     OBJECT subcommand key
     HSCAN key cursor ...
+    ONCE, ONCE.ALL, ONCE.OPEN       commands with a request id (`runtime.groups.request_ids`)
 
 An optimistic transaction survives a leader change, because watched keys are replicated. When a
 watched key or its expiry is modified, the key gets a new version. EXEC fails if a key's version is
@@ -33,6 +34,7 @@ import msgspec
 from ringleader.errors import FormatError
 from ringleader.limits import WATCH_MS, WATCHED_KEYS_MAX
 from ringleader.runtime.base.replies import INT64_MAX, INT64_MIN, NULL_ARRAY, CommandError, Reply
+from ringleader.runtime.groups.request_ids import ONCE, ONCE_ALL, OPEN
 from ringleader.services.store.machine.batches import Commands
 from ringleader.services.store.machine.generic import pttl
 from ringleader.services.store.machine.keys import (
@@ -118,6 +120,11 @@ def is_unchanged(store: Keys, watches: list[tuple[bytes, int]]) -> bool:
     return True
 
 
+def request(store: Keys, args: list[bytes]) -> Reply:
+    """Run ONCE, ONCE.ALL or ONCE.OPEN."""
+    return store.run_request(args)
+
+
 # --- scripts -----------------------------------------------------------------------------------
 
 
@@ -194,7 +201,7 @@ def slot_keys(store: Keys, args: list[bytes]) -> Reply:
 
 
 #: The commands that a transaction cannot contain.
-NOT_IN_TRANSACTION: Final = frozenset((b"WATCH", b"EXEC"))
+NOT_IN_TRANSACTION: Final = frozenset((b"WATCH", b"EXEC", ONCE, ONCE_ALL, OPEN))
 
 
 def memory(store: Keys, args: list[bytes]) -> Reply:

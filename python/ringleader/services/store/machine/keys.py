@@ -136,6 +136,10 @@ class Keys(ABC):
         """Run the commands of a transaction. The subclass `Store` implements this."""
 
     @abstractmethod
+    def run_request(self, args: list[bytes]) -> Reply:
+        """Begin a command that opens a session, or has a request id. `Store` implements this."""
+
+    @abstractmethod
     def internal_error(self, error: Exception) -> Reply:
         """Return the error reply for a command that raised because of a bug."""
 

@@ -22,6 +22,7 @@ from ringleader.runtime.base.replies import INT64_MAX
 from ringleader.runtime.groups.chain import ID_BYTES
 from ringleader.services.store.machine.keys import SLOTS
 from ringleader.services.store.machine.prepared_splits import changed, keys_of
+from ringleader.services.store.machine.records import read_records
 from ringleader.services.store.machine.snapshot_reader import (
     ARRAY,
     MAP,
@@ -77,9 +78,11 @@ def _read_last_batch(reader: Reader) -> Generator[None, None, LastBatch]:
 
 
 CHAIN_PART: Final = b"chain"
+RECORDS_PART: Final = b"records"
 #: For the name of each part, the function that reads what its `pieces` wrote.
 PART_READERS: Final[dict[bytes, Callable[[Reader], Generator[None, None, Part]]]] = {
     CHAIN_PART: _read_last_batch,
+    RECORDS_PART: read_records,
 }
 
 

@@ -15,6 +15,7 @@ Rules:
     S6  A batch from before a split changes nothing, and has no replies (`split_entries`).
     S7  Neither does a batch that names another predecessor than `last_batch`, or that names none
         once the chain has begun (`runtime.groups.chain`).
+    S8  A request with an id is executed at most once. A repeat gets its recorded reply (`records`).
 """
 
 from __future__ import annotations
@@ -29,14 +30,16 @@ from ringleader.limits import (
     CLIENT_OUTPUT_PAUSE_BYTES,
     CLOCK_MS_MAX,
     EXPIRED_KEYS_MAX,
+    STORE_FEW_ARGS,
     STORE_STEP_BYTES,
     STORE_STEP_ITEMS,
 )
-from ringleader.runtime.base.replies import INT64_MAX, OK, CommandError, Reply, ReplyError
+from ringleader.runtime.base.replies import INT64_MAX, OK, CommandError, Reply, ReplyError, pack
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.base.streams import ListingStream
 from ringleader.runtime.groups.chain import ID_BYTES
 from ringleader.runtime.groups.machine import NO_BATCH, ReplicaMachine
+from ringleader.runtime.groups.request_ids import ONCE, OPEN
 from ringleader.services.store.machine import long_reads, split_entries, stepwise
 from ringleader.services.store.machine.batches import (
     BAD_BATCH,
@@ -50,8 +53,10 @@ from ringleader.services.store.machine.commands import BUG_ERRORS, KNOWN, DataCo
 from ringleader.services.store.machine.internal import NOT_IN_TRANSACTION
 from ringleader.services.store.machine.keys import HIDE_NONE, WRONG_TYPE, Expiries, Keys, sweeping
 from ringleader.services.store.machine.prepared_splits import PreparedSplit
+from ringleader.services.store.machine.records import Records, recording
 from ringleader.services.store.machine.snapshots import (
     CHAIN_PART,
+    RECORDS_PART,
     SNAPSHOT_MAGIC,
     SNAPSHOT_VERSION,
     LastBatch,
@@ -96,6 +101,7 @@ class Store(Keys, ReplicaMachine):
         has_time: returns whether `applying` may run another command in this step.
         generation: the number of splits that led to this store.
         last_batch: the id of the last linked batch that took effect.
+        records: the client sessions, with the replies to their requests.
         child_state: the state of the shard that was last split off this one. It is kept until a log
             entry releases it.
         prepared_split: the keys, divided in advance for a coming split, or None. This saves time,
@@ -108,6 +114,7 @@ class Store(Keys, ReplicaMachine):
     """
 
     __slots__ = (
+        "_is_recording",
         "answering",
         "applied",
         "child_state",
@@ -118,6 +125,7 @@ class Store(Keys, ReplicaMachine):
         "level",
         "on_split",
         "prepared_split",
+        "records",
         "released",
         "reply_bytes_max",
         "saved_as",
@@ -142,6 +150,9 @@ class Store(Keys, ReplicaMachine):
         self.faults = 0
         self.generation = 0
         self.last_batch = NO_BATCH
+        self.records = Records()
+        #: True while a request runs. Every replica then executes its reads too.
+        self._is_recording = False
         self.slots = range(0)
         self.child_state: StoreState | None = None
         self.prepared_split: PreparedSplit | None = None
@@ -269,14 +280,14 @@ class Store(Keys, ReplicaMachine):
         if self.watched_until:
             self._end_watches()
 
-    def _set_batch(self, payload: bytes) -> list[Reply] | None:
+    def _set_batch(self, payload: bytes, until: int = CLOCK_MS_MAX) -> list[Reply] | None:
         """Apply a log entry of only `SET key value` commands in C, unless a key has expired by the
-        entry's time.
+        entry's time, or that time is after `until`.
 
         Return the replies, or None if nothing was done.
         """
         due = self.data.next_due
-        latest = CLOCK_MS_MAX if due is None else min(due - 1, CLOCK_MS_MAX)
+        latest = until if due is None else min(due - 1, until)
         if latest < self.now:
             return None
         done = self.data.set_batch(payload, BATCH_COMMANDS_MAX, latest)
@@ -310,7 +321,7 @@ class Store(Keys, ReplicaMachine):
         arity = command.arity
         if len(args) != arity and (arity > 0 or len(args) < -arity):
             return wrong_arity(args).reply
-        if not self.answering and not command.is_write:
+        if not self.answering and not command.is_write and not self._is_recording:
             return None
         try:
             if self.hide_ms != HIDE_NONE:
@@ -333,6 +344,46 @@ class Store(Keys, ReplicaMachine):
             else self._run(args)
             for args in commands
         ]
+
+    def run_request(self, args: list[bytes]) -> Reply:
+        """Open a session, or answer a request from its record, or return the steps that run it."""
+        if self._is_recording:
+            raise CommandError("ERR a request cannot hold another")
+        if args[0].upper() == OPEN:
+            return self.records.open(args[1], self.now)
+        answer = self.records.begin(args[1], self.now, self.generation)
+        return self._running_request(args) if answer is None else answer
+
+    def _running_request(self, args: list[bytes]) -> stepwise.Steps:
+        """Run the commands of a request in steps, record their replies, and return the list."""
+        commands: Iterable[list[bytes]]
+        is_pop = False
+        if args[0].upper() == ONCE:
+            commands = [args[2:]]
+            is_pop = (command := find(args[2])) is not None and "pop" in command.flags
+        elif not self.watched and (replies := self._set_batch(args[2], self.now)) is not None:
+            self.records.keep(args[1], self.now, pack(replies))
+            return replies
+        else:
+            try:
+                commands = yield from decoding_commands(decode_time(args[2])[1])
+            except BAD_BATCH:
+                raise CommandError("ERR the request is not a list of commands") from None
+        is_short = len(args) <= STORE_FEW_ARGS and sum(map(len, args)) <= STORE_STEP_BYTES
+        direct = stepwise.DIRECT if is_short and self.hide_ms == HIDE_NONE else {}
+        runner = stepwise.EntryRunner(self, direct, self.has_time, self.reply_bytes_max)
+        self._is_recording = True
+        try:
+            replies = yield from runner.all(commands, self._run_one)
+        finally:
+            self._is_recording = False
+        self.records.keep(args[1], self.now, (yield from recording(replies, is_pop)))
+        return replies
+
+    @property
+    def size(self) -> int:
+        """Return the approximate memory of all keys, values and records, in bytes."""
+        return super().size + self.records.size
 
     # --- reading -------------------------------------------------------------------------------
 
@@ -504,6 +555,8 @@ class Store(Keys, ReplicaMachine):
         )
         if self.last_batch != NO_BATCH:
             state.parts[CHAIN_PART] = LastBatch(self.last_batch)
+        if self.records.opened:
+            state.parts[RECORDS_PART] = self.records
         return state
 
     def adopt(self, child_state: StoreState) -> None:
@@ -568,4 +621,7 @@ class Store(Keys, ReplicaMachine):
         )
         last = state.parts.get(CHAIN_PART)
         self.last_batch = last.id if isinstance(last, LastBatch) else NO_BATCH
+        records = state.parts.get(RECORDS_PART)
+        self.records = records if isinstance(records, Records) else Records()
+        self._is_recording = False
         self.prepared_split = None

@@ -14,10 +14,11 @@ from ringleader.limits import (
     CLIENT_READS_MAX,
     CLIENT_READS_MIN,
 )
-from ringleader.runtime.base.replies import OK, CommandError, Reply, encode
+from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError, encode
 from ringleader.runtime.base.streams import room_after
 from ringleader.runtime.groups.routing import PENDING
 from ringleader.services.store.redis.client_state import ClientState
+from ringleader.services.store.redis.disconnects import Disconnect, or_disconnect
 from ringleader.services.store.redis.long_reply import LongReply
 from ringleader.services.store.redis.state import ServerState
 from ringleader.services.store.redis.waiters import NO_REPLY, ReplySlot
@@ -193,6 +194,13 @@ class ReplyQueue(ClientState):
         if kind is bytes and self._encode_short(reply):
             self._out_bytes += len(reply)
             return self._out_bytes <= CLIENT_OUTPUT_TURN_BYTES
+        if kind is ReplyError and self.database:
+            reply = or_disconnect(reply)
+        if type(reply) is Disconnect:
+            self.state.count_unanswered(self.address, reply.text)
+            self._pending.clear()
+            self.finish()
+            return False
         start = len(out)
         if kind is bytes or (kind is not LongReply and room_after(reply) >= 0):
             encode(reply, protocol, out)

@@ -109,7 +109,7 @@ class ServerState(Generic[S]):
         self.turn = turn if turn is not None else TurnBudget()
         self.clock_s = clock_s
         self._warn = warn
-        self._warned_s = 0.0
+        self._warned_s = self._unanswered_s = 0.0
         self.table = dict(table)  # `commands.gates` changes it
         self.version = REDIS_VERSION
         self.started_s = clock_s()
@@ -149,6 +149,14 @@ class ServerState(Generic[S]):
                 address=address,
             )
 
+    def count_unanswered(self, address: str, error: str) -> None:
+        """Count and log a client that is closed in place of the reply `error`."""
+        self.unanswered_connections += 1
+        now_s = self.clock_s()
+        if now_s - self._unanswered_s >= WEB_PAGE_WARNING_SECONDS:
+            self._unanswered_s = now_s
+            self._warn("client closed: its command got no answer", address=address, error=error)
+
     def new_id(self) -> int:
         """Return a connection id that this server has not used before."""
         self._last_id += 1
@@ -178,5 +186,6 @@ class ServerState(Generic[S]):
         self.failed_authentications = 0
         self.failed_connections = 0
         self.pubsub.evicted_count = self.pubsub.interrupted_count = 0
+        self.unanswered_connections = 0
         self.bytes_in = 0
         self.bytes_out = 0

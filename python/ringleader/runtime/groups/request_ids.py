@@ -1,0 +1,55 @@
+"""The commands that carry a request id, and a state machine's refusals of them.
+
+    ONCE.OPEN nonce         opens a client session (`sessions.py`), and returns its number
+    ONCE id command...      executes one command, unless the session has recorded its reply
+    ONCE.ALL id packed      does the same for several commands, which the service has packed
+
+The reply to the last two is the list of their commands' replies. An error in place of that list
+means that this attempt has executed nothing. docs/formats/wire.md describes the bytes.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Container
+from typing import Any, Final, NamedTuple
+
+from ringleader.runtime.base.replies import ReplyError
+
+#: The feature level from which all nodes know request ids.
+LEVEL: Final = 5
+OPEN, ONCE, ONCE_ALL = b"ONCE.OPEN", b"ONCE", b"ONCE.ALL"
+#: The random half of a session's id.
+NONCE: Final = struct.Struct("<Q")
+#: A request id: the session's number and nonce, the request's number, the watermark, the generation
+#: of the shard by which the request was routed, and whether an earlier attempt may have applied.
+REQUEST_ID: Final = struct.Struct("<QQQQh?")
+
+NO_SESSION: Final = ReplyError("TRYAGAIN the shard has ended its session with this node")
+SPLIT: Final = ReplyError("TRYAGAIN the shard was split before it executed this command")
+GIVEN_UP: Final = ReplyError("TRYAGAIN the node no longer waits for this request")
+#: The answer to a repeated request whose reply was too large for its record.
+EXECUTED: Final = ReplyError(
+    "UNCERTAIN the command was executed, but its reply was lost with the shard's leader"
+)
+
+
+class RequestRules(NamedTuple):
+    """Tells the router which commands of a service get a request id, and which may share one.
+
+    In the databases from 1 on, all writes get one.
+
+    Attributes:
+        once: the commands that get one in database 0 too.
+        may_share: returns whether a write has a short reply, and needs no request of its own.
+        pack: encodes the commands of a shared request.
+    """
+
+    once: Container[Any]
+    may_share: Callable[[Any, list[bytes]], bool]
+    pack: Callable[[list[list[bytes]]], bytes]
+
+
+def is_repeat(id: bytes) -> bool:
+    """Return whether an earlier attempt of the request with this id may have taken effect."""
+    return id[-1:] == b"\x01"

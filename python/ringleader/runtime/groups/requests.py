@@ -1,0 +1,492 @@
+"""Gives writes a request id, and repeats them when their leader is lost. Each takes effect once.
+
+A connection's commands are *held* from its first such write until the end of the turn. Then:
+
+    one write                       becomes a request
+    only writes with short replies  become one request, which other connections may share
+    anything else                   goes on without an id, and may end as -UNCERTAIN
+
+While a request is in flight, its connection's later commands are held. So a repeat never takes
+effect after a later command. A request keeps its id and its shard until the outcome is known.
+docs/design/queues.md gives the reasons, and `request_ids.py` the commands that carry the ids.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final, Protocol, TypeAlias, final
+
+from ringleader.limits import (
+    REQUEST_SHARED_BYTES_MAX,
+    REQUEST_SHARED_COMMANDS_MAX,
+    REQUESTS_TURN_COMMANDS,
+    SESSION_IDLE_MS,
+    SESSION_RESULTS_MAX,
+)
+from ringleader.runtime.base.replies import Reply, ReplyError
+from ringleader.runtime.groups import request_ids
+from ringleader.runtime.groups.pending import UNCERTAIN, PendingCommand, PendingRouter
+from ringleader.runtime.groups.refusals import RefusalKind, refusal_kind
+from ringleader.runtime.groups.replica import BUSY, Args, Replica
+from ringleader.runtime.groups.request_ids import NONCE, REQUEST_ID, RequestRules
+from ringleader.runtime.groups.routing import HeldCommand, Origin, ReplyWaiter
+
+SKIPPED: Final = ReplyError(
+    "TRYAGAIN an earlier command of this connection got no answer: this one was not executed"
+)
+#: A session that was idle for this long is replaced, before its shard can end it.
+_RENEW_S: Final = SESSION_IDLE_MS / 2000
+
+#: A connection, and its commands in a request.
+_Member: TypeAlias = tuple[Origin, list[HeldCommand]]
+
+
+class RequestRouter(PendingRouter, Protocol):
+    """The part of `Router` that requests use. `Router` describes each member."""
+
+    local_replicas: list[Replica | None]
+    shard_count: int
+
+    def generation_of(self, number: int) -> int:
+        """Return the generation by which a shard's commands are routed."""
+
+    def submit(self, pending: PendingCommand) -> None:
+        """Send a command to its shard's leader as it is, or park it."""
+
+    def submit_writes(
+        self, origin: Origin, commands: list[Args], number: int, waiters: Sequence[ReplyWaiter]
+    ) -> bool:
+        """Try to begin several writes at once, as they are."""
+
+    def divide(self, held: HeldCommand) -> list[HeldCommand]:
+        """Divide a held command among the shards into which its shard has been split."""
+
+
+@final
+class _Session:
+    """This node's client session with one shard.
+
+    Attributes:
+        number: the shard's number for the session, or None until it is open.
+        unsettled: the numbers of the requests in flight, in rising order.
+        waiting: the requests that wait until the session is open, or has room for their records.
+    """
+
+    __slots__ = ("is_opening", "last", "nonce", "number", "unsettled", "used_s", "waiting")
+
+    def __init__(self, now_s: float) -> None:
+        self.number: int | None = None
+        self.nonce = os.urandom(NONCE.size)
+        self.is_opening = False
+        self.last = 0
+        self.unsettled: dict[int, None] = {}
+        self.waiting: deque[_Request] = deque()
+        self.used_s = now_s
+
+    @property
+    def watermark(self) -> int:
+        """Return the lowest number of a request that this node may still send."""
+        return next(iter(self.unsettled), self.last + 1)
+
+
+@final
+class _Callback:
+    """Passes a reply to a function."""
+
+    __slots__ = ("resolve",)
+
+    def __init__(self, resolve: Callable[[Reply], None]) -> None:
+        self.resolve = resolve
+
+
+@final
+class _Request:
+    """Tracks the commands that have one id, from their first attempt until their outcome.
+
+    Attributes:
+        name, body: the arguments before and after the id.
+        origin: orders the request after earlier commands. A shared request has its own.
+        is_unknown: whether an attempt may have taken effect.
+        on_overdue: if this is not None, the request is repeated until its outcome is known.
+    """
+
+    __slots__ = (
+        "body",
+        "generation",
+        "is_unknown",
+        "members",
+        "name",
+        "number",
+        "on_overdue",
+        "origin",
+        "session",
+        "shard",
+        "since_s",
+        "waiters",
+    )
+
+    session: _Session
+
+    def __init__(
+        self, members: list[_Member], name: bytes, body: Args, waiters: list[ReplyWaiter]
+    ) -> None:
+        self.members = members
+        self.name = name
+        self.body = body
+        self.waiters = waiters
+        self.origin = members[0][0] if len(members) == 1 else Origin(0.0)
+        self.shard: int = members[0][1][0][2]
+        self.number = self.generation = 0
+        self.since_s = 0.0
+        self.is_unknown = False
+        self.on_overdue = waiters[0].on_overdue if type(waiters[0]) is PatientWaiter else None
+
+
+@final
+class PatientWaiter:
+    """Marks a command that is repeated until its outcome is known, and passes its reply on.
+
+    `on_overdue` is called once if the outcome is still unknown at the router's timeout.
+    """
+
+    __slots__ = ("on_overdue", "resolve")
+
+    def __init__(self, waiter: ReplyWaiter, on_overdue: Callable[[], None]) -> None:
+        self.resolve = waiter.resolve
+        self.on_overdue = on_overdue
+
+
+def _ignore() -> None:
+    """Do nothing, in place of a callback that has been called."""
+
+
+@final
+class Requests:
+    """Holds the commands of connections, turns them into requests, and repeats those.
+
+    Attributes:
+        wake: schedules a turn, which must call `flush`. While it is None, commands leave at once.
+        repeats: the number of attempts that followed one with an unknown outcome.
+    """
+
+    def __init__(self, router: RequestRouter, rules: RequestRules) -> None:
+        self._router = router
+        self._rules = rules
+        self.wake: Callable[[], None] | None = None
+        self.repeats = 0
+        #: The connections that hold commands, and have no request in flight.
+        self._due: list[Origin] = []
+        self._sessions: dict[int, _Session] = {}
+        self._is_flushing = False
+
+    # --- from held commands to requests ---------------------------------------------------------
+
+    def hold(self, origin: Origin, held: HeldCommand) -> None:
+        """Keep a command until the end of the turn, or of the connection's request in flight."""
+        if origin.held is not None:
+            origin.held.append(held)
+            return
+        origin.held = [held]
+        self._due.append(origin)
+        if len(self._due) == 1:
+            self._flush_soon()
+
+    @property
+    def is_due(self) -> bool:
+        """Return whether commands wait only for the next `flush`."""
+        return bool(self._due)
+
+    def _flush_soon(self) -> None:
+        if self.wake is not None:
+            self.wake()
+        elif not self._is_flushing:
+            self._is_flushing = True
+            try:
+                while self._due:
+                    self.flush()
+            finally:
+                self._is_flushing = False
+
+    def flush(self) -> None:
+        """Send the commands of this turn. Call this before the replicas propose their batches."""
+        if not self._due:
+            return
+        due, self._due = self._due, []
+        shard_count, may_share = self._router.shard_count, self._rules.may_share
+        shared: dict[int, list[_Member]] = {}
+        left = REQUESTS_TURN_COMMANDS
+        for origin in due:
+            held = origin.held
+            assert held, "a connection is due only while it holds commands"
+            origin.held = []
+            if held[0][4] != shard_count:
+                held = [part for each in held for part in self._router.divide(each)]
+            if len(held) == 1 and (command := held[0][0]) is not None:
+                is_shared = may_share(command, held[0][1]) and type(held[0][3]) is not PatientWaiter
+                is_request = command.is_write
+            else:
+                is_shared = is_request = self._is_run(held)
+            if is_shared and self._is_idle(origin, number := held[0][2]):
+                shared.setdefault(number, []).append((origin, held))
+            elif is_request:
+                self._begin([(origin, held)])
+            else:
+                origin.held[:0] = held[left:]
+                del held[left:]
+                left -= len(held)
+                self._send_plain(origin, held)
+        for members in shared.values():
+            self._begin(members)
+        if self._due:
+            self._flush_soon()
+
+    def _is_run(self, held: list[HeldCommand]) -> bool:
+        """Return whether a connection's commands can all be part of one shared request."""
+        count = 0
+        for command, args, number, _, _ in held:
+            count += len(args) if command is None else 1
+            if count > REQUEST_SHARED_COMMANDS_MAX or number != held[0][2]:
+                return False
+            if command is not None and not self._rules.may_share(command, args):
+                return False
+        return count > 0
+
+    def _is_idle(self, origin: Origin, number: int) -> bool:
+        """Return whether a connection has no earlier command that a request could overtake."""
+        if origin.parked_count or number in origin.remote:
+            return False
+        after, replica = origin.pending.get(number), self._router.local_replicas[number]
+        return not after or replica is None or not replica.has_unanswered(after)
+
+    def _send_plain(self, origin: Origin, held: list[HeldCommand]) -> None:
+        """Send a connection's commands without an id, in order, and release the connection."""
+        router = self._router
+        now_s = router.clock.now_s()
+        for command, args, number, waiter, _ in held:
+            if command is not None:
+                router.submit(PendingCommand(router, origin, command, args, number, waiter, now_s))
+            elif not router.submit_writes(origin, args, number, waiter):
+                for write, own in zip(args, waiter, strict=True):
+                    found = router.commands.find(write[0])
+                    router.submit(PendingCommand(router, origin, found, write, number, own, now_s))
+        self._release(origin)
+
+    def _release(self, origin: Origin) -> None:
+        """Let a connection's later commands go on. The caller must see to a `flush`."""
+        if origin.held:
+            self._due.append(origin)
+        else:
+            origin.held = None
+
+    def _begin(self, members: list[_Member]) -> None:
+        """Make one request of these connections' commands, or several if it would be too large."""
+        commands: list[Args] = []
+        waiters: list[ReplyWaiter] = []
+        for at, (_, held) in enumerate(members):
+            count = len(commands)
+            for command, args, _, waiter, _ in held:
+                if command is None:
+                    commands += args
+                    waiters += waiter
+                else:
+                    commands.append(args)
+                    waiters.append(waiter)
+            if len(commands) > REQUEST_SHARED_COMMANDS_MAX:
+                del commands[count:], waiters[count:]
+                for start in range(0, len(members), at):
+                    self._begin(members[start : start + at])
+                return
+        if len(commands) == 1:
+            request = _Request(members, request_ids.ONCE, commands[0], waiters)
+        elif len(packed := self._rules.pack(commands)) <= REQUEST_SHARED_BYTES_MAX:
+            request = _Request(members, request_ids.ONCE_ALL, [packed], waiters)
+        else:
+            self._begin_apart(members)
+            return
+        request.since_s = self._router.clock.now_s()
+        request.generation = self._router.generation_of(request.shard)
+        self._enter_session(request)
+
+    def _begin_apart(self, members: list[_Member]) -> None:
+        """Send the commands of a shared request separately. Only a lone write gets an id."""
+        for origin, held in members:
+            if len(held) == 1 and held[0][0] is not None:
+                self._begin([(origin, held)])
+            else:
+                self._send_plain(origin, held)
+
+    # --- sessions -------------------------------------------------------------------------------
+
+    def _enter_session(self, request: _Request) -> None:
+        """Give a request that has not taken effect an id of its shard's session, and send it."""
+        now_s = self._router.clock.now_s()
+        session = self._sessions.get(request.shard)
+        if session is None or now_s - session.used_s > _RENEW_S:
+            session = self._sessions[request.shard] = _Session(now_s)
+        session.used_s = now_s
+        request.session = session
+        session.waiting.append(request)
+        self._send_waiting(session)
+
+    def _send_waiting(self, session: _Session) -> None:
+        """Send the requests that the session has room for, or open the session."""
+        router, waiting = self._router, session.waiting
+        if session.number is None:
+            if waiting and not session.is_opening:
+                session.is_opening = True
+                first, args = waiting[0], [request_ids.OPEN, session.nonce]
+                opened = _Callback(partial(self._opened, session))
+                router.submit(self._pending(Origin(0.0), args, first, opened))
+            return
+        while waiting and session.last + 1 < session.watermark + SESSION_RESULTS_MAX:
+            request = waiting.popleft()
+            session.last = request.number = session.last + 1
+            session.unsettled[request.number] = None
+            router.submit(self._attempt(request))
+
+    def _opened(self, session: _Session, reply: Reply) -> None:
+        """Send the requests that waited for a session. If it was not opened, try again for those
+        that have time left."""
+        session.is_opening = False
+        router, waiting = self._router, session.waiting
+        if type(reply) is int:
+            session.number = reply
+            self._send_waiting(session)
+            return
+        if reply is UNCERTAIN:
+            router.uncertain -= 1  # no client gets this reply
+            session.is_opening = True
+            opened = _Callback(partial(self._opened, session))
+            router.park(
+                self._pending(Origin(0.0), [request_ids.OPEN, session.nonce], waiting[0], opened)
+            )
+            return
+        is_certain = type(reply) is ReplyError and refusal_kind(reply) is not RefusalKind.UNKNOWN
+        error = reply if is_certain else BUSY
+        old_s = router.clock.now_s() - router.timeout_s
+        is_timeout = waiting[0].since_s <= old_s
+        failed = [waiting.popleft()]
+        while waiting and not (is_timeout and waiting[0].since_s > old_s):
+            failed.append(waiting.popleft())
+        for request in failed:
+            self._fail(request, error)
+        self._send_waiting(session)
+
+    # --- attempts -------------------------------------------------------------------------------
+
+    def _pending(
+        self, origin: Origin, args: Args, request: _Request, waiter: Any
+    ) -> PendingCommand:
+        """Return a command for the shard of a request, which times out with that request."""
+        router = self._router
+        command = router.commands.find(args[0])
+        return PendingCommand(router, origin, command, args, request.shard, waiter, request.since_s)
+
+    def _attempt(self, request: _Request) -> PendingCommand:
+        """Return the command that executes a request, or gets its recorded reply."""
+        session = request.session
+        (nonce,) = NONCE.unpack(session.nonce)
+        id = REQUEST_ID.pack(
+            session.number,
+            nonce,
+            request.number,
+            session.watermark,
+            request.generation,
+            request.is_unknown,
+        )
+        answered = _Callback(partial(self._answered, request))
+        return self._pending(request.origin, [request.name, id, *request.body], request, answered)
+
+    def _answered(self, request: _Request, reply: Reply) -> None:
+        """Handle the outcome of one attempt: answer the clients, or try again."""
+        is_done = type(reply) is list and len(reply) == len(request.waiters)
+        if not is_done and self._repeats(request, reply):
+            return
+        session = request.session
+        del session.unsettled[request.number]
+        if is_done:
+            self._finish(request, reply)
+        else:
+            self._refused(request, reply if type(reply) is ReplyError else UNCERTAIN)
+        if session.waiting:
+            self._send_waiting(session)
+
+    def _repeats(self, request: _Request, reply: Reply) -> bool:
+        """Send a request again if its outcome is unknown and can be found out. Return whether."""
+        router = self._router
+        if reply is UNCERTAIN:
+            router.uncertain -= 1  # `_refused` counts the commands that stay uncertain
+            request.is_unknown = True
+        elif (
+            not request.is_unknown
+            or type(reply) is not ReplyError
+            or reply in (request_ids.NO_SESSION, request_ids.SPLIT, request_ids.GIVEN_UP)
+            or refusal_kind(reply) not in (RefusalKind.NOT_APPLIED, RefusalKind.NO_SPACE)
+        ):
+            return False
+        now_s = router.clock.now_s()
+        is_overdue = now_s >= request.since_s + router.timeout_s
+        if request.on_overdue is None:
+            if is_overdue or all(origin.is_closed for origin, _ in request.members):
+                return False
+        elif is_overdue:
+            on_overdue, request.on_overdue, request.since_s = request.on_overdue, _ignore, now_s
+            on_overdue()
+        self.repeats += 1
+        router.park(self._attempt(request))
+        return True
+
+    def _refused(self, request: _Request, error: ReplyError) -> None:
+        """Handle the error that ends the attempts with a request's present id."""
+        if error == request_ids.NO_SESSION and self._sessions.get(request.shard) is request.session:
+            del self._sessions[request.shard]
+        if error == request_ids.SPLIT:  # the shard has no record, and refuses all further attempts
+            for origin, held in request.members:
+                origin.held = held + (origin.held or [])
+                self._due.append(origin)
+            self._flush_soon()
+        elif error == request_ids.EXECUTED:
+            self._finish(request, [error] * len(request.waiters))
+        elif request.is_unknown or error is UNCERTAIN:
+            self._router.uncertain += len(request.waiters)
+            self._fail(request, UNCERTAIN)
+        elif error == request_ids.NO_SESSION:
+            self._enter_session(request)
+        elif refusal_kind(error) is not RefusalKind.NO_SPACE:
+            self._fail(request, error)
+        elif len(request.waiters) == 1:
+            self._finish(request, [error])
+        else:  # some of its commands may need no space
+            self._begin_apart(request.members)
+            self._flush_soon()
+
+    def _fail(self, request: _Request, error: ReplyError) -> None:
+        """Answer the commands of a request with an error, and refuse those held behind it."""
+        for origin, _ in request.members:
+            held, origin.held = origin.held or [], []
+            for command, _, _, waiter, _ in held:
+                request.waiters += waiter if command is None else [waiter]
+        count = sum(
+            len(args) if command is None else 1
+            for _, held in request.members
+            for command, args, _, _, _ in held
+        )
+        self._finish(request, [error] * count + [SKIPPED] * (len(request.waiters) - count))
+
+    def _finish(self, request: _Request, replies: list[Reply]) -> None:
+        """Release the connections of a request, and deliver the replies to its commands."""
+        shard = request.shard
+        is_local = shard in request.origin.pending
+        for origin, _ in request.members:
+            if is_local and shard not in origin.pending:
+                origin.pending[shard] = 0  # WAIT asks the replicas that are listed here
+            self._release(origin)
+        try:
+            for waiter, reply in zip(request.waiters, replies, strict=True):
+                waiter.resolve(reply)
+        finally:
+            if self._due:
+                self._flush_soon()

@@ -1,0 +1,32 @@
+"""Decides when a node closes a connection instead of saying that a command got no answer.
+
+The workers of task queues exit on -UNCERTAIN, -CLUSTERDOWN and -TRYAGAIN, which Redis never sends
+them. After a closed connection they connect again.
+"""
+
+from __future__ import annotations
+
+from typing import Final, final
+
+from ringleader.runtime.base.replies import Reply, ReplyError
+
+_CODES: Final = ("UNCERTAIN ", "CLUSTERDOWN ", "TRYAGAIN ")
+#: These errors are answers. A client that sent the command again would apply it twice.
+_EXECUTED: Final = "UNCERTAIN the command was executed"
+
+
+@final
+class Disconnect:
+    """Stands in place of a reply, and closes the connection after the replies before it."""
+
+    __slots__ = ("text",)
+
+    def __init__(self, text: str) -> None:
+        self.text = text
+
+
+def or_disconnect(reply: Reply) -> Reply:
+    """Return a `Disconnect` for an error that stands for no answer, and any other reply itself."""
+    if type(reply) is ReplyError and reply.text.startswith(_CODES):
+        return reply if reply.text.startswith(_EXECUTED) else Disconnect(reply.text)
+    return reply

@@ -1,0 +1,199 @@
+"""A write with a request id takes effect once, and is answered although its leader is lost."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from support.node_group import NAMES, Answer, NodeGroup
+
+from ringleader.limits import SESSION_IDLE_MS, SESSION_RESULTS_MAX
+from ringleader.runtime.groups.pending import UNCERTAIN
+from ringleader.runtime.groups.requests import SKIPPED
+from ringleader.runtime.groups.router import FULL
+from ringleader.runtime.groups.routing import Origin
+from ringleader.runtime.peers.codec import PeerResponse
+from ringleader.services.store.machine import split_entries
+from ringleader.services.store.machine.commands import find
+from ringleader.services.store.machine.internal import exec_args
+from ringleader.services.store.machine.store import Store
+
+both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
+
+
+def cluster(consensus: str = "raft") -> NodeGroup:
+    """Keys that begin with "1" are in database 1. "a" leads, and "c" has sessions."""
+    group = NodeGroup((NAMES, NAMES), consensus, level=5)
+    for node in group.nodes.values():
+        node.router.use_map(group.hosts, [0] * 16384, [0, 0], {1: 1})
+        node.router.requests.wake = lambda: None
+    for number in (0, 1):
+        group.lead("a", number)
+    assert done(group, "LPOP", "none") == done(group, "LPOP", "1none") == [None]
+    return group
+
+
+def done(group: NodeGroup, *args: str, ticks: int = 3) -> list[Any]:
+    got = group["c"].ask(*args)
+    group.tick(ticks)
+    return got
+
+
+def store(group: NodeGroup, number: int = 1) -> Store:
+    replica: Any = group[group.leader(number) or "a"].router.local_replicas[number]
+    return replica.machine  # type: ignore[no-any-return]
+
+
+def lose_the_replies(group: NodeGroup) -> None:
+    """The leader executes what was asked, and dies before it answers."""
+    group.mute.add("a")
+    group.settle()
+    group["a"].up = False
+    group.cut("a")
+    group.tick(60)
+
+
+@both
+@pytest.mark.parametrize("key", ["q", "1q"])
+def test_a_pop_whose_leader_dies_returns_its_element(consensus: str, key: str) -> None:
+    group = cluster(consensus)
+    done(group, "RPUSH", key, "x", "y")
+    popped = group["c"].ask("LPOP", key)
+    lose_the_replies(group)
+    assert popped == [b"x"]
+    assert done(group, "LRANGE", key, "0", "-1") == [[b"y"]]
+    assert (group["c"].router.uncertain, group["c"].router.requests.repeats) == (0, 1)
+
+
+@both
+def test_the_writes_of_a_turn_share_one_request_and_take_effect_once(consensus: str) -> None:
+    group = cluster(consensus)
+    before = group["c"].router.forwarded
+    origins = [Origin(0.0) for _ in range(3)]
+    counts = [group["c"].ask("INCR", "1n", origin=it) for it in origins for _ in range(2)]
+    group["c"].turn()
+    assert group["c"].router.forwarded == before + 1
+    later = [group["c"].ask(name, "1n", origin=origins[0]) for name in ("GET", "INCR", "GET")]
+    lose_the_replies(group)
+    assert counts + later == [[1], [2], [3], [4], [5], [6], [b"6"], [7], [b"7"]]
+    assert [it.held for it in origins] == [None] * 3
+
+
+def test_a_request_that_never_arrived_is_executed_by_its_repeat() -> None:
+    group = cluster()
+    group.held["a"] = []
+    count = group["c"].ask("INCR", "1n")
+    lose_the_replies(group)
+    assert count == [1]
+
+
+def test_a_transaction_is_answered_with_its_reads_by_a_former_follower() -> None:
+    group, answer = cluster(), Answer()
+    args = exec_args([], [[b"INCR", b"n"], [b"GET", b"n"]])
+    group["c"].router.execute(Origin(0.0), find(b"EXEC"), args, 0, answer)
+    lose_the_replies(group)
+    assert answer.got == [[1, b"1"]]
+
+
+def test_writes_among_reads_and_plain_writes_of_database_0_have_no_id() -> None:
+    group = cluster()
+    got = [group["c"].ask(*it) for it in (("INCR", "1n"), ("GET", "1n"))]
+    plain = group["c"].ask("INCR", "n", origin=Origin(0.0))
+    lose_the_replies(group)
+    assert got[0] == plain == [UNCERTAIN]
+
+
+def test_without_an_answer_the_commands_behind_a_request_are_not_executed() -> None:
+    group, answer, overdue = cluster(), Answer(), []
+    done(group, "RPUSH", "1q", "x", "y")
+    gone = Origin(0.0)
+    args = [b"LPOP", b"1q"]
+    router = group["c"].router
+    router.execute_until_known(gone, find(b"LPOP"), args, 1, answer, lambda: overdue.append(1))
+    first = group["c"].ask("INCR", "1n")
+    group["c"].turn()
+    second = group["c"].ask("INCR", "1n")
+    gone.is_closed = True
+    group.mute.add("a")
+    group.settle()
+    group.mute.clear()
+    group.cut("c")
+    group.tick(250)
+    assert (first, second, answer.got, overdue) == ([UNCERTAIN], [SKIPPED], [], [1])
+    group.cuts.clear()
+    group.tick(60)
+    assert (answer.got, done(group, "GET", "1n"), router.uncertain) == ([b"x"], [b"1"], 1)
+
+
+@pytest.mark.parametrize("is_noticed", [False, True])
+def test_the_first_write_after_the_session_has_expired_works(is_noticed: bool) -> None:
+    group = cluster()
+    group["a"].time.wall += 2 * SESSION_IDLE_MS
+    if is_noticed:
+        group["c"].router.requests._sessions[1].used_s -= SESSION_IDLE_MS / 1000
+    assert (done(group, "INCR", "1n"), store(group).records.opened) == ([1], 2)
+
+
+def test_a_repeat_is_uncertain_after_its_session_has_expired() -> None:
+    group = cluster()
+    count = group["c"].ask("INCR", "1n")
+    for name in "bc":
+        group[name].time.wall += 2 * SESSION_IDLE_MS
+    lose_the_replies(group)
+    assert (count, done(group, "INCR", "1n")) == ([UNCERTAIN], [2])
+
+
+def test_a_full_shard_refuses_only_those_shared_writes_that_need_space() -> None:
+    group = cluster()
+    done(group, "SET", "1k", "v")
+    group["a"].router.is_full = True
+    got = [group["c"].ask(*it, origin=Origin(0.0)) for it in (("INCR", "1n"), ("DEL", "1k"))]
+    group.tick(5)
+    assert got == [[FULL], [1]]
+
+
+def test_a_repeat_is_answered_although_memory_has_filled_up() -> None:
+    group = cluster()
+    count = group["c"].ask("INCR", "1n")
+    group["b"].router.is_full = group["c"].router.is_full = True
+    lose_the_replies(group)
+    assert count == [1]
+
+
+def test_more_requests_than_a_session_has_records_wait_their_turn() -> None:
+    group = cluster()
+    count = SESSION_RESULTS_MAX + 10
+    got = [group["a"].ask("GETSET", "1k", "v", origin=Origin(0.0)) for _ in range(count)]
+    group.tick(10)
+    assert got == [[None]] + [[b"v"]] * (count - 1)
+    group["a"].ask("DEL", "1k")
+    group.tick(2)
+    assert store(group).records.size < 2000
+
+
+@pytest.mark.parametrize("was_executed", [False, True])
+def test_a_repeat_asks_the_shard_that_was_split_first(was_executed: bool) -> None:
+    group = NodeGroup((NAMES, NAMES), level=5)
+    for node in group.nodes.values():
+        node.router.use_map(group.hosts, [0] * 16384, [0, 0])
+        node.router._finish_splits()  # shard 1 stands by, without slots
+    parent, child = group.lead("a", 0), group.lead("a", 1)
+    key = "foo"  # in the upper half of the slots
+    done(group, "RPUSH", key, "x", "y")
+    done(group, "LPOP", "none")
+    (group.mute.add if was_executed else lambda it: group.held.setdefault(it, []))("a")
+    popped = group["c"].ask("LPOP", key)
+    group.settle()
+    group.mute.clear()
+    for lost in group.held.pop("a", ()):
+        lost(PeerResponse(0, "lost"))
+    entry = split_entries.split_entry(store(group, 0), 0, range(8192), range(8192, 16384))
+    parent.driver.propose([entry], lambda outcome: None)
+    group.tick(10)
+    for node in group.nodes.values():
+        lower, upper = (it.machine for it in node.shards)
+        upper.adopt(lower.child_state)
+        node.router.use_map(group.hosts, [0] * 8192 + [1] * 8192, [1, 1])
+    group.tick(10)
+    assert popped == [b"x"]
+    assert child.machine.read([b"LRANGE", b"foo", b"0", b"-1"]) == [b"y"]
