@@ -41,7 +41,7 @@ UNDER_RUNTIME = {
 ALL_RUNTIME = {*UNDER_RUNTIME, *RUNTIME, "runtime"}
 STORE = {"services.store", "services.store.lua", "services.store.machine", "services.store.redis"}
 LOCKS = {"services.locks", "services.locks.hosting"}
-SCENARIOS = {f"sim.scenarios.{name}" for name in ("store", "locks", "objects", "cluster")}
+SCENARIOS = {f"sim.scenarios.{name}" for name in ("store", "locks", "objects", "cluster", "queues")}
 
 #: For each layer, the layers that it may import besides itself, `errors` and `limits`. A module
 #: belongs to the layer with the longest name that it begins with.
@@ -92,6 +92,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "sim.scenarios.locks": {"sim", "sim.scenarios.store", "locks", *ALL_RUNTIME, *LOCKS},
     "sim.scenarios.objects": {"sim", "consensus", "runtime.groups", "services.objects"},
     "sim.scenarios.cluster": {"sim", "sim.scenarios.store", *ALL_RUNTIME, *STORE},
+    "sim.scenarios.queues": {"sim", "sim.scenarios.cluster", *ALL_RUNTIME, *STORE},
     "availability": {"placement"},
     "capi": {"kernels"},
     "numba": {"capi", "kernels", "placement"},

@@ -98,11 +98,12 @@ class _Numbers(click.ParamType[tuple[int, ...]]):
 )
 @click.option(
     "--machine",
-    type=click.Choice(("map", "store", "cell", "objects", "cluster")),
+    type=click.Choice(("map", "store", "cell", "objects", "cluster", "queues")),
     default="map",
     show_default=True,
     help="What is replicated: a small map, a node's store, the lock service's cell, Python "
-    "objects with their sessions, or a whole cluster that grows, shrinks and splits.",
+    "objects with their sessions, a whole cluster that grows, shrinks and splits, or task "
+    "queues in such a cluster.",
 )
 @click.option(
     "--seeds",
@@ -241,7 +242,7 @@ def simulate(
     else:
         with working("comparing hash seeds"):
             compared = compare_run(settings, scenario, HASH_SEEDS)
-    states = () if machine == "cluster" else FAMILIES[consensus].states
+    states = () if machine in ("cluster", "queues") else FAMILIES[consensus].states
     states = (*states, *sorted(total.coverage.keys() - {*states}))
     out.quiet = as_json
     _show_total(out, total, wall_s, seed is not None)
@@ -294,6 +295,10 @@ def _scenario(machine: str) -> Subject | None:
         from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 
         return ClusterScenario
+    if machine == "queues":
+        from ringleader.sim.scenarios.queues.scenario import QueueScenario
+
+        return QueueScenario
     from ringleader.sim.scenarios.store.scenario import StoreScenario
 
     return StoreScenario()

@@ -67,6 +67,10 @@ def schedule(seed: int, faults: Faults, until_us: int) -> list[Decision]:
         ("rollback", faults.rollback.every_us, faults.rollback.age_us),
         ("use", faults.databases.use_every_us, none),
         ("policy", faults.databases.policy_every_us, none),
+        ("failover", faults.failovers.every_us, faults.failovers.lasts_us),
+        ("reset", faults.failovers.reset_every_us, faults.failovers.lasts_us),
+        ("leap", faults.failovers.leap_every_us, none),
+        ("reshape", faults.failovers.reshape_every_us, none),
     )
     drawn: list[tuple[int, int, str, int]] = []
     for order, (kind, every_us, lasts_us) in enumerate(kinds):
@@ -193,12 +197,13 @@ class Nemesis:
             cluster.network.cut(sources, targets)
         self._end(self._end_partition, decision, decision.number)
 
-    def isolate(self, node: NodeId, lasts_us: int) -> None:
-        """Cut `node` off from all other nodes for `lasts_us`."""
+    def isolate(self, node: NodeId, lasts_us: int, *, hears: bool = False) -> None:
+        """Cut `node` off from all other nodes for `lasts_us`. If it `hears`, only what it sends is
+        lost."""
         others = [other for other in self.cluster.nodes if other != node]
         self._isolations += 1
         number = -self._isolations  # no decision has it
-        self._cuts[number] = [([node], others), (others, [node])]
+        self._cuts[number] = [([node], others), (others, [node])][: 2 - hears]
         for sources, targets in self._cuts[number]:
             self.cluster.network.cut(sources, targets)
         self.cluster.clock.after(
@@ -380,6 +385,11 @@ class Nemesis:
 
     def _policy(self, decision: Decision, random: Random) -> None:
         """Do nothing, because only a whole cluster has policies to change."""
+
+    def _failover(self, decision: Decision, random: Random) -> None:
+        """Do nothing, because only the scenario with task queues has these faults."""
+
+    _reset = _leap = _reshape = _failover
 
     def _snapshot(self, decision: Decision, random: Random) -> None:
         """Ask one random node to take a snapshot."""

@@ -325,6 +325,26 @@ class Databases:
 
 
 @dataclass(frozen=True)
+class Failovers:
+    """The mean times between the faults that are aimed at the writes of a simulated task queue.
+
+    The fault set `all` does not include them, and all other scenarios ignore them.
+
+    Attributes:
+        every_us, lasts_us: a leader fails in the middle of a burst of commands.
+        reset_every_us: a node's connections to its peers break in the middle of such a burst.
+        leap_every_us: all wall clocks leap so far ahead that the nodes' sessions expire.
+        reshape_every_us: a shard is split, or replicas move.
+    """
+
+    every_us: int = 0
+    lasts_us: tuple[int, int] = (0, 0)
+    reset_every_us: int = 0
+    leap_every_us: int = 0
+    reshape_every_us: int = 0
+
+
+@dataclass(frozen=True)
 class Faults:
     """A named set of faults to inject in a run, with the settings of each kind."""
 
@@ -340,6 +360,7 @@ class Faults:
     rollback: RollbackFaults = RollbackFaults()
     pipelines: Pipelines = Pipelines()
     databases: Databases = Databases()
+    failovers: Failovers = Failovers()
 
     @property
     def parts(self) -> Iterator[str]:
@@ -396,6 +417,13 @@ _MEMBERSHIP = MembershipFaults(
 )
 _GROUPS = GroupKinds(witness_rate=0.4, flexible_rate=0.3, shared_rate=0.3)
 _LOSS = LossFaults(disk_every_us=8 * SECOND, disk_us=(100 * MS, 2 * SECOND), leader_rate=1.0)
+_FAILOVERS = Failovers(
+    every_us=1200 * MS,
+    lasts_us=(300 * MS, 2500 * MS),
+    reset_every_us=1500 * MS,
+    leap_every_us=10 * SECOND,
+    reshape_every_us=3 * SECOND,
+)
 #: Disk faults show at crashes, so every set with disk faults has crashes too.
 FAULTS: dict[str, Faults] = {
     faults.name: faults
@@ -422,6 +450,7 @@ FAULTS: dict[str, Faults] = {
         Faults("rollback", rollback=RollbackFaults(1 * SECOND, (10 * MS, 2 * SECOND))),
         Faults("pipelines", pipelines=Pipelines(together_rate=0.6)),
         Faults("databases", databases=Databases(3 * SECOND, 2 * SECOND)),
+        Faults("failovers", failovers=_FAILOVERS),
     )
 }
 

@@ -45,6 +45,9 @@ INVARIANTS: Final = {
     13: "the history is linearizable, and a connection's commands take effect in order",
     14: "nothing raises",
     15: "a write takes effect once if acknowledged, never if refused, and else at most once",
+    16: "a script's writes are applied to the state that it read",
+    17: "a popped element reaches one client or returns to its queue, unless the client's node or "
+    "connection fails",
 }
 #: The design allows a new voter to lack this many entries.
 BEHIND_MAX: Final = 16

@@ -51,7 +51,7 @@ class Site:
         self.make_process = make_process
         self.family = family(consensus)
         self.clock = Clock()
-        self.has_databases = "databases" in faults.parts
+        self.has_databases = not {"databases", "failovers"}.isdisjoint(faults.parts)
         is_coarse = self.has_databases and profile.election_ticks >= 2 * ELECTION_TICKS_MIN
         self.tick_us = 2 * TICK_US if is_coarse else TICK_US
         self.election_us = profile.election_ticks * TICK_US

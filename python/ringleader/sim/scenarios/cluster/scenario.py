@@ -25,10 +25,11 @@ TIMEOUT_US: Final = 180_000_000
 LOOK_US: Final = 250_000
 
 
-class ClusterScenario:
-    """One simulated run of a whole cluster with random admin requests and faults.
+class OperatedCluster:
+    """A simulated cluster with its operator. A subclass adds the clients and the course of a run.
 
-    It implements `sim.runner.Simulation`. The first request always makes replicas move.
+    Attributes:
+        count: the number of nodes at the bootstrap.
     """
 
     def __init__(self, settings: Settings) -> None:
@@ -39,8 +40,34 @@ class ClusterScenario:
         self.random = Random(f"{settings.seed}:cluster")
         self.count = settings.nodes or self.random.randint(3, len(profile.nodes))
         self.operator = Operator(site, min(self.count, self.random.choice((1, 2, 2, 3, 3, 3))))
-        self.clients = AppendClients(site, settings.clients)
-        self.health = HealthCheck(site)
+
+    def wait(self, reasons: Callable[[], Iterator[str]]) -> None:
+        """Run the simulation until `reasons` yields nothing. Fail the run after `TIMEOUT_US`."""
+        due_us = self.clock.now_us + TIMEOUT_US
+        while why := next(reasons(), ""):
+            if self.clock.now_us > due_us:
+                self.checker.violate(12, f"after {TIMEOUT_US // 10**6} s without faults, {why}")
+            self.clock.run(self.clock.now_us + LOOK_US)
+
+    def unfinished(self) -> Iterator[str]:
+        """Let the simulated operator take any manual steps of recovery, and then yield a
+        description of each unanswered admin request and each unfinished replica move, admin job or
+        cleanup."""
+        self.operator.intervene()
+        yield from (f"{request} has no answer" for request in self.operator.open.values())
+        yield from ending.unfinished(self.site)
+
+
+class ClusterScenario(OperatedCluster):
+    """One simulated run of a whole cluster with random admin requests and faults.
+
+    It implements `sim.runner.Simulation`. The first request always makes replicas move.
+    """
+
+    def __init__(self, settings: Settings) -> None:
+        super().__init__(settings)
+        self.clients = AppendClients(self.site, settings.clients)
+        self.health = HealthCheck(self.site)
 
     def run(self) -> None:
         """Bootstrap the cluster, run it under faults, let it recover, and check the final state."""
@@ -68,22 +95,6 @@ class ClusterScenario:
         operator.ask(requests.Rebalance())
         self.finish()
         ending.check_placement(site)
-
-    def wait(self, reasons: Callable[[], Iterator[str]]) -> None:
-        """Run the simulation until `reasons` yields nothing. Fail the run after `TIMEOUT_US`."""
-        due_us = self.clock.now_us + TIMEOUT_US
-        while why := next(reasons(), ""):
-            if self.clock.now_us > due_us:
-                self.checker.violate(12, f"after {TIMEOUT_US // 10**6} s without faults, {why}")
-            self.clock.run(self.clock.now_us + LOOK_US)
-
-    def unfinished(self) -> Iterator[str]:
-        """Let the simulated operator take any manual steps of recovery, and then yield a
-        description of each unanswered admin request and each unfinished replica move, admin job or
-        cleanup."""
-        self.operator.intervene()
-        yield from (f"{request} has no answer" for request in self.operator.open.values())
-        yield from ending.unfinished(self.site)
 
     def _unsettled(self) -> Iterator[str]:
         """Yield all unfinished work, unanswered commands and replicas that have not converged."""

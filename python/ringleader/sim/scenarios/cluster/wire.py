@@ -42,6 +42,8 @@ class _Pipe:
 
     def __init__(self, source: Computer, target: Computer, take: Callable[[Any], None]) -> None:
         self.boot = target.boot
+        #: Nothing arrives before this time.
+        self.held_until_us = 0
         self._target = target
         self._take = take
         self._link = source.site.network.link(source.id, target.id)
@@ -56,7 +58,8 @@ class _Pipe:
     def _arrive(self, _: None) -> None:
         """Deliver the oldest queued request or response, or try again later if the network link is
         cut or holds its messages back."""
-        if self._link.cut or self._link.clog is not None:
+        is_held = self._target.site.clock.now_us < self.held_until_us
+        if is_held or self._link.cut or self._link.clog is not None:
             self._target.site.clock.after(RETRANSMIT_US, self._arrive)
         elif self._target.boot == self.boot:
             self._target.run(self._take, self._queue.popleft())
@@ -141,6 +144,15 @@ class Wire:
         """Pass a response to the call that is waiting for it, if there still is one."""
         if call := self._calls.pop(response.id, None):
             call[0](response)
+
+    def reset(self, late_us: int) -> None:
+        """Break the connections to all peers' routers. The requests that are on their way still
+        arrive, but not within `late_us`, and so perhaps after those of a new connection."""
+        for pipe in self._pipes.values():
+            pipe.held_until_us = self.clock.now_us + late_us
+        self._pipes.clear()
+        for id in [*self._calls]:
+            self._answer(PeerResponse(id, "lost"))
 
     def give_up(self) -> None:
         """Fail the requests to peers whose deadline has passed, or whose peer is no longer

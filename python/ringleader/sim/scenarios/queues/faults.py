@@ -1,0 +1,116 @@
+"""Injects the fault set `failovers`, which strikes while the batches of a queue are in flight."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from random import Random
+from typing import Final
+
+from ringleader.limits import SESSION_IDLE_MS
+from ringleader.runtime.config.slots import slot_of
+from ringleader.runtime.membership.planner import requests
+from ringleader.sim.nemesis import Decision
+from ringleader.sim.scenarios.cluster.clients import AppendClients
+from ringleader.sim.scenarios.cluster.computer import Computer
+from ringleader.sim.scenarios.cluster.faults import ClusterNemesis
+from ringleader.sim.scenarios.cluster.operator import Operator
+from ringleader.sim.scenarios.queues.calls import Queue
+from ringleader.sim.scenarios.queues.clients import QUEUES, QueueClients
+
+#: The number of clients in a burst, and how long the burst lasts at least.
+BURST_CLIENTS: Final = 6
+BURST_US: Final = 80_000
+
+
+class QueueNemesis(ClusterNemesis):
+    """Injects the faults of a whole cluster, and those that are aimed at its queues."""
+
+    def __init__(
+        self, operator: Operator, workers: QueueClients, decisions: Collection[Decision]
+    ) -> None:
+        super().__init__(operator, AppendClients(operator.site, 0), decisions)
+        self.workers = workers
+        self._burst_us = BURST_US + self.site.profile.rtt_max_us // 2
+
+    def _load(self, random: Random) -> tuple[int, Queue]:
+        """Begin a burst of calls for a random queue, and return that queue's shard and itself."""
+        queue, map = random.choice((QUEUES[0], *QUEUES)), self.site.checker.map
+        self.workers.burst(queue, random, BURST_CLIENTS, self._burst_us)
+        if queue.database:
+            return map.databases[queue.database].number, queue
+        slot = slot_of(queue.key)
+        return next(it.number for it in map.slot_shards if slot in it.slots), queue
+
+    def _burst(self, decision: Decision, random: Random) -> None:
+        """Begin a burst of calls without any fault."""
+        self._load(random)
+
+    def _failover(self, decision: Decision, random: Random) -> None:
+        """Lose some of a leader's messages during a burst, and then crash or isolate that leader.
+
+        So Multi-Paxos often loses one batch and keeps the next.
+        """
+        site, (number, _) = self.site, self._load(random)
+        leader = site.nodes.get(site.checker.leader(number))
+        if leader is None:
+            return
+        site.checker.coverage["failovers"] += 1
+        for _ in range(random.randrange(3)):
+            lasts_us = random.randrange(self._burst_us // 2)
+            site.clock.after(random.randrange(self._burst_us // 2), self._mute, (leader, lasts_us))
+
+        def fail(_: None) -> None:
+            if self._healed:
+                return
+            if random.random() < 0.3:
+                leader.power = random.random() < 0.5
+                leader.crash(decision.lasts_us)
+            else:
+                self.isolate(leader.id, decision.lasts_us)
+
+        site.clock.after(random.randrange(self._burst_us // 2, self._burst_us), fail)
+
+    def _mute(self, fault: tuple[Computer, int]) -> None:
+        """Lose all that a node sends for a while."""
+        if not self._healed:
+            self.isolate(fault[0].id, fault[1], hears=True)
+
+    def _reset(self, decision: Decision, random: Random) -> None:
+        """Break the connections of each node during a burst, so that requests are repeated."""
+        self._load(random)
+        for node in self.site.running():
+            late_us = random.choice((0, decision.lasts_us // 10, decision.lasts_us))
+            node.later(random.randrange(self._burst_us), node.process.wire.reset, late_us)
+
+    def _leap(self, decision: Decision, random: Random) -> None:
+        """Move all wall clocks so far ahead that all sessions expire, with requests in flight."""
+
+        def leap(_: None) -> None:
+            self.workers.expiries_us.append(self.site.clock.now_us)
+            for node in self.site.nodes.values():
+                node.wall_offset_ms += 2 * SESSION_IDLE_MS
+
+        self._reset(decision._replace(lasts_us=0), random)
+        self.site.clock.after(random.randrange(self._burst_us), leap)
+
+    def _reshape(self, decision: Decision, random: Random) -> None:
+        """Split the shard of database 0, or replace a node, while requests are repeated."""
+        map = self.site.checker.map
+        if len(map.slot_shards) == 1 and random.random() < 0.7:
+            self.operator.ask(requests.Split(2))
+            for _ in range(2):
+                self.site.clock.after(
+                    random.randrange(1_000_000),
+                    lambda _: None if self._healed else self._reset(late, random),
+                )
+            late = decision._replace(lasts_us=1_000_000)
+        elif len(self.site.nodes) == len(map.nodes) and not self.operator.open:
+            self.operator.replace(random.choice(sorted(map.nodes)))
+
+    def _use(self, decision: Decision, random: Random) -> None:
+        """Do nothing, because the queues' database exists from the start."""
+
+    def _policy(self, decision: Decision, random: Random) -> None:
+        """Change the replicas of the queues' database."""
+        replicas = self.operator.some_replicas(random)
+        self.operator.ask(requests.SetDatabase(QUEUES[0].database, replicas=replicas))

@@ -1,0 +1,102 @@
+"""Adds the real Redis front end to a simulated node, and shows its stores' changes to the checks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from ringleader.consensus.driver import Driver, StateMachine
+from ringleader.runtime.base.replies import INT64_MAX
+from ringleader.services.store.machine.store import Store
+from ringleader.services.store.redis.commands.table import TABLE
+from ringleader.services.store.redis.session import RedisSession
+from ringleader.services.store.redis.state import ServerState
+from ringleader.services.store.split_log import SplitLog
+from ringleader.sim.scenarios.cluster.computer import Computer
+from ringleader.sim.scenarios.cluster.process import Process
+from ringleader.sim.scenarios.queues.history import Histories
+
+
+class _ObservedStore(Store):  # type: ignore[misc]
+    """The store of a replica, which reports each change of a queue, and counts void batches."""
+
+    __slots__ = ("_changes", "_process", "_shard")
+
+    def __init__(self, process: QueueProcess, shard: int) -> None:
+        super().__init__(process.active_level, has_time=process.pacer.has_time)
+        self._process = process
+        self._shard = shard
+        #: The index of the entry that made the last change, and the number of its changes.
+        self._changes = 0, 0
+
+    def touched(self, key: bytes) -> None:
+        """Report the new elements of a queue that a log entry has changed."""
+        super().touched(key)
+        index, count = self._changes if self._changes[0] == self.applied else (self.applied, 0)
+        self._changes = index, count + 1
+        value = self.list_at(key)
+        state = tuple(value.listed(0, len(value), INT64_MAX)[1]) if value else ()
+        process = self._process
+        process.histories.observe(process.name, (self._shard, index, count), key, state)
+
+    def _is_next(self, link: bytes) -> bool:
+        """Check a batch's link, and count the batch if it is void."""
+        is_next = super()._is_next(link)
+        if not is_next:
+            self._process.histories.count("batches voided", self._shard, self.applied)
+        return is_next
+
+
+class QueueProcess(Process):
+    """One run of a simulated node that serves Redis clients.
+
+    Attributes:
+        state: the state that the node's Redis sessions share.
+        awake: the functions that pass on the replies of a session at the end of this turn.
+    """
+
+    def __init__(self, histories: Histories, computer: Computer) -> None:
+        super().__init__(computer)
+        self.histories = histories
+        cluster: Any = self  # the commands of the clients ask only for its name and level
+        self.level = self.router.relay.level
+        self.state: ServerState[RedisSession] = ServerState(
+            self.router, cluster, TABLE, clock_s=lambda: self.wall_ms() / 1000
+        )
+        self.awake: dict[Callable[[], None], None] = {}
+        self._starting = 0
+
+    @property
+    def is_busy(self) -> bool:
+        """Return whether the node waits for the outcome of any command, even of a closed client."""
+        shards = self.shards.values()
+        return self.router.needs_ticks or any(it.settled < it.sequence for it in shards)
+
+    def start_replica(
+        self,
+        group: int,
+        replica_id: int,
+        initial_members: Sequence[str],
+        machine: StateMachine | None,
+    ) -> Driver:
+        """Start a replica whose store reports its changes."""
+        self._starting = group
+        return super().start_replica(group, replica_id, initial_members, machine)
+
+    def prepare_split(self, group: int) -> SplitLog:
+        """Create the initial log of a new shard, whose store reports its changes."""
+        self._starting = group
+        return super().prepare_split(group)
+
+    def _store(self) -> Store:
+        """Return an empty store for the shard that is starting."""
+        return _ObservedStore(self, self._starting)
+
+    def turn(self) -> None:
+        """End an event-loop turn, and then send the clients their replies."""
+        super().turn()
+        while self.computer.up and (self.awake or self._dirty):
+            awake, self.awake = self.awake, {}
+            for flush in awake:
+                flush()
+            super().turn()
