@@ -204,7 +204,9 @@ class QueueClients:
             kinds = random.choices([*_WEIGHTS], [*_WEIGHTS.values()], k=random.choice((1, 1, 1, 3)))
             node.later(delay_us, connection.send, kinds, random.choice((0.2, 1.5)))
             if Kind.BLOCKING_POP in kinds and random.random() < CLOSE_RATE:
-                node.later(delay_us + random.randrange(10 ** random.randint(3, 6)), connection.close)
+                node.later(
+                    delay_us + random.randrange(10 ** random.randint(3, 6)), connection.close
+                )
             delay_us += random.choice((300, 30_000))
 
     def check_patience(self, call: QueueCall) -> None:
