@@ -53,11 +53,11 @@ def _write(value: bytearray, offset: int, width: int, number: int) -> None:
     value[start:stop] = window.to_bytes(stop - start)
 
 
-def _padded(value: bytes, bits: int) -> bytearray:
-    """Return a copy of a string with at least this many bits, or refuse if that is too long."""
+def _padding(value: bytes, bits: int) -> bytes:
+    """Return the zeros that a string lacks to have this many bits, or refuse that length."""
     if bits > 8 * STORE_VALUE_BYTES_MAX:
         raise CommandError(TOO_LONG)
-    return bytearray(value.ljust((bits + 7) // 8, b"\0"))
+    return bytes(max((bits + 7) // 8 - len(value), 0))
 
 
 def getbit(store: Keys, args: list[bytes]) -> Reply:
@@ -74,9 +74,10 @@ def setbit(store: Keys, args: list[bytes]) -> Reply:
     value = store.string(args[1]) or b""
     old = _read(value, offset, 1)
     if old != bit or offset >= 8 * len(value):
-        changed = _padded(value, offset + 1)
-        _write(changed, offset, 1, bit)
-        store.put(args[1], bytes(changed))
+        at, view = offset // 8, memoryview(value)
+        byte = _read(value, 8 * at, 8) ^ (old ^ bit) << 7 - offset % 8
+        zeros = memoryview(_padding(value, offset + 1))[:-1]
+        store.put(args[1], b"".join((view[:at], zeros, bytes([byte]), view[at + 1 :])))
     return old
 
 
@@ -172,7 +173,7 @@ def bitfield(store: Keys, args: list[bytes]) -> Steps[Reply]:
         if number % _STEP_OPERATIONS == 0:
             yield None
     old = store.string(args[1]) or b""
-    value, replies = _padded(old, bits) if bits else old, []
+    value, replies = bytearray().join((old, _padding(old, bits))) if bits else old, []
     for number, operation in enumerate(_operations(args), 1):
         if operation is not None:
             replies.append(operation.run(value))
