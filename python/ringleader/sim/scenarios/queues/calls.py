@@ -59,6 +59,7 @@ class QueueCall:
         after: the call that was sent before this one on the same connection, for the same queue.
         returned_us: when the call got its reply, or its connection was closed.
         reply: the reply to its last command, or `PENDING` if it never got one.
+        is_alone: no other call of its connection was unanswered when it was sent.
         may_lose: the store may lose an element that this call has popped.
     """
 
@@ -70,6 +71,7 @@ class QueueCall:
     after: QueueCall | None = None
     returned_us: int | None = None
     reply: Any = PENDING
+    is_alone: bool = False
     may_lose: bool = False
 
     def __str__(self) -> str:

@@ -96,6 +96,7 @@ class Connection:
         for kind in kinds:
             name, now_us = b"e%d" % len(clients.calls), clients.site.clock.now_us
             call = QueueCall(name, kind, self.queue, self.node.id, now_us, *self.calls[-1:])
+            call.is_alone = len(kinds) == 1 and not self._waiting
             clients.calls.append(call)
             self.calls.append(call)
             own = call.commands(timeout_s)
@@ -155,7 +156,7 @@ class QueueClients:
 
     Attributes:
         calls: all calls, in the order in which they were sent.
-        expiries_us: the times at which the sessions of the nodes were made to expire.
+        has_expired_sessions: a fault has made the sessions of the nodes expire.
     """
 
     def __init__(self, site: Site) -> None:
@@ -163,7 +164,7 @@ class QueueClients:
         self.random = Random(f"{site.seed}:clients")
         self.calls: list[QueueCall] = []
         self.connections: list[Connection] = []
-        self.expiries_us: list[int] = []
+        self.has_expired_sessions = False
         self.is_stopped = False
 
     def start(self, count: int) -> None:
@@ -211,16 +212,12 @@ class QueueClients:
 
     def check_patience(self, call: QueueCall) -> None:
         """Check that a node which gives up a call had a reason not to repeat its request."""
-        has_id = call.queue.database or call.kind not in (Kind.PUSH, Kind.READ)
+        kinds = (Kind.READ,) if call.queue.database else (Kind.READ, Kind.PUSH)
+        has_id = call.is_alone and call.kind not in kinds
         is_early = self.site.clock.now_us < call.invoked_us + PATIENCE_US
-        is_removed = call.node not in self.site.checker.map.nodes
-        if has_id and is_early and not is_removed and not self._may_be_expired(call):
-            if call.kind is not Kind.READ:
-                self.site.checker.violate(17, f"{call} is given up before its timeout")
-
-    def _may_be_expired(self, call: QueueCall) -> bool:
-        """Return whether the session of a call's request may have expired."""
-        return bool(self.expiries_us)
+        is_member = call.node in self.site.checker.map.nodes
+        if has_id and is_early and is_member and not self.has_expired_sessions:
+            self.site.checker.violate(17, f"{call} is given up before its timeout")
 
     def excuse_losses(self) -> None:
         """Note for each call without a reply whether it may have lost an element.
@@ -230,4 +227,4 @@ class QueueClients:
         for connection in self.connections:
             for call in connection.calls:
                 is_safe = call.kind is Kind.BLOCKING_POP and connection.is_alive
-                call.may_lose = not is_safe or self._may_be_expired(call)
+                call.may_lose = not is_safe or self.has_expired_sessions

@@ -86,7 +86,7 @@ class QueueNemesis(ClusterNemesis):
         """Move all wall clocks so far ahead that all sessions expire, with requests in flight."""
 
         def leap(_: None) -> None:
-            self.workers.expiries_us.append(self.site.clock.now_us)
+            self.workers.has_expired_sessions = True
             for node in self.site.nodes.values():
                 node.wall_offset_ms += 2 * SESSION_IDLE_MS
 

@@ -1,4 +1,4 @@
-"""Adds the real Redis front end to a simulated node, and shows its stores' changes to the checks."""
+"""Adds the real Redis front end to a simulated node, and reports its stores' changes."""
 
 from __future__ import annotations
 
@@ -65,6 +65,7 @@ class QueueProcess(Process):
         )
         self.awake: dict[Callable[[], None], None] = {}
         self._starting = 0
+        self.router.requests.wake = lambda: None  # a turn follows every event
 
     @property
     def is_busy(self) -> bool:
@@ -94,9 +95,17 @@ class QueueProcess(Process):
 
     def turn(self) -> None:
         """End an event-loop turn, and then send the clients their replies."""
-        super().turn()
-        while self.computer.up and (self.awake or self._dirty):
+        requests = self.router.requests
+        while True:
+            requests.flush()
+            super().turn()
+            if not self.computer.up:
+                return
             awake, self.awake = self.awake, {}
             for flush in awake:
                 flush()
-            super().turn()
+            if not (self.awake or self._dirty or requests.is_due or self.wire.frames):
+                break
+        if requests.repeats:
+            self.checker.coverage["requests repeated"] += requests.repeats
+            requests.repeats = 0
