@@ -175,6 +175,12 @@ cdef class Collection:
     def __len__(self):
         return c.rl_tree_count(self._space.table.by_hash)
 
+    def __eq__(self, other):
+        return type(other) is type(self) and (
+            getattr(self, "last_id", None) == getattr(other, "last_id", None)
+            and self.listed(0, len(self), INT64_MAX) == other.listed(0, len(other), INT64_MAX)
+        )
+
 
 cdef class Table(Collection):
     """A mapping that can be read in parts."""
@@ -307,7 +313,7 @@ cdef class SortedSet(Table):
 
     def rank(self, member):
         cdef rl_entry *entry = self._find(member)
-        return None if entry == NULL else _below(self._space.table.by_number, entry.number, member, 0)
+        return _below(self._space.table.by_number, entry.number, member, False) if entry else None
 
     def below(self, double score, bint inclusive):
         """The number of members with a lower score, or with this one too."""
@@ -520,17 +526,17 @@ cdef class Keyspace(Table):
 
     def put_value(self, key, value):
         """Set a key to a string or a collection, without an expiry.  A collection is not copied."""
-        cdef c.rl_collection collection
+        cdef c.rl_collection held
         cdef rl_kind kind = <rl_kind><int>_VIEWS.index(type(value))
         if kind == c.RL_STRING:
             return self.put(key, value, False)
         _size(key)
-        collection.table = (<Collection>value)._space.table
+        held.table = (<Collection>value)._space.table
         if kind == c.RL_STREAM:
-            memcpy(collection.last_id, _id((<Stream>value).last_id), c.RL_ID_BYTES)
+            memcpy(held.last_id, _id((<Stream>value).last_id), c.RL_ID_BYTES)
         elif not value:
             raise ValueError("only a stream may be empty")
-        _done(c.rl_keyspace_put(&self._space, _key(key), &collection, c.RL_TAG(kind), c.RL_NO_NUMBER))
+        _done(c.rl_keyspace_put(&self._space, _key(key), &held, c.RL_TAG(kind), c.RL_NO_NUMBER))
 
     def rename(self, key, new_key):
         """Move a value and its expiry to another key.  Returns whether `key` existed."""
@@ -570,9 +576,8 @@ cdef class Keyspace(Table):
         """Add members to a set.  Returns how many are new."""
         return self._change_names(key, c.RL_SET, members, False)
 
-    # These three remove from a hash, a set and a sorted set, and return how many existed.
-
     def remove_fields(self, key, list fields not None):
+        """Like the two below, for a set and a sorted set, this returns how many existed."""
         return self._change_names(key, c.RL_HASH, fields, True)
 
     def remove_members(self, key, list members not None):

@@ -176,3 +176,15 @@ def test_no_change_takes_or_frees_much_memory() -> None:
     held.append(native.held_bytes())
     assert max(held) - min(held) < 2**16
     assert swept() == before
+
+
+@pytest.mark.parametrize("kernel", [native, reference], ids=["native", "reference"])
+def test_keyspaces_are_compared_by_their_contents(kernel: Any) -> None:
+    def made(element: bytes, last_id: int) -> Any:
+        space = kernel.Keyspace()
+        space.push(b"list", [b"a", element], False)
+        space.append(b"stream", last_id.to_bytes(16), None)
+        return space
+
+    assert made(b"b", 1) == made(b"b", 1)
+    assert made(b"c", 1) != made(b"b", 1) != made(b"b", 2)

@@ -70,9 +70,13 @@ def _listed(
 
 class Collection:
     key_bytes = value_bytes = 0
+    __hash__ = None  # type: ignore[assignment]
+
+    def __eq__(self, other: object) -> bool:
+        return type(other) is type(self) and vars(other) == vars(self)
 
 
-class Table(Collection, Mapping[bytes, Any]):
+class Table(Mapping[bytes, Any], Collection):
     def __init__(self) -> None:
         self._values: dict[bytes, Any] = {}
         self._expiries: dict[bytes, int] = {}

@@ -464,7 +464,7 @@ def test_damage_with_a_right_checksum_is_seen_or_harmless(at: int, byte: int) ->
     ("parts", "why"),
     [
         ([5, 1, 0, {}, {b"k": 9}, {}, {}], "missing key has an expiry"),
-        ([5, 1, 0, {b"k": {}}, {}, {}, {}], "empty hash"),
+        ([5, 1, 0, {b"k": {}}, {}, {}, {}], "collection is empty"),
         ([5, 1, 0, {}, {}, {b"k": 0}, {}], "without a deadline"),
         ([5, 1, 0, {}, {}, {b"k": 1}, {b"k": 9}], "version above"),
         ([5, 1, 0, {}, {}, {b"k": 0, b"l": 0}, {b"k": 9, b"l": 8}], "out of order"),

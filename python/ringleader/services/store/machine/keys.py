@@ -184,7 +184,7 @@ class Keys(ABC):
         value = self.data.get(key)
         if value.__class__ is not kind and value is not None:
             raise CommandError(WRONG_TYPE)
-        return value  # type: ignore[return-value]
+        return value
 
     def hash(self, key: bytes) -> keyspace.Fields | None:
         """Return the hash stored under a key, or None."""
@@ -319,7 +319,7 @@ class Keys(ABC):
         value = self.data.get(key)
         if value.__class__ is not bytes and value is not None:
             raise CommandError(WRONG_TYPE)
-        return value  # type: ignore[return-value]
+        return value
 
     def put(self, key: bytes, value: bytes) -> None:
         """Set a key to a string, and keep its expiry."""

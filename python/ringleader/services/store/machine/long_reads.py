@@ -57,8 +57,8 @@ def begin(data: keyspace.Keyspace, args: list[bytes], hide_ms: int) -> LongRead 
     name = args[0].upper()
     if name in _HASH_LISTINGS and len(args) == 2:
         fields = data[args[1]] if data.count_of(args[1:], hide_ms) else b""
-        is_hash = isinstance(fields, keyspace.Fields)
-        return _list_hash(fields, *_HASH_LISTINGS[name]) if is_hash else None
+        if isinstance(fields, keyspace.Fields):
+            return _list_hash(fields, *_HASH_LISTINGS[name])
     if name == b"KEYS" and len(args) == 2:
         return _list_keys(data, args[1], hide_ms)
     if name == b"SLOT.KEYS" and len(args) == 3 and not _is_short(data, b"*"):
