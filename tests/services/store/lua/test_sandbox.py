@@ -256,6 +256,26 @@ def test_greedy_scripts_are_stopped(sandbox: Sandbox, text: str) -> None:
     assert sandbox._lua.used() < limits.LUA_STRETCH_BYTES_MAX
 
 
+def test_memory_may_run_out_anywhere(monkeypatch: pytest.MonkeyPatch) -> None:
+    text = """local all = {}
+        for i = 1, 1e9 do
+          redis.log(redis.LOG_WARNING, i)
+          all = {all, redis.sha1hex(i), math.random(), pcall(redis.call, 'incr', i),
+            redis.call('hgetall'), redis.pcall('incr'), (('ab' .. i):gsub('(.-)b.*.*.*.*', '%1'))}
+        end"""
+    own = Sandbox()
+    monkeypatch.setattr(module, "_SLACK_BYTES", 2**10)
+    for size in range(0, 2**15, 97):
+        monkeypatch.setattr(module, "LUA_MEMORY_BYTES_MAX", size)
+        with pytest.raises(ScriptLimitError):
+            evaluate(own, text)
+        for _ in range(2):
+            while not own._lua.collect():
+                pass
+    monkeypatch.undo()
+    assert evaluate(own, "return {pcall(redis.call, 'hlen')}") == [1, 1]
+
+
 def test_an_endless_script_with_calls_pauses_and_is_stopped(
     sandbox: Sandbox, monkeypatch: pytest.MonkeyPatch
 ) -> None:

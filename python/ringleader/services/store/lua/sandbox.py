@@ -297,10 +297,12 @@ class _Usage:
             raise _stopped(b"memory")
         if self.seconds > LUA_SECONDS_MAX:
             raise _stopped(b"time")
-        if room > LUA_STRETCH_BYTES_MAX and function is not lua.extend:
+        if room > LUA_STRETCH_BYTES_MAX:
             room = LUA_STRETCH_BYTES_MAX
         before = lua.used()
-        lua.limit(before + size + room + _SLACK_BYTES)
+        # These two run no script, and lupa allocates without protection to return their table.
+        if function is not lua.extend and function is not lua.line:
+            lua.limit(before + size + room + _SLACK_BYTES)
         began = perf_counter()
         try:
             out = function(*args)
