@@ -432,6 +432,20 @@ CLIENT_OUTPUT_PAUSE_BYTES: Final = 2**20
 #: Bytes of one reply, unless the configuration sets another limit. A reply that is larger by more
 #: than CLIENT_OUTPUT_PAUSE_BYTES is replaced by an error.
 CLIENT_OUTPUT_BYTES_MAX: Final = 2**28
+#: The keys of one blocking command, and their bytes.
+BLOCKING_KEYS_MAX: Final = 2**10
+BLOCKING_KEYS_BYTES_MAX: Final = 2**18
+#: The longest time for which a leader holds a wait for keys, or reserves an element.
+BLOCKING_WAIT_SECONDS: Final = 1.0
+#: A wait that no leader has answered is repeated after this time.
+BLOCKING_RETRY_SECONDS: Final = 0.05
+#: The memory of all waits at one node. A wait and each of its keys have this overhead.
+BLOCKING_WAITS_BYTES_MAX: Final = 2**27
+BLOCKING_KEY_OVERHEAD_BYTES: Final = 2**9
+#: Wake-ups, timeouts and keys of new waits that are handled without a pause.
+BLOCKING_STEP_ITEMS: Final = 2**8
+#: A blocked connection is read until it has sent this much more, so that its end is noticed.
+BLOCKING_INPUT_BYTES_MAX: Final = 2**16
 #: Commands and bytes that a transaction may queue.
 TRANSACTION_COMMANDS_MAX: Final = 2**16
 TRANSACTION_BYTES_MAX: Final = 2**25

@@ -45,6 +45,7 @@ from ringleader.runtime.groups import freshness, nearest, pipelines, request_ids
 from ringleader.runtime.groups.expiry import KeyExpiry
 from ringleader.runtime.groups.interfaces import ReplicaClock
 from ringleader.runtime.groups.leader_cache import LeaderCache, PeerCalls
+from ringleader.runtime.groups.leader_calls import LeaderCalls
 from ringleader.runtime.groups.machine import CommandTable, RoutedCommand
 from ringleader.runtime.groups.pending import (
     REMOVED,
@@ -133,6 +134,7 @@ class Router(LeaderCache):
         self.scheduler = scheduler or Scheduler()
         self.relay = StreamRelay(peers.call, peers.connected, clock.now_s, self.scheduler, level)
         self.nearest = nearest.NearestReads(self, commands, self.relay.pack)
+        self.leader_calls = LeaderCalls(self)
         self._refresher = freshness.Refresher(self)
         rules: Any = getattr(commands, "REQUEST_RULES", None)
         self.requests = Requests(self, rules)
@@ -698,12 +700,14 @@ class Router(LeaderCache):
                 self._enqueue_forwarded(replica, args, waiter)
 
     def _serve_other(self, request: PeerRequest, respond: Responder) -> None:
-        """Answer a request that any replica may get, or that is about a long reply."""
+        """Answer a request that is no command for a shard's leader."""
         name = request.args[0] if request.args else b""
         if name == nearest.REQUEST:
             self.nearest.serve(request, request.epoch >> _GENERATION_SHIFT, respond)
         elif name == freshness.REQUEST:
             self._refresher.serve(request, respond)
+        elif name in self.leader_calls.handlers:
+            self.leader_calls.serve(request, respond)
         else:
             self.relay.serve(request, respond)
 

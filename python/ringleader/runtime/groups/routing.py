@@ -9,12 +9,16 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, Protocol, TypeAlias, final
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias, final
 
 from ringleader.runtime.base.replies import Reply
 from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.datadir.level import Level
+from ringleader.runtime.groups.interfaces import ReplicaClock
 from ringleader.runtime.groups.machine import RoutedCommand
+
+if TYPE_CHECKING:
+    from ringleader.runtime.groups.leader_calls import LeaderCalls
 
 
 @final
@@ -181,6 +185,8 @@ class CommandRouter(Protocol):
         shard_of_slot: the shard of each of the 16384 slots. A split changes the list in place.
         slot_shards, shard_count: the shards that have slots, which form database 0, and how many.
         shard_of_database: the shard of each open database from 1 on. Entries are only added.
+        timeout_s: how long a command waits for a leader before it is refused.
+        leader_calls: calls functions on the leaders of shards, outside the log.
     """
 
     shard_count: int
@@ -188,6 +194,9 @@ class CommandRouter(Protocol):
     slot_shards: list[int]
     shard_of_database: dict[int, int]
     scheduler: Scheduler
+    clock: ReplicaClock
+    timeout_s: float
+    leader_calls: LeaderCalls
 
     def execute(
         self,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from typing import Any
 
@@ -26,6 +27,9 @@ from ringleader.services.store.redis.server import ClientSettings, RedisServer
 from ringleader.services.store.split_log import SplitLog
 from ringleader.services.store.splitter import StoreSplitter
 
+#: The event loop rounds delays to milliseconds, and could otherwise call a timer too early.
+_TIMER_SLACK_S = 0.001
+
 
 class StoreService(Service):
     """Runs a `Store` in each shard, and serves Redis clients.
@@ -46,6 +50,7 @@ class StoreService(Service):
     def __init__(self) -> None:
         #: The logs of the new shards that a split has prepared, until their replicas start.
         self._split_logs: dict[int, SplitLog] = {}
+        self._timer: asyncio.TimerHandle | None = None
 
     # --- shards ---------------------------------------------------------------------------------
 
@@ -121,6 +126,19 @@ class StoreService(Service):
             settings, runtime.router, self, logger=runtime.logger, flush_soon=runtime.wake
         )
         self.server.state.pubsub.links, self.server.state.pubsub.wake = runtime.peers, runtime.wake
+        self.server.state.blocking.timers.request_run = self._set_timer
+
+    def _set_timer(self, delay_s: float) -> None:
+        """Have the timers of blocking commands run after this time."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = self.runtime.loop.call_later(
+            delay_s and delay_s + _TIMER_SLACK_S, self._run_timers
+        )
+
+    def _run_timers(self) -> None:
+        self.runtime.wake()
+        self.server.state.blocking.tick()
 
     def _is_protected(self) -> bool:
         """Return whether only clients on this machine are served while no password is set.
@@ -151,6 +169,15 @@ class StoreService(Service):
     async def stop(self) -> None:
         """Close the connections of the Redis clients that are left after `drain`."""
         await self.server.stop()
+
+    def close(self) -> None:
+        """Stop the timers of blocking commands."""
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def before_turn(self) -> None:
+        """Wake the clients that wait for modified keys, so that their pops leave in this turn."""
+        self.server.state.blocking.flush()
 
     def after_turn(self) -> None:
         """Send the Redis clients the replies of this event-loop turn, with one write for each

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Mapping, Sequence
+from types import SimpleNamespace
 from typing import Any
 
 from ringleader.runtime.base.replies import Reply, ReplyError
@@ -58,6 +60,23 @@ class FakeDatabases:
             done(self.failure)
 
 
+class FakeLeaderCalls:
+    """Calls on a node that leads all shards."""
+
+    def __init__(self, router: FakeRouter) -> None:
+        self.router = router
+        self.handlers: dict[bytes, Any] = {}
+
+    def call(self, name: bytes, number: int, args: Any, timeout_s: float, answer: Any) -> None:
+        replica = SimpleNamespace(
+            number=number,
+            machine=self.router.stores[number],
+            has_wrong_generation=False,
+            when_current=lambda call: call(),
+        )
+        self.handlers[name](replica, args, answer)
+
+
 class FakeRouter:
     """Shards that are stores of this process.
 
@@ -85,6 +104,9 @@ class FakeRouter:
         self.host = host
         self.port = 0
         self.scheduler = Scheduler()
+        self.clock = SimpleNamespace(now_s=time.monotonic, wall_ms=lambda: self.now_ms)
+        self.timeout_s = 5.0
+        self.leader_calls = FakeLeaderCalls(self)
         self.shard_count = shard_count
         self.shard_of_slot = tuple(shard_table(shard_count))
         self.slot_shards = list(range(shard_count))
@@ -124,6 +146,9 @@ class FakeRouter:
         if command.is_write:
             return self._apply(number, [args])[0]
         return self.stores[number].read(args)
+
+    def execute_until_known(self, *arguments: Any) -> Reply:
+        return self.execute(*arguments[:-1])
 
     def make_dirty(self) -> None:
         if not self.is_dirty:

@@ -24,6 +24,7 @@ from ringleader.runtime.base.replies import CommandError, Reply
 from ringleader.runtime.groups.request_ids import ONCE, ONCE_ALL, RequestRules, is_repeat
 from ringleader.services.store.machine import (
     bits,
+    blocking,
     cross_shard,
     generic,
     hashes,
@@ -185,6 +186,12 @@ COMMANDS: Final = _table(
     ("TYPE", 2, "read fast", 1, 1, 1, generic.type_),
     ("UNLINK", -2, "write fast", 1, -1, 1, generic.delete),
     ("BITCOUNT", -2, "read level5", 1, 1, 1, bits.bitcount),
+    ("BLMOVE", 6, "write blocking pop value level5", 1, 2, 1, blocking.blmove),
+    ("BLPOP", -3, "write blocking pop value level5", 1, -2, 1, blocking.blpop),
+    ("BRPOP", -3, "write blocking pop value level5", 1, -2, 1, blocking.brpop),
+    ("BRPOPLPUSH", 4, "write blocking pop value level5", 1, 2, 1, blocking.brpoplpush),
+    ("BZPOPMAX", -3, "write blocking pop fast value level5", 1, -2, 1, blocking.bzpopmax),
+    ("BZPOPMIN", -3, "write blocking pop fast value level5", 1, -2, 1, blocking.bzpopmin),
     ("BITFIELD", -2, "write denyoom value level5", 1, 1, 1, bits.bitfield),
     ("GETBIT", 3, "read fast level5", 1, 1, 1, bits.getbit),
     ("SETBIT", 4, "write denyoom level5", 1, 1, 1, bits.setbit),
@@ -259,6 +266,7 @@ INTERNAL: Final = _table(
     ("FLUSHDB", 1, "write internal level3", 0, 0, 0, generic.flushdb),
     ("HSCAN", -3, "read internal level3", 1, 1, 1, hashes.hscan),
     ("INCRBY.EXISTING", 3, "write denyoom fast internal level3", 1, 1, 1, internal.incrby_existing),
+    ("LIST.UNPOP", 4, "write once fast internal level5", 1, 1, 1, blocking.list_unpop),
     ("LOCK.EXTEND", 5, "write fast internal", 1, 1, 1, internal.lock_extend),
     # Through the log like the other scripts, so that READONLY cannot make it stale.
     ("LOCK.OWNED", 3, "write fast internal level3", 1, 1, 1, internal.lock_owned),
@@ -272,7 +280,9 @@ INTERNAL: Final = _table(
     ("ONCE.OPEN", 2, "write internal level5", 0, 0, 0, internal.request),
     ("SLOT.COUNT", 2, "read internal", 0, 0, 0, internal.slot_count),
     ("SLOT.KEYS", 3, "read internal", 0, 0, 0, internal.slot_keys),
+    ("STREAM.LAST", -2, "read internal level5", 1, -1, 1, blocking.stream_last),
     ("WATCH", -2, "write fast internal", 1, -1, 1, internal.watch),
+    ("ZSET.UNPOP", 4, "write once fast internal level5", 1, 1, 1, blocking.zset_unpop),
 )
 
 _ALL: Final = COMMANDS | INTERNAL

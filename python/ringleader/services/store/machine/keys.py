@@ -8,7 +8,7 @@ takes O(1). A value is bytes, or a collection: `Fields` for a hash, `List`, `Set
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
 from operator import attrgetter
 from typing import Any, Final, TypeVar
@@ -108,9 +108,12 @@ class Keys(ABC):
         watched_until: when each watch ends, in ms, earliest first.
         hide_ms: keys that expire at or before this time are hidden. It is set only while `Store`
             applies an entry or serves a read.
+        awaited: the keys for which blocking commands wait at this replica, each with a function to
+            call when the key may have got elements. This is not part of the replicated state.
     """
 
     __slots__ = (
+        "awaited",
         "clock",
         "data",
         "expires",
@@ -130,6 +133,7 @@ class Keys(ABC):
         self.watched: dict[bytes, int] = {}
         self.watched_until: dict[bytes, int] = {}
         self.hide_ms = HIDE_NONE
+        self.awaited: dict[bytes, Callable[[], None]] = {}
 
     @abstractmethod
     def run_all(self, commands: list[list[bytes]]) -> list[Reply]:
@@ -397,6 +401,8 @@ class Keys(ABC):
         if key in self.watched:
             self.watch_version += 1
             self.watched[key] = self.watch_version
+        if key in self.awaited:
+            self.awaited[key]()
 
     def _touched_all(self, keys: list[bytes]) -> None:
         for key in filter(self.watched.__contains__, keys):

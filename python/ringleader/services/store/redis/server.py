@@ -28,6 +28,7 @@ from typing import Any, Final, Protocol, cast, final
 
 from ringleader.errors import MisuseError
 from ringleader.limits import (
+    BLOCKING_RETRY_SECONDS,
     CLIENT_BACKLOG_MAX,
     CLIENT_DRAIN_SECONDS,
     CLIENT_HANDSHAKE_SECONDS,
@@ -358,16 +359,22 @@ class RedisServer:
     async def drain(self) -> None:
         """Stop accepting, answer all received commands, and close each connection.
 
-        Returns when all are closed, at the latest after `drain_s_max`.
+        Returns when all are closed, at the latest after `drain_s_max`. A blocking command that
+        still waits gets no reply.
         """
         self.is_draining = True
         await self._close_listener()
         self._all_closed = asyncio.Event()
+        blocking = self.state.blocking
+        blocking.stop()
         for connection in list(self.connections.values()):
             connection.end()
-        if self.connections:
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._all_closed.wait(), self.settings.drain_s_max)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(self.settings.drain_s_max):
+                if self.connections:
+                    await self._all_closed.wait()
+                while blocking.unsettled_count:  # an element may have to be pushed back
+                    await asyncio.sleep(BLOCKING_RETRY_SECONDS)
 
     async def stop(self) -> None:
         """Close the listeners and all connections at once, without waiting for replies."""

@@ -10,6 +10,7 @@ from ringleader.services.store.redis.waiters cimport ReplySlot
 
 @cython.final
 cdef class RedisSession(ReplyQueue):
+    cdef public object blocker
     cdef public bint closing
     cdef public bint is_full
     cdef public bint is_on_second_port

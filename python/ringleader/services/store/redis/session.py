@@ -43,6 +43,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from ringleader.errors import MisuseError
 from ringleader.limits import (
+    BLOCKING_INPUT_BYTES_MAX,
     CLIENT_OUTPUT_TURN_BYTES,
     CLIENT_STEP_COMMANDS,
     CLIENT_UNANSWERED_BYTES_MAX,
@@ -54,6 +55,7 @@ from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.routing import PENDING, LeasedReader, ReplyWaiter, execute_deferred
 from ringleader.services.store.machine.commands import DataCommand, check_sizes, has_arity, keys_of
 from ringleader.services.store.machine.cross_shard import CROSSSLOT
+from ringleader.services.store.redis.blocked import BlockedCommand
 from ringleader.services.store.redis.databases import (
     NO_SHARD,
     NO_SHARDS,
@@ -99,6 +101,7 @@ class RedisSession(ReplyQueue):
 
     Attributes:
         taken_count: the number of commands that have arrived.
+        blocker: the blocking command whose reply is not sent yet, or None.
         closing: True if nothing more is executed. Close the connection when `is_finished`.
         is_full: True if no more should be read from the client for now.
         is_throttled: True if reading is paused because all clients use too much memory.
@@ -119,6 +122,7 @@ class RedisSession(ReplyQueue):
         "_spare",
         "_table",
         "_unanswered_bytes",
+        "blocker",
         "closing",
         "is_full",
         "is_on_second_port",
@@ -163,6 +167,7 @@ class RedisSession(ReplyQueue):
         self.closing = False
         self._ending = False
         self.taken_count = 0
+        self.blocker: BlockedCommand | None = None
 
     # --- called by the transport ----------------------------------------------------------------
 
@@ -259,6 +264,8 @@ class RedisSession(ReplyQueue):
         """Encode the ready replies, and if `begins` is True, begin the commands that wait."""
         self._answer()
         self._is_blocked = False
+        if self.blocker is not None and not self._pending:
+            self.blocker, self.last_s = None, self.state.clock_s()
         chunks = self._chunks
         while chunks and chunks[0][0] <= self._answered_count:
             self._unanswered_bytes -= chunks.popleft()[1]
@@ -310,6 +317,9 @@ class RedisSession(ReplyQueue):
         self.state.pubsub.drop(self)
         self.transaction = None
         self.watched = {}
+        blocker, self.blocker = self.blocker, None
+        if blocker is not None:
+            blocker.abandon()
 
     @property
     def can_resume(self) -> bool:
@@ -387,6 +397,8 @@ class RedisSession(ReplyQueue):
     def end(self) -> None:
         """Note the end of the client's input: answer all received commands, and then close."""
         self._ending = True
+        if self.blocker is not None and not self.state.blocking.is_stopping:
+            self.close()  # the client has gone, so it must not get an element
         self._update_is_full()
 
     # --- the hot loop ---------------------------------------------------------------------------
@@ -734,6 +746,17 @@ class RedisSession(ReplyQueue):
         self.state.router.scheduler.add(job)
         return PENDING
 
+    def block(self, command: BlockedCommand) -> Reply:
+        """Start a blocking command, and run no other one meanwhile; see `run_alone`."""
+        if self._pending:
+            return BLOCKED
+        if self._ending:
+            self.finish()
+            return NO_REPLY
+        self._reads_left, self.blocker = 0, command
+        command.start()
+        return PENDING
+
     # --- state ----------------------------------------------------------------------------------
 
     def kill(self) -> None:
@@ -747,6 +770,9 @@ class RedisSession(ReplyQueue):
         has_more = bool(self._backlog) or self._parser.more
         if self._ending and not has_more:
             self.closing = True
+        if self.blocker is not None:  # only reading shows that a client has gone
+            self.is_full = self.is_throttled or self.buffered_bytes > BLOCKING_INPUT_BYTES_MAX
+            return
         pending_count = len(self._pending)
         limit = self.state.unanswered_max
         if self.is_full:

@@ -18,6 +18,7 @@ from ringleader.limits import (
 from ringleader.runtime.config.password import plain
 from ringleader.runtime.groups.routing import ClusterInfo, CommandRouter
 from ringleader.services.store.redis import stats
+from ringleader.services.store.redis.blocked import BlockedCommands
 from ringleader.services.store.redis.dispatch import Entry
 from ringleader.services.store.redis.pubsub import PubSub
 from ringleader.services.store.redis.redirects import Redirects
@@ -67,6 +68,7 @@ class ServerState(Generic[S]):
     Attributes:
         sessions: the open connections, by id.
         unauthenticated: the sessions that have not authenticated; oldest first.
+        blocking: the blocking commands of all connections.
         pubsub: the subscriptions of all connections.
         held_bytes: memory held for all clients, as of the last check.
         second_port: the port for Redis Cluster clients, on which KEYS and SCAN return no keys
@@ -116,6 +118,7 @@ class ServerState(Generic[S]):
         self.sessions: dict[int, S] = {}
         self.unauthenticated: dict[int, S] = {}
         self.pubsub = PubSub()
+        self.blocking = BlockedCommands(router, cluster.name, warn)
         self.held_bytes = 0
         self.stats = stats.CommandStats(table, clock_s)
         self.reset_counts()

@@ -264,7 +264,7 @@ def _line(session: RedisSession) -> str:
         "name": text_of(session.name),
         "age": int(now_s - session.created_s),
         "idle": int(now_s - session.last_s),
-        "flags": ("P" if subscriber else "") + flags or "N",
+        "flags": ("P" if subscriber else "") + ("b" if session.blocker else "") + flags or "N",
         "db": session.database,
         "sub": len(subscriber.channels) if subscriber else 0,
         "psub": len(subscriber.patterns) if subscriber else 0,

@@ -196,7 +196,7 @@ def _sections(state: ServerState[RedisSession]) -> dict[str, dict[str, Any]]:
             "connected_clients": len(state.sessions),
             "maxclients": state.clients_max,
             "pubsub_clients": len(state.pubsub.subscribers),
-            "blocked_clients": 0,
+            "blocked_clients": len(state.blocking.commands),
         },
         "memory": {
             "mem_clients_normal": state.held_bytes,
@@ -214,6 +214,8 @@ def _sections(state: ServerState[RedisSession]) -> dict[str, dict[str, Any]]:
             "failed_authentications": state.failed_authentications,
             "timed_out_connections": state.timed_out_connections,
             "evicted_connections": state.evicted_connections,
+            "pushed_back_elements": state.blocking.pushed_back_count,
+            "maybe_lost_elements": state.blocking.lost_count,
             "evicted_clients": state.memory_evicted_connections,
             "pubsub_channels": len(state.pubsub.channels),
             "pubsub_patterns": len(state.pubsub.patterns),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from ringleader.services.store.redis.commands import (
+    blocking,
     cluster,
     connection,
     gates,
@@ -27,5 +28,6 @@ TABLE: Final[dict[bytes, Entry]] = build_table(
         *transactions.COMMANDS,
         *scripts.COMMANDS,
         *pubsub.COMMANDS,
+        *blocking.COMMANDS,
     ]
 )

@@ -1,0 +1,293 @@
+"""The leader's side of blocking commands: tells waiting nodes when a key has elements.
+
+    KEYS.WAIT ticket since_ms duration_ms is_strict kind key [id] ...
+    KEYS.DONE ticket
+
+A *ticket* names one blocking command. Its wait is answered with the position of a key that has an
+element for it. That element is then *reserved*, so that it wakes no other waiter, until the command
+is done or waits again. The waiter with the lowest `since_ms` is woken first. Reading a stream
+removes nothing, so a new entry wakes all who wait for an id above theirs.
+
+A wait that wakes nobody ends with `EMPTY` or `RESERVED`. A *strict* wait begins only when the
+replica's state is known to be current, so its `EMPTY` is a linearizable read. It is also woken by a
+key of the wrong type, for which the pop gives the error.
+
+Waits and reservations last at most `BLOCKING_WAIT_SECONDS`, and are only hints: the pop decides. So
+they need neither the log nor any handling of lost nodes, new leaders and splits.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, insort
+from collections.abc import Callable
+from functools import partial
+from operator import attrgetter
+from typing import Any, Final, cast, final
+
+from ringleader.limits import (
+    BLOCKING_KEY_OVERHEAD_BYTES,
+    BLOCKING_KEYS_MAX,
+    BLOCKING_WAIT_SECONDS,
+    BLOCKING_WAITS_BYTES_MAX,
+)
+from ringleader.runtime.base.replies import OK, Reply, ReplyError
+from ringleader.runtime.base.timers import Timer, Timers
+from ringleader.runtime.config.slots import slot_of
+from ringleader.runtime.groups.leader_calls import Answer
+from ringleader.runtime.groups.replica import Args, Replica
+from ringleader.runtime.groups.routing import CommandRouter
+from ringleader.services.store.machine.keys import Keys
+
+WAIT: Final = b"KEYS.WAIT"
+DONE: Final = b"KEYS.DONE"
+#: The kinds of value for which a command may wait. They are the names that TYPE returns.
+LIST: Final = b"list"
+SORTED_SET: Final = b"zset"
+STREAM: Final = b"stream"
+#: The replies to a wait whose keys have no elements, and only elements for other waiters.
+EMPTY: Final = -1
+RESERVED: Final = -2
+_TOO_MANY: Final = ReplyError("ERR too many clients are blocked at the leader: try again later")
+_HEAD_ARGS: Final = 5
+_rank: Final = attrgetter("rank")
+
+
+@final
+class _Wait:
+    """One blocking command's wait for the keys of one shard, and then its reservation.
+
+    Attributes:
+        ids: for each stream, the id after which an entry is wanted.
+        answer: receives the reply. It is None once the wait is answered.
+        queues: the queues of its keys while it waits. Then the queue of its reserved element.
+    """
+
+    __slots__ = ("answer", "ids", "keys", "kind", "name", "queues", "rank", "size", "timer")
+
+    def __init__(self, number: int, args: Args, answer: Answer) -> None:
+        self.name = number, args[0]
+        self.rank = int(args[1]), args[0]
+        self.kind = args[4]
+        keys = args[_HEAD_ARGS:]
+        self.ids = dict(zip(keys[::2], keys[1::2], strict=False)) if self.kind == STREAM else {}
+        self.keys = keys[::2] if self.kind == STREAM else keys
+        self.size = sum(map(len, args)) + BLOCKING_KEY_OVERHEAD_BYTES * (1 + len(keys))
+        self.answer: Answer | None = answer
+        self.queues: list[_Queue] = []
+        self.timer: Timer | None = None
+
+
+@final
+class _Queue:
+    """The waits for one key, by kind and oldest first, and the number of its reserved elements."""
+
+    __slots__ = ("_changed", "key", "reserved_count", "store", "waits")
+
+    def __init__(self, store: Keys, key: bytes, changed: dict[_Queue, None]) -> None:
+        self.store = store
+        self.key = key
+        self.waits: dict[bytes, list[_Wait]] = {}
+        self.reserved_count = 0
+        self._changed = changed
+
+    def __call__(self) -> None:
+        """Note that the key was modified. The store calls this."""
+        self._changed[self] = None
+
+    def has_element_for(self, wait: _Wait) -> bool:
+        """Return whether the key has an element that the wait wants, even if it is reserved."""
+        data = self.store.data
+        if data.type_of(self.key).encode() != wait.kind:
+            return False
+        return wait.kind != STREAM or _has_entry_after(data.get(self.key), wait.ids[self.key])
+
+
+def _has_entry_after(stream: Any, id: bytes) -> bool:
+    """Return whether a stream has an entry with a higher id than this one."""
+    if id >= stream.last_id:
+        return False
+    return bool(stream.below((int.from_bytes(id) + 1).to_bytes(len(id))) < len(stream))
+
+
+def _is_valid(args: Args) -> bool:
+    """Return whether these are the arguments of a KEYS.WAIT."""
+    keys = args[_HEAD_ARGS:]
+    if not keys or not all(len(it) < 20 and it.isdigit() for it in args[1:4]):
+        return False
+    if args[4] != STREAM:
+        return args[4] in (LIST, SORTED_SET) and len(keys) <= BLOCKING_KEYS_MAX
+    is_even = len(keys) % 2 == 0 and len(keys) <= 2 * BLOCKING_KEYS_MAX
+    return is_even and all(len(id) == 16 for id in keys[1::2])
+
+
+@final
+class KeyWaits:
+    """Holds the waits for the keys of the shards that this node leads.
+
+    Attributes:
+        changed: the queues whose keys were modified, for `wake_changed`.
+        held_bytes: the approximate memory of all waits and reservations.
+    """
+
+    def __init__(self, router: CommandRouter, timers: Timers) -> None:
+        self._router = router
+        self._timers = timers
+        self._waits: dict[tuple[int, bytes], _Wait] = {}
+        self.changed: dict[_Queue, None] = {}
+        self.held_bytes = 0
+        router.leader_calls.handlers.update({WAIT: self._on_wait, DONE: self._on_done})
+
+    def _on_wait(self, replica: Replica, args: Args, answer: Answer) -> None:
+        """Serve KEYS.WAIT, which replaces an earlier wait or reservation with the same ticket."""
+        if not _is_valid(args):
+            answer(None)
+            return
+        wait = _Wait(replica.number, args, answer)
+        if (earlier := self._waits.get(wait.name)) is not None:
+            self._end(earlier, None)
+        if self.held_bytes + wait.size > BLOCKING_WAITS_BYTES_MAX:
+            answer(_TOO_MANY)
+            return
+        self._waits[wait.name] = wait
+        self.held_bytes += wait.size
+        now_s = self._timers.now_s()
+        due_s = now_s + min(int(args[2]) / 1000, BLOCKING_WAIT_SECONDS)
+        if args[3] == b"0":
+            self._begin(replica, wait, due_s, is_strict=False)
+            return
+        replica.when_current(partial(self._begin, replica, wait, due_s, is_strict=True))
+        if wait.answer is not None and wait.timer is None:
+            self._set_timer(wait, now_s + BLOCKING_WAIT_SECONDS)
+
+    def _on_done(self, replica: Replica, args: Args, answer: Answer) -> None:
+        """Serve KEYS.DONE: end a ticket's wait or reservation, and wake the next waiter."""
+        if len(args) == 1 and (wait := self._waits.get((replica.number, args[0]))) is not None:
+            self._end(wait, None)
+        answer(OK)
+
+    def _begin(self, replica: Replica, wait: _Wait, due_s: float, *, is_strict: bool) -> None:
+        """Answer a wait if a key has an element for it, or else queue it until `due_s`."""
+        if wait.answer is None:
+            return
+        if not self._owns(replica, wait.keys):
+            self._end(wait, None)
+            return
+        store = cast(Keys, replica.machine)
+        for at, key in enumerate(wait.keys if is_strict else ()):
+            if (kind := store.data.type_of(key)) != "none":
+                if kind.encode() == wait.kind:
+                    break
+                self._end(wait, at)
+                return
+        queues = []
+        for key in dict.fromkeys(wait.keys):
+            if (queue := cast("_Queue | None", store.awaited.get(key))) is None:
+                queue = store.awaited[key] = _Queue(store, key, self.changed)
+            insort(queue.waits.setdefault(wait.kind, []), wait, key=_rank)
+            queues.append(queue)
+        wait.queues = queues
+        for queue in queues:
+            if queue.has_element_for(wait) and self._is_next(queue, wait):
+                self._wake(queue, wait)
+                return
+        if due_s <= self._timers.now_s():
+            self._expire(wait)
+        else:
+            self._set_timer(wait, due_s)
+
+    def _owns(self, replica: Replica, keys: list[bytes]) -> bool:
+        """Return whether the keys are in the replica's store, and not in a shard split off it."""
+        router, number = self._router, replica.number
+        if replica.has_wrong_generation:
+            return False
+        shards = router.shard_of_slot
+        return number in router.shard_of_database.values() or all(
+            shards[slot_of(key)] == number for key in keys
+        )
+
+    @staticmethod
+    def _is_next(queue: _Queue, wait: _Wait) -> bool:
+        """Return whether an element is left for a wait, after the reserved ones and those for
+        older waits. The key must hold the wait's kind of value."""
+        if wait.kind == STREAM:
+            return True
+        ahead = bisect_left(queue.waits[wait.kind], wait.rank, key=_rank)
+        return ahead + queue.reserved_count < len(queue.store.data.get(queue.key) or ())
+
+    def wake_changed(self, has_time: Callable[[], bool]) -> None:
+        """Wake the waiters of modified keys: one, and more while `has_time()`."""
+        changed = self.changed
+        while changed:
+            queue = next(iter(changed))
+            del changed[queue]
+            kind = queue.store.data.type_of(queue.key).encode()
+            waits = queue.waits.get(kind, [])
+            if kind != STREAM:
+                count = len(queue.store.data.get(queue.key) or ()) - queue.reserved_count
+                waits = waits[: max(0, count)]
+            for wait in waits.copy():
+                # An answer may have run other commands, which have ended or woken this wait.
+                if wait.answer is None or not queue.has_element_for(wait):
+                    continue
+                self._wake(queue, wait)
+                if not has_time():
+                    changed[queue] = None
+                    return
+            if not has_time():
+                return
+
+    def _wake(self, queue: _Queue, wait: _Wait) -> None:
+        """Answer a wait with the position of the queue's key, and reserve an element for it."""
+        at = wait.keys.index(queue.key)
+        if wait.kind == STREAM:
+            self._end(wait, at)
+            return
+        queue.reserved_count += 1
+        self._leave_queues(wait)
+        wait.queues = [queue]
+        self._set_timer(wait, self._timers.now_s() + BLOCKING_WAIT_SECONDS)
+        answer, wait.answer = wait.answer, None
+        assert answer is not None
+        answer(at)
+
+    def _set_timer(self, wait: _Wait, due_s: float) -> None:
+        self._timers.cancel(wait.timer)
+        wait.timer = self._timers.add(due_s, partial(self._expire, wait))
+
+    def _expire(self, wait: _Wait) -> None:
+        """End a wait or a reservation whose time is over."""
+        if wait.answer is None or not wait.queues:
+            self._end(wait, None)
+        else:
+            has_elements = any(queue.has_element_for(wait) for queue in wait.queues)
+            self._end(wait, RESERVED if has_elements else EMPTY)
+
+    def _end(self, wait: _Wait, reply: Reply) -> None:
+        """Forget a wait and send it `reply`, or forget a reservation and free its element."""
+        del self._waits[wait.name]
+        self.held_bytes -= wait.size
+        self._timers.cancel(wait.timer)
+        answer, wait.answer = wait.answer, None
+        if answer is not None:
+            self._leave_queues(wait)
+            answer(reply)
+            return
+        (queue,) = wait.queues
+        queue.reserved_count -= 1
+        if queue.waits:
+            queue()
+        self._drop_if_unused(queue)
+
+    def _leave_queues(self, wait: _Wait) -> None:
+        for queue in wait.queues:
+            waits = queue.waits[wait.kind]
+            del waits[bisect_left(waits, wait.rank, key=_rank)]
+            if not waits:
+                del queue.waits[wait.kind]
+                self._drop_if_unused(queue)
+        wait.queues = []
+
+    @staticmethod
+    def _drop_if_unused(queue: _Queue) -> None:
+        if not queue.waits and not queue.reserved_count:
+            del queue.store.awaited[queue.key]
