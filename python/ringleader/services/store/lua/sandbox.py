@@ -122,7 +122,8 @@ class Sandbox:
                 del tables
             while out[0] == _CALL:
                 if usage.seconds > usage.pause_at:
-                    yield usage.pause()
+                    usage.pause()
+                    yield None
                 reply = yield [*out[1:]]
                 kind = reply.__class__
                 if kind is int:
@@ -352,7 +353,8 @@ class _Usage:
                 yield None
         table = self.step(self.lua.extend, size, table, done, *piece)
         if self.seconds > self.pause_at:
-            yield self.pause()
+            self.pause()
+            yield None
         return table
 
 
