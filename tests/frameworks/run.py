@@ -1,6 +1,6 @@
 """Run the quick starts of 23 frameworks against a cluster of three nodes, or against Redis.
 
-    .ci/frameworks [--db 0 1] [--all] [--redis] [NAME ...]
+    .ci/frameworks [--db 0|1] [--all] [--redis] [NAME ...]
 
 Each script in quickstarts/ uses one framework as its documentation shows, with real workers. The
 frameworks live in an environment of their own, which `.ci/frameworks` sets up. Without `--all` or
@@ -101,7 +101,7 @@ def passes(name: str, url: str, log: Path) -> bool:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"one of {', '.join(NAMES)}")
-    parser.add_argument("--db", type=int, nargs="+", choices=(0, 1), default=(1, 0))
+    parser.add_argument("--db", type=int, choices=(0, 1), help="only this database")
     parser.add_argument("--all", action="store_true", help="also those that are known to fail")
     parser.add_argument("--redis", action="store_true", help="use redis-server, where all pass")
     options = parser.parse_args()
@@ -112,7 +112,7 @@ def main() -> int:
     surprises = 0
     server = redis if options.redis else ringleader
     with tempfile.TemporaryDirectory() as directory, server(Path(directory)) as ports:
-        for db in options.db:
+        for db in (1, 0) if options.db is None else (options.db,):
             failing = set() if options.redis else FAILING[db]
             names = options.names or [name for name in NAMES if options.all or name not in failing]
             passed = 0
