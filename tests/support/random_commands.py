@@ -95,6 +95,17 @@ FAMILIES: Final = {
         "GETBIT": "key offset",
         "SETBIT": "key offset 0|1",
     },
+    # A shard never waits, and neither does Redis in a transaction.
+    "blocking": {
+        "BLMOVE": "key key end end timeout",
+        "BLPOP": "key+ timeout",
+        "BRPOP": "key+ timeout",
+        "BRPOPLPUSH": "key key timeout",
+        "BZPOPMAX": "key+ timeout",
+        "BZPOPMIN": "key+ timeout",
+        "RPUSH": "key item item?",
+        "ZADD": "key score item",
+    },
     "keys": {"RENAME": "key key", "RENAMENX": "key key"},
 }
 #: Commands for any type, and those that put a key of another type in the way.
@@ -149,6 +160,7 @@ WORDS: Final = {
     "offset": "0 1 7 8 9 23 100",
     "overflow": "WRAP SAT FAIL sat",
     "pattern": "* a* ? [a-c] z",
+    "timeout": "0 0 1 1 0.5 1e2 -1",
     "type": "u1 i1 u2 i5 u8 i8 i16 u31 u63 i63 i64 u64 i0 I8 U8",
     "unit": "BIT BYTE bit",
 }

@@ -20,6 +20,7 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from redis.lock import Lock
+from services.store.redis.conversation import Talk, replies_in
 from support.random_commands import FAMILIES, random_sequence
 from support.store_parts import Redis, Shard, redis_server
 
@@ -39,6 +40,7 @@ from ringleader.services.store.machine.commands import COMMANDS, has_arity, look
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.store import Store, encode_batch
 from ringleader.services.store.redis.commands.scripts import translate
+from ringleader.services.store.redis.commands.table import TABLE
 
 #: Where Redis 7.0 has nothing to compare with, or chance answers.
 NOT_COMPARED = {b"DELIFEQ", b"RANDOMKEY", b"SCAN"}
@@ -540,3 +542,23 @@ def test_random_commands_on_every_type(redis: Redis, count: int) -> None:
     first = 0 if count < 100 else random.randrange(2**32)
     for seed in range(first, first + count):
         compare_types(redis, seed)
+
+
+def test_the_table_agrees_with_redis(redis: Redis) -> None:
+    """No command of Redis is called unknown, and ours have the arity and keys that Redis has."""
+    talk = Talk()
+    for name in replies_in(redis(b"COMMAND", b"LIST"))[0]:
+        words = name.split(b"|")
+        if words[0].upper() not in TABLE:
+            assert "is not supported: " in talk.ask(*words), name
+        elif len(words) == 2:
+            if words[1] != b"help":
+                assert "unknown subcommand '" not in str(Talk().ask(*words, *[b"x"] * 7)), name
+        elif name.upper() in COMMANDS:
+            (ours,), (theirs,) = (
+                talk.ask("COMMAND", "INFO", name),
+                *replies_in(redis(b"COMMAND", b"INFO", name)),
+            )
+            assert (ours[1], *ours[3:6]) == (theirs[1], *theirs[3:6]), name
+            for flag in (b"readonly", b"movablekeys"):
+                assert (flag in ours[2]) == (flag in theirs[2]), name

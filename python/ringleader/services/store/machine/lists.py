@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from ringleader.kernels import keyspace
 from ringleader.limits import STORE_FEW_ARGS, STORE_STEP_BYTES, STORE_STEP_ITEMS
 from ringleader.runtime.base.replies import INT64_MAX, NULL_ARRAY, OK, CommandError, Reply
 from ringleader.runtime.base.scheduler import Steps
@@ -19,9 +20,6 @@ from ringleader.services.store.machine.generic import NO_SUCH_KEY
 from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.ranges import removing
 from ringleader.services.store.machine.strings import SYNTAX, integer, wrong_arity
-
-if TYPE_CHECKING:
-    from ringleader.kernels.keyspace import List
 
 _ZERO_RANK: Final = (
     "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... "
@@ -34,11 +32,13 @@ def _length(store: Keys, key: bytes) -> int:
     return len(store.list_at(key) or ())
 
 
-def _element(elements: List, at: int, reverse: bool = False) -> bytes:
+def _element(elements: keyspace.List, at: int, reverse: bool = False) -> bytes:
     return elements.listed(at, 1, 1, reverse)[1][0]
 
 
-def listed(elements: List, positions: range, reverse: bool = False) -> Iterator[list[bytes]]:
+def listed(
+    elements: keyspace.List, positions: range, reverse: bool = False
+) -> Iterator[list[bytes]]:
     """Yield a range of a list's elements in short lists. With `reverse`, count from the tail."""
     at, stop = positions.start, positions.stop
     while at < stop:
@@ -202,7 +202,7 @@ def ltrim(store: Keys, args: list[bytes]) -> Steps[Reply]:
 
 
 def _matches(
-    elements: List, wanted: bytes, reverse: bool, skipped: int, count: int, visited: int
+    elements: keyspace.List, wanted: bytes, reverse: bool, skipped: int, count: int, visited: int
 ) -> Iterator[list[int]]:
     """Yield the positions of elements that equal `wanted`, one short list for each step.
 
