@@ -584,6 +584,16 @@ LUA_LINE_BYTES_MAX: Final = 2**12
 LUA_PIECE_ITEMS: Final = 2**10
 #: Named parameters of a function that also takes `...`. With more, Lua 5.1 overruns its stack.
 LUA_VARARG_PARAMETERS_MAX: Final = 4
+#: A script is stopped when the other writes of its shard have waited for this long.
+SCRIPT_SECONDS_MAX: Final = 2.0
+#: A batch whose scripts have run for this long takes no more commands.
+SCRIPT_BATCH_SECONDS: Final = 0.01
+#: A leader renews its trial copy after this time. It copies this many watches, and shares more.
+TRIAL_COPY_SECONDS: Final = 1.0
+TRIAL_COPIED_WATCHES_MAX: Final = 2**8
+#: The scripts that a node keeps for its own clients, and again for other nodes.
+ATTACHMENTS_MAX: Final = 2**12
+ATTACHMENTS_BYTES_MAX: Final = 2**25
 #: Lines that scripts may write to a node's log in one second.
 LUA_LOG_LINES_MAX: Final = 10
 

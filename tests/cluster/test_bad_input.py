@@ -223,7 +223,7 @@ def test_mistakes_in_commands(cluster: Cluster) -> None:
         ("EXPIRE", "text", "soon"),
         ("EXEC",),
         ("CLUSTER", "NOSUCH"),
-        ("EVAL", "return 1", "0"),
+        ("EVAL", "return return", "0"),
         ("SELECT", "99999"),
         ("HELLO", "9"),
         ("",),

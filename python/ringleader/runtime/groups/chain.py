@@ -66,6 +66,16 @@ class Chain:
         return list(self._entries.items())
 
     @property
+    def last_id(self) -> bytes:
+        """Return the id that the next batch names as its predecessor."""
+        return self._last
+
+    @property
+    def next_id(self) -> bytes:
+        """Return the id that a batch gets if it is proposed now."""
+        return _ID.pack(self._core.term, self._core.log.last + 1)
+
+    @property
     def is_applying(self) -> bool:
         """Return whether the machine is in the middle of a log entry, and must not be copied."""
         return self._driver.defers(_ignore)
@@ -116,7 +126,7 @@ class Chain:
 
     def encode(self, time_ms: int, commands: list[list[bytes]]) -> bytes:
         """Return the log entry of the next batch. Call `is_ready` first."""
-        link = self._last + _ID.pack(self._core.term, self._core.log.last + 1)
+        link = self._last + self.next_id
         return self._machine.encode_linked(link, time_ms, commands)
 
     def propose(self, entry: bytes, done: Callable[[Outcome], None]) -> None:

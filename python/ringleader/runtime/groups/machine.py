@@ -72,6 +72,16 @@ class ChainView(Protocol):
         """Return whether the machine is in the middle of a log entry, and must not be copied."""
         ...
 
+    @property
+    def last_id(self) -> bytes:
+        """Return the id that the next batch names as its predecessor."""
+        ...
+
+    @property
+    def next_id(self) -> bytes:
+        """Return the id that a batch gets if it is proposed now."""
+        ...
+
     def in_flight(self) -> list[tuple[int, bytes]]:
         """Return the index and the payload of each batch that has no outcome yet, oldest first."""
         ...
@@ -173,6 +183,7 @@ class ReplicaMachine(ABC):
     ) -> Rewriting | None:
         """Return the steps that turn a linked batch into the one to propose, or None to keep it.
 
+        This is called only while a queued command has an attachment (`attachments.py`).
         The steps return one command for each of the first commands, and at least one. The others
         form the next batch. They must not change `commands`, which may be routed again.
         """

@@ -50,6 +50,7 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.groups.arrivals import ArrivalTimes
+from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.runtime.groups.chain import Chain
 from ringleader.runtime.groups.interfaces import (
     CommandMeter,
@@ -235,6 +236,8 @@ class Replica(GroupMember):
         self._probe_due_s = 0.0
         self._expiring = False
         self.chain = Chain(driver, machine)
+        #: The sequence number of the last command with an attachment, which must be rewritten.
+        self._last_attached = 0
         self._has_time = has_time
         self._budget = ReadBudget(has_time, lambda: self.on_dirty(self))
 
@@ -299,6 +302,8 @@ class Replica(GroupMember):
         self._waiters.append(waiter)
         self._origins.append(origin)
         self.sequence += 1
+        if args[-1] is ATTACHED:
+            self._last_attached = self.sequence
         return self.sequence
 
     def enqueue_all(
@@ -478,7 +483,8 @@ class Replica(GroupMember):
         if chain.rewriting is None:
             time_ms = chain.time_ms = self.time_ms()
             count, payload = self._encoded(chain.encode, time_ms)
-            chain.rewriting = self.machine.rewrite(chain, time_ms, self._commands[:count])
+            if self._last_attached > self.sequence - len(self._commands):
+                chain.rewriting = self.machine.rewrite(chain, time_ms, self._commands[:count])
         if chain.rewriting is not None:
             commands = chain.rewritten(self._has_time)
             if commands is None:

@@ -42,6 +42,7 @@ from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups import freshness, nearest, pipelines, request_ids
+from ringleader.runtime.groups.attachments import ATTACHED, FORMS, Attachments
 from ringleader.runtime.groups.expiry import KeyExpiry
 from ringleader.runtime.groups.interfaces import ReplicaClock
 from ringleader.runtime.groups.leader_cache import LeaderCache, PeerCalls
@@ -142,6 +143,7 @@ class Router(LeaderCache):
         self._once: Container[RoutedCommand] = rules.once if rules else ()
         self._once_shards: set[int] = set()
         self._has_rules = rules is not None
+        self._attachments = Attachments()
         self.expiry = KeyExpiry(self.scheduler)
         #: Whether the local shards have reached the memory limit.
         self.is_full = False
@@ -297,7 +299,7 @@ class Router(LeaderCache):
             ):
                 if command.is_write:
                     if (self.is_full or self.space_errors) and (
-                        refusal := self._no_space_error(number, command, args)
+                        refusal := self.no_space_error(number, command, args)
                     ):
                         return refusal
                     sequence = replica.enqueue(args, waiter, origin)
@@ -428,7 +430,7 @@ class Router(LeaderCache):
                 self.park(pending)
                 return
             if command.is_write:
-                if refusal := self._no_space_error(number, command, pending.args):
+                if refusal := self.no_space_error(number, command, pending.args):
                     pending.waiter.resolve(refusal)
                 elif sequence := replica.enqueue(pending.args, pending, origin):
                     origin.pending[number] = sequence
@@ -505,6 +507,8 @@ class Router(LeaderCache):
         pending.attempt += 1
         self.in_flight.setdefault(leader, {})[pending.order] = pending
         epoch = self._generations[number] << _GENERATION_SHIFT | current
+        if args[-1] is ATTACHED:
+            args = self._attachments.forwarded(args, leader, number, epoch)
         request = PeerRequest(0, number, mode, args, budget_ms, epoch)
         if not self.peers.call(leader, request, partial(pending.answered, pending.attempt)):
             origin.remote[number] = in_flight + 1, leader, _BROKEN  # until "unsent" is reported
@@ -673,6 +677,9 @@ class Router(LeaderCache):
             replica = self.local_replicas[number] if 0 <= number < count else None
             args = request.args
             command: Any = self.commands.find(args[0]) if args else None
+            if command is None and args and args[0] in FORMS:
+                args = self._attachments.restored(args)
+                command = self.commands.find(args[0]) if args else None
             writes = None if command else pipelines.unpack_commands(args, self.commands.find)
             if (
                 replica is None
@@ -722,13 +729,13 @@ class Router(LeaderCache):
     def _enqueue_forwarded(self, replica: Replica, args: Args, waiter: ReplyWaiter) -> None:
         """Queue another node's command for the log, or answer that there is no room for it."""
         if (self.is_full or self.space_errors) and (
-            refusal := self._no_space_error(replica.number, self.commands.find(args[0]), args)
+            refusal := self.no_space_error(replica.number, self.commands.find(args[0]), args)
         ):
             waiter.resolve(refusal)
         elif not replica.enqueue(args, waiter):
             waiter.resolve(BUSY)
 
-    def _no_space_error(self, number: int, command: RoutedCommand, args: Args) -> ReplyError | None:
+    def no_space_error(self, number: int, command: RoutedCommand, args: Args) -> ReplyError | None:
         """Return the error for a command that adds data while memory or disk is full, or None."""
         refusal = FULL if self.is_full else self.space_errors.get(number)
         return refusal if refusal and self.commands.may_grow(command, args) else None

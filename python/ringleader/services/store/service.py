@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from ringleader.consensus.driver import Recovered
@@ -18,9 +19,11 @@ from ringleader.runtime.service import Service, ServiceContext, is_shard
 from ringleader.runtime.start import listen
 from ringleader.services.store import views
 from ringleader.services.store.catalog import DatabaseCatalog
+from ringleader.services.store.lua.sandbox import Sandbox
 from ringleader.services.store.machine import commands as store_commands
 from ringleader.services.store.machine.keys import sweeping
 from ringleader.services.store.machine.store import Store
+from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.redis import pubsub
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.server import ClientSettings, RedisServer
@@ -51,6 +54,7 @@ class StoreService(Service):
         #: The logs of the new shards that a split has prepared, until their replicas start.
         self._split_logs: dict[int, SplitLog] = {}
         self._timer: asyncio.TimerHandle | None = None
+        self._sandbox = Sandbox(lambda line: self.runtime.logger.info("script log", line=line))
 
     # --- shards ---------------------------------------------------------------------------------
 
@@ -69,7 +73,13 @@ class StoreService(Service):
         return split_log.recovered if split_log else None
 
     def replica_started(self, replica: Replica) -> None:
-        """Let the replica of a shard that was just split off vote without the usual delay."""
+        """Let a replica run scripts, and vote without the usual delay if it was just split off."""
+        store, refusal = (
+            replica.machine,
+            partial(self.runtime.router.no_space_error, replica.number),
+        )
+        assert isinstance(store, Store)
+        store.trial = Trial(store, self._sandbox.run, refusal, replica.clock.now_s)
         if self._split_logs.pop(replica.number, None):
             skip_lease_wait(replica.driver)
 
@@ -125,6 +135,7 @@ class StoreService(Service):
         self.server = RedisServer(
             settings, runtime.router, self, logger=runtime.logger, flush_soon=runtime.wake
         )
+        self.server.state.scripts.sandbox = self._sandbox
         self.server.state.pubsub.links, self.server.state.pubsub.wake = runtime.peers, runtime.wake
         self.server.state.blocking.timers.request_run = self._set_timer
 

@@ -15,11 +15,11 @@ from ringleader import limits
 from ringleader.runtime.base.replies import NULL_ARRAY, Reply, ReplyError, encoded
 from ringleader.services.store.lua import sandbox as module
 from ringleader.services.store.lua.sandbox import (
-    UNKNOWN_COMMAND,
     Sandbox,
     ScriptLimitError,
     script_sha,
 )
+from ringleader.services.store.machine.script_calls import UNKNOWN_COMMAND
 
 WRONG_TYPE = ReplyError("WRONGTYPE Operation against a key holding the wrong kind of value")
 #: What the commands of these tests reply, here and on the prepared Redis.

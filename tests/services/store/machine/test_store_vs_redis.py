@@ -39,7 +39,7 @@ from ringleader.runtime.base.streams import bytes_of, parts_of
 from ringleader.services.store.machine.commands import COMMANDS, has_arity, lookup, seeded
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.store import Store, encode_batch
-from ringleader.services.store.redis.commands.scripts import translate
+from ringleader.services.store.redis.commands.known_scripts import translate
 from ringleader.services.store.redis.commands.table import TABLE
 
 #: Where Redis 7.0 has nothing to compare with, or chance answers.

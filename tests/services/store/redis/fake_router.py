@@ -8,9 +8,11 @@ from types import SimpleNamespace
 from typing import Any
 
 from ringleader.runtime.base.replies import Reply, ReplyError
-from ringleader.runtime.base.scheduler import Scheduler
+from ringleader.runtime.base.scheduler import Scheduler, finish
 from ringleader.runtime.config.slots import shard_ranges, shard_table
 from ringleader.runtime.datadir.level import NEWEST, Level
+from ringleader.runtime.groups.attachments import ATTACHED
+from ringleader.runtime.groups.machine import NO_BATCH
 from ringleader.runtime.groups.routing import (
     PENDING,
     LeasedReader,
@@ -20,10 +22,23 @@ from ringleader.runtime.groups.routing import (
     ShardView,
     Topology,
 )
+from ringleader.services.store.lua.sandbox import Sandbox
 from ringleader.services.store.machine.commands import DataCommand, find
 from ringleader.services.store.machine.store import Store, encode_batch
+from ringleader.services.store.machine.trial import Trial
 
 NOW_MS = 1_700_000_000_000
+SANDBOX = Sandbox()
+
+
+class IdleChain:
+    """The chain of a shard that has no batch in flight."""
+
+    is_applying = False
+    last_id = next_id = NO_BATCH
+
+    def in_flight(self) -> list[tuple[int, bytes]]:
+        return []
 
 
 class FakeDatabases:
@@ -150,6 +165,9 @@ class FakeRouter:
     def execute_until_known(self, *arguments: Any) -> Reply:
         return self.execute(*arguments[:-1])
 
+    def no_space_error(self, command: DataCommand, args: list[bytes]) -> ReplyError | None:
+        return None
+
     def make_dirty(self) -> None:
         if not self.is_dirty:
             self.is_dirty = True
@@ -178,6 +196,10 @@ class FakeRouter:
 
     def _apply(self, number: int, commands: list[list[bytes]]) -> list[Reply]:
         self._index += 1
+        if any(args[-1] is ATTACHED for args in commands):
+            store = self.stores[number]
+            trial = Trial(store, SANDBOX.run, self.no_space_error)
+            commands = finish(trial.rewriting(IdleChain(), self.now_ms, commands))
         [replies] = self.stores[number].apply([(self._index, encode_batch(self.now_ms, commands))])
         assert replies is not None
         return replies

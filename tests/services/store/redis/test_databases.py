@@ -94,7 +94,7 @@ def test_an_open_database_needs_no_map_and_takes_the_fast_paths(talk: Talk) -> N
         ("WATCH a b;SET b 1;MULTI;SET a 1;EXEC", None),
         ("WATCH a;SELECT 0;SET a 1;SELECT 1;MULTI;INCR a;EXEC", [1]),
         ("MULTI;SELECT 1;SET a 1;EXEC;SELECT 0;WAIT 0 0;GET a", None),
-        ("EVALSHA 4d15273b16b10c15e1d9202cbe93c959ab7d250b 1 a 5", 5),
+        ("EVAL return(redis.call('INCRBY',KEYS[1],ARGV[1])) 1 a 5", 5),
         ("CLIENT REPLY OFF;SET a 1;CLIENT REPLY ON;GET a", b"1"),
     ],
     ids=lambda value: str(value)[:40],

@@ -858,13 +858,20 @@ class TestCluster:
         assert nodes == b"nodes"
 
 
-class TestScripts:
+class TestKnownScripts:
+    """Below level 5, a few scripts are recognised by their SHA1."""
+
     RELEASE = "c3f8721cbb97f72bc19e972846bd7aaf91901658"
     EXTEND = "a4e8783852e6b949f9ef3a97212805108459a890"
     REACQUIRE = "1cac51482acf5858da00f6d685d68f886cd6b6b2"
     #: Since redis-py 8.2.
     NEW_EXTEND = "f335028e570b0f7f958d558097d9857b8dd9b09b"
     NEW_REACQUIRE = "86adac77e1e4eac7090cbbe12386ad98a2b4124c"
+
+    @pytest.fixture
+    def talk(self, talk: Talk) -> Talk:
+        talk.router.level.active = 4
+        return talk
 
     def test_a_time_that_is_not_positive(self, talk: Talk) -> None:
         """The new scripts leave the lock as it is, the old ones delete it."""
@@ -897,10 +904,9 @@ class TestScripts:
         texts = ["MULTI", "SET l me", f"EVALSHA {self.RELEASE} 1 l me", "EXISTS l", "EXEC"]
         assert [talk.line(text) for text in texts][-1] == [b"OK", 1, 0]
 
-    def test_by_text(self) -> None:
+    def test_by_text(self, talk: Talk) -> None:
         from redis.lock import Lock
 
-        talk = Talk()
         for text, known in (
             (Lock.LUA_RELEASE_SCRIPT, {self.RELEASE}),
             (Lock.LUA_EXTEND_SCRIPT, {self.EXTEND, self.NEW_EXTEND}),
@@ -913,8 +919,9 @@ class TestScripts:
     @pytest.mark.parametrize(
         ("text", "error"),
         [
-            ("EVAL x 0", "ERR scripts are not supported"),
-            ("SCRIPT LOAD x", "ERR scripts are not supported"),
+            ("EVAL x 0", "ERR scripts need level 5"),
+            ("SCRIPT LOAD x", "ERR scripts need level 5"),
+            (f"EVALSHA_RO {RELEASE} 1 a b", "ERR scripts need level 5"),
             ("EVALSHA x 0", "NOSCRIPT No matching script. Please use EVAL."),
             (f"EVALSHA {RELEASE} 2 a b c", "ERR this script takes 1 key and 1 arguments"),
             (f"EVALSHA {RELEASE} 9 a", "ERR Number of keys can't be greater than number of args"),
@@ -924,12 +931,12 @@ class TestScripts:
             ("SCRIPT KILL", "ERR SCRIPT KILL is not supported"),
         ],
     )
-    def test_refusals(self, text: str, error: str) -> None:
-        assert Talk().line(text).startswith(error)
+    def test_refusals(self, talk: Talk, text: str, error: str) -> None:
+        assert talk.line(text).startswith(error)
 
-    def test_script_exists(self) -> None:
-        assert Talk().line(f"SCRIPT EXISTS {self.RELEASE} x {self.EXTEND}") == [1, 0, 1]
-        assert Talk().line("SCRIPT FLUSH SYNC") == b"OK"
+    def test_script_exists(self, talk: Talk) -> None:
+        assert talk.line(f"SCRIPT EXISTS {self.RELEASE} x {self.EXTEND}") == [1, 0, 1]
+        assert talk.line("SCRIPT FLUSH SYNC") == b"OK"
 
 
 class TestFuzz:

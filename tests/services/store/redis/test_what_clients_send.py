@@ -124,7 +124,12 @@ def test_a_stored_entry_of_level_3() -> None:
     assert (store.apply([(1, entry)]), store.count) == ([[2, 1, 1, "OK"]], 0)
 
 
-class TestScripts:
+class TestKnownScripts:
+    @pytest.fixture
+    def talk(self, talk: Talk) -> Talk:
+        talk.router.level.active = 4
+        return talk
+
     def test_counters(self, talk: Talk) -> None:
         incr = f"EVALSHA {INCR} 1 a 5"
         assert piped(talk, f"{incr};SET a 1 NX PX 50;{incr};PTTL a") == [None, b"OK", 6, 50]
@@ -140,9 +145,9 @@ class TestScripts:
             assert (reply[:6], reply.partition("failed: ")[2]) == ("NOAUTH", f"{code} why")
         assert talk.line(f"EVALSHA {EXTEND} 1 b me 1 0") == f"{code} why"
 
-    def test_a_rate_limiter_gets_a_plain_error(self) -> None:
+    def test_a_rate_limiter_gets_a_plain_error(self, talk: Talk) -> None:
         script = "redis.call('INCRBY', KEYS[1], ARGV[1]) redis.call('EXPIRE', KEYS[1], 9)"
-        assert Talk().ask("EVAL", script, 1, "a", 1).startswith("ERR scripts are not")
+        assert talk.ask("EVAL", script, 1, "a", 1).startswith("ERR scripts need")
 
     def test_locks(self, talk: Talk) -> None:
         extend, again = f"EVALSHA {EXTEND} 1 l", f"EVALSHA {REACQUIRE} 1 l"

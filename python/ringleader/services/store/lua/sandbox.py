@@ -41,11 +41,6 @@ from ringleader.services.store.lua.bytecode import vararg_parameters
 #: A running script. It yields a command and is sent its reply, or yields None to offer a pause.
 Run: TypeAlias = Generator[list[bytes] | None, Reply, Reply]
 
-#: Redis's replies to calls that a script may not make.
-UNKNOWN_COMMAND: Final = ReplyError("ERR Unknown Redis command called from script")
-WRONG_ARITY: Final = ReplyError("ERR Wrong number of args calling Redis command from script")
-NOT_ALLOWED: Final = ReplyError("ERR This Redis command is not allowed from script")
-
 # driver.lua has the same numbers for its outcomes, and for the marks in a piece of a reply.
 _CALL, _VALUE, _PIECE, _FAILED, _STOPPED = range(1, 6)
 _ARRAY, _END, _STATUS, _ERROR = range(1, 5)

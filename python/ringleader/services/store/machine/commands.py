@@ -31,6 +31,7 @@ from ringleader.services.store.machine import (
     hyperloglog,
     internal,
     lists,
+    scripts,
     sets,
     sorted_sets,
     streams,
@@ -278,6 +279,18 @@ INTERNAL: Final = _table(
     ("ONCE", -3, "write internal level5", 0, 0, 0, internal.request),
     ("ONCE.ALL", 3, "write internal level5", 0, 0, 0, internal.request),
     ("ONCE.OPEN", 2, "write internal level5", 0, 0, 0, internal.request),
+    ("SCRIPT.DONE", -3, "write value internal level5", 0, 0, 0, scripts.done),
+    ("SCRIPT.EXEC", 6, "write once internal level5", 0, 0, 0, scripts.not_run),
+    (
+        "SCRIPT.RUN",
+        -6,
+        "write once internal level5",
+        1,
+        -1,
+        1,
+        scripts.not_run,
+        scripts.declared_keys,
+    ),
     ("SLOT.COUNT", 2, "read internal", 0, 0, 0, internal.slot_count),
     ("SLOT.KEYS", 3, "read internal", 0, 0, 0, internal.slot_keys),
     ("STREAM.LAST", -2, "read internal level5", 1, -1, 1, blocking.stream_last),
@@ -447,7 +460,9 @@ def divided(
         numbers = [children[0]]  # the others follow it in the scan
     elif name.startswith(b"SLOT."):
         numbers = [shard_of_slot[int(args[1])]]
-    elif command.first_key or name == b"EXEC":
+    elif name == scripts.RUN and not scripts.declared_keys(args):
+        numbers = [children[0]]
+    elif command.first_key or name in (b"EXEC", scripts.EXEC):
         keys = keys_of(command, args) or _keys_inside(args)
         numbers = [shard_of_slot[hashing.redis_slot(key)] for key in keys]
     else:
@@ -468,4 +483,6 @@ def _keys_inside(transaction: list[bytes]) -> list[bytes]:
         if not command.first_key:
             raise CommandError(cross_shard.SPLIT_MEANWHILE)
         keys += keys_of(command, args)
+    if not keys:
+        raise CommandError(cross_shard.SPLIT_MEANWHILE)
     return keys

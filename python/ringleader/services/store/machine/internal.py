@@ -16,6 +16,9 @@
     HSCAN key cursor ...
     ONCE, ONCE.ALL, ONCE.OPEN       commands with a request id (`runtime.groups.request_ids`)
 
+The LOCK commands and INCRBY.EXISTING are sent only below feature level 5. `scripts.py` has the
+commands that take their place.
+
 An optimistic transaction survives a leader change, because watched keys are replicated. When a
 watched key or its expiry is modified, the key gets a new version. EXEC fails if a key's version is
 later than the one that WATCH returned, or if the key is no longer watched. Keys stay watched for
@@ -82,10 +85,10 @@ def watch(store: Keys, args: list[bytes]) -> Reply:
     keys = set(args[1:])
     if len(keys) > WATCHED_KEYS_MAX:
         raise CommandError(f"ERR too many keys are watched, {WATCHED_KEYS_MAX} at most")
-    fresh = keys.difference(watched)
+    fresh = {key for key in keys if key not in watched}
     while (excess := len(watched) + len(fresh) - WATCHED_KEYS_MAX) > 0:
         store.drop_watches(excess)
-        fresh = keys.difference(watched)
+        fresh = {key for key in keys if key not in watched}
     if fresh:
         # Earlier changes of these keys were not tracked, so older versions must fail.
         store.watch_version += 1

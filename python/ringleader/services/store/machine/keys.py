@@ -8,7 +8,7 @@ takes O(1). A value is bytes, or a collection: `Fields` for a hash, `List`, `Set
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from itertools import islice
 from operator import attrgetter
 from typing import Any, Final, TypeVar
@@ -142,6 +142,12 @@ class Keys(ABC):
     @abstractmethod
     def run_request(self, args: list[bytes]) -> Reply:
         """Begin a command that opens a session, or has a request id. `Store` implements this."""
+
+    @abstractmethod
+    def running(
+        self, commands: Iterable[list[bytes]], is_short: bool
+    ) -> Generator[None, None, Reply]:
+        """Run more commands of the current log entry in steps. `Store` implements this."""
 
     @abstractmethod
     def internal_error(self, error: Exception) -> Reply:

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 from itertools import islice, takewhile
 from types import GeneratorType
-from typing import TYPE_CHECKING, Final, cast, final
+from typing import TYPE_CHECKING, Any, Final, Protocol, cast, final
 
 from ringleader.kernels import keyspace
 from ringleader.limits import (
@@ -33,6 +33,7 @@ from ringleader.limits import (
     STORE_FEW_ARGS,
     STORE_STEP_BYTES,
     STORE_STEP_ITEMS,
+    TRIAL_COPIED_WATCHES_MAX,
 )
 from ringleader.runtime.base.replies import INT64_MAX, OK, CommandError, Reply, ReplyError, pack
 from ringleader.runtime.base.scheduler import finish
@@ -52,6 +53,7 @@ from ringleader.services.store.machine.batches import (
 from ringleader.services.store.machine.commands import BUG_ERRORS, KNOWN, DataCommand, find, keys_of
 from ringleader.services.store.machine.internal import NOT_IN_TRANSACTION
 from ringleader.services.store.machine.keys import HIDE_NONE, WRONG_TYPE, Expiries, Keys, sweeping
+from ringleader.services.store.machine.overlay import Overlay
 from ringleader.services.store.machine.prepared_splits import PreparedSplit
 from ringleader.services.store.machine.records import Records, recording
 from ringleader.services.store.machine.snapshots import (
@@ -71,6 +73,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from ringleader.consensus.ready import SnapshotSource
+    from ringleader.runtime.groups.machine import ChainView, Rewriting
 
 __all__ = ["SNAPSHOT_MAGIC", "SNAPSHOT_VERSION", "Store", "decode_batch", "encode_batch"]
 
@@ -85,6 +88,18 @@ _VALUES_TOGETHER: Final = 32
 #: The feature level from which leaders link their batches.
 _CHAIN_LEVEL: Final = 5
 _known = KNOWN.get
+
+
+class Rewriter(Protocol):
+    """The part of `trial.Trial` that a store uses."""
+
+    def rewriting(self, chain: ChainView, time_ms: int, commands: list[list[bytes]]) -> Rewriting:
+        """Run a batch on the trial copy in steps, and return the commands to log in its place."""
+        ...
+
+    def drop(self) -> None:
+        """Forget the trial copy."""
+        ...
 
 
 @final
@@ -110,6 +125,7 @@ class Store(Keys, ReplicaMachine):
             because only a split tells the store its slots.
         released: the index of the last entry applied here that released a `child_state`.
         on_split: is called when a split entry has made a `child_state`.
+        trial: runs the scripts of this store's leader, or is None if the node has no Lua.
         saved_as: a snapshot of exactly this state, which the next `restoring` need not read.
     """
 
@@ -130,6 +146,7 @@ class Store(Keys, ReplicaMachine):
         "reply_bytes_max",
         "saved_as",
         "slots",
+        "trial",
     )
 
     #: Even a short entry may take long, so the driver applies each in steps (`consensus.pacing`).
@@ -157,6 +174,7 @@ class Store(Keys, ReplicaMachine):
         self.child_state: StoreState | None = None
         self.prepared_split: PreparedSplit | None = None
         self.released = 0
+        self.trial: Rewriter | None = None
         self.on_split: Callable[[], None] = lambda: None
         self.saved_as: SnapshotSource | None = None
 
@@ -520,6 +538,41 @@ class Store(Keys, ReplicaMachine):
         """Encode a log entry like `encode`, which also has no effect outside its chain."""
         head = split_entries.head(split_entries.LINKED, self.generation)
         return head + link + encode_batch(now_ms, commands)
+
+    # --- scripts -------------------------------------------------------------------------------
+
+    def rewrite(
+        self, chain: ChainView, time_ms: int, commands: list[list[bytes]]
+    ) -> Rewriting | None:
+        """Return the steps that replace each script of a batch by its writes and its reply."""
+        return self.trial.rewriting(chain, time_ms, commands) if self.trial else None
+
+    def drop_trial(self) -> None:
+        """Forget the trial copy."""
+        if self.trial is not None:
+            self.trial.drop()
+
+    def trial_copy(self) -> Store:
+        """Return a copy for `trial`, in a time that depends on neither keys nor watches."""
+        state = self.state()
+        state.data, state.child_state = self.data.copy(), None
+        state.parts = {name: part.copy() for name, part in state.parts.items()}
+        copied: Any = dict if len(self.watched) <= TRIAL_COPIED_WATCHES_MAX else Overlay
+        state.watched, state.watched_until = copied(self.watched), copied(self.watched_until)
+        copy = Store(self.level, self.reply_bytes_max, self.has_time)
+        copy._set_state(state)
+        return copy
+
+    def running(self, commands: Iterable[list[bytes]], is_short: bool) -> stepwise.Steps:
+        """Run more commands of the current log entry in steps. `is_short` says that they are small
+        together."""
+        direct = stepwise.DIRECT_WRITES if is_short and self.hide_ms == HIDE_NONE else {}
+        runner = stepwise.EntryRunner(self, direct, self.has_time, self.reply_bytes_max)
+        return runner.all(commands, self._run_one)
+
+    #: A trial copy begins its batches, and the calls of its scripts, as a log entry does.
+    begin_batch = _begin_batch
+    begin = _begin
 
     # --- time ----------------------------------------------------------------------------------
 

@@ -63,7 +63,11 @@ class PortRedirects:
         The command's number of arguments must be valid.
         """
         if command is None:
-            at = 3 if len(args) > 3 and args[0].upper() in (b"EVAL", b"EVALSHA") else 0
+            at = (
+                3
+                if len(args) > 3 and args[0].upper().startswith(b"EVAL") and args[2] != b"0"
+                else 0
+            )
         else:
             at = command.first_key if command.is_write or not origin.readonly else 0
         if not at:

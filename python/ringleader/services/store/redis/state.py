@@ -23,6 +23,7 @@ from ringleader.services.store.redis.dispatch import Entry
 from ringleader.services.store.redis.pubsub import PubSub
 from ringleader.services.store.redis.redirects import Redirects
 from ringleader.services.store.redis.requests import RequestLimits
+from ringleader.services.store.redis.script_cache import ScriptCache
 from ringleader.services.store.redis.turn import TurnBudget
 
 #: The Redis release whose commands and replies the node has. Clients choose their commands by it.
@@ -113,6 +114,7 @@ class ServerState(Generic[S]):
         self._warn = warn
         self._warned_s = self._unanswered_s = 0.0
         self.table = dict(table)  # `commands.gates` changes it
+        self.scripts = ScriptCache()
         self.version = REDIS_VERSION
         self.started_s = clock_s()
         self.sessions: dict[int, S] = {}

@@ -1,142 +1,119 @@
-"""Serves EVAL, EVALSHA and SCRIPT for the scripts of redis-py's `Lock` and django-redis's `incr`.
+"""Serves EVAL, EVALSHA, their read-only forms, and SCRIPT.
 
-A Lua script would have to be replicated and bounded in time. Clients mostly need scripts for a
-lock that only its owner can release. So a few scripts are recognised by their
-SHA1, and mapped to commands of the store. They need not be loaded first.
+This node finds a script's text in its own cache, and sends it to the leader of the script's shard,
+which runs it (`machine/trial.py`). The reply brings the messages that the script has published.
+Below feature level 5, only the scripts in `known_scripts.py` work.
 """
 
 from __future__ import annotations
 
-import hashlib
+from functools import partial
 from typing import Final
 
-from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
+from ringleader.runtime.base.replies import OK, CommandError, Reply
+from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.routing import MappedWaiter, ReplyWaiter
-from ringleader.services.store.machine.commands import INTERNAL, KNOWN, DataCommand
-from ringleader.services.store.redis.commands.connection import integer
+from ringleader.services.store.lua.sandbox import script_sha
+from ringleader.services.store.machine import scripts
+from ringleader.services.store.machine.commands import INTERNAL, DataCommand
+from ringleader.services.store.machine.cross_shard import CROSSSLOT
+from ringleader.services.store.redis.commands import known_scripts
+from ringleader.services.store.redis.commands.known_scripts import NOSCRIPT, eval_keys
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands
 from ringleader.services.store.redis.session import RedisSession
 
-#: SHA1 -> the equivalent command, and the number of the script's arguments after its key.
-SCRIPTS: Final[dict[bytes, tuple[DataCommand, int]]] = {
-    b"c3f8721cbb97f72bc19e972846bd7aaf91901658": (INTERNAL[b"LOCK.RELEASE"], 1),
-    b"a4e8783852e6b949f9ef3a97212805108459a890": (INTERNAL[b"LOCK.EXTEND"], 3),
-    b"1cac51482acf5858da00f6d685d68f886cd6b6b2": (INTERNAL[b"LOCK.REACQUIRE"], 2),
-    # Since redis-py 8.2:
-    b"f335028e570b0f7f958d558097d9857b8dd9b09b": (INTERNAL[b"LOCK.EXTEND"], 3),
-    b"86adac77e1e4eac7090cbbe12386ad98a2b4124c": (INTERNAL[b"LOCK.REACQUIRE"], 2),
-    # django-redis, without and with `ignore_key_check`:
-    b"f4a7da3e5d8ea3b46642af08427151cae0190400": (INTERNAL[b"INCRBY.EXISTING"], 1),
-    b"4d15273b16b10c15e1d9202cbe93c959ab7d250b": (KNOWN[b"INCRBY"], 1),
+_RUN: Final = INTERNAL[scripts.RUN]
+#: The commands that run a script: whether each names it by its SHA1, and whether it is read-only.
+EVALS: Final = {
+    b"EVAL": (False, False),
+    b"EVALSHA": (True, False),
+    b"EVAL_RO": (False, True),
+    b"EVALSHA_RO": (True, True),
 }
-#: Scripts that keep the lock unchanged if the new time is not positive. The others delete it.
-_KEEP_LOCK: Final = (
-    b"f335028e570b0f7f958d558097d9857b8dd9b09b",
-    b"86adac77e1e4eac7090cbbe12386ad98a2b4124c",
-)
-_UNSUPPORTED: Final = (
-    "ERR scripts are not supported, except those of redis-py's Lock and django-redis's incr, "
-    "which are recognised by their SHA1"
-)
-#: django-redis takes any ResponseError for an overflow. It falls back to GET and SET, and loses
-#: counts. redis-py raises a ConnectionError for NOAUTH, which gets through. Other scripts must
-#: not get this code: after it redis-py repeats a whole pipeline, even what took effect.
-_NO_COUNTER: Final = "NOAUTH not a matter of passwords: this script for a counter "
-_COUNTER: Final = b"'INCRBY', KEYS[1], ARGV[1]"
-#: The feature level of INCRBY.EXISTING, LOCK.SHORTEN and LOCK.OWNED.
-_LEVEL: Final = 3
-_NOSCRIPT: Final = "NOSCRIPT No matching script. Please use EVAL."
 
 
-def sha1_of(script: bytes) -> bytes:
-    """Return a script's SHA1 in hexadecimal, by which EVALSHA names it."""
-    return hashlib.sha1(script, usedforsecurity=False).hexdigest().encode()
+def has_lua(session: RedisSession) -> bool:
+    """Return whether the cluster's feature level allows any script."""
+    return session.state.cluster.level.active >= _RUN.level
 
 
-def eval_keys(args: list[bytes]) -> list[bytes]:
-    """Return the keys among the arguments of an EVAL or EVALSHA.
+def _run_args(session: RedisSession, args: list[bytes], keys: list[bytes]) -> list[bytes]:
+    """Return the SCRIPT.RUN for one of `EVALS`.
 
     Raises:
-        CommandError: their number is wrong.
+        CommandError: the script is unknown, or does not compile.
     """
-    count = integer(args[2])
-    if count > len(args) - 3:
-        raise CommandError("ERR Number of keys can't be greater than number of args")
-    if count < 0:
-        raise CommandError("ERR Number of keys can't be negative")
-    return args[3 : 3 + count]
+    is_by_sha, is_read_only = EVALS[args[0].upper()]
+    cache = session.state.scripts
+    if not is_by_sha:
+        sha, text = cache.load(args[1]), args[1]
+    elif (found := cache.texts.get(sha := args[1].lower())) is not None:
+        text = found
+    else:
+        raise CommandError(NOSCRIPT)
+    argv = args[3 + len(keys) :]
+    return scripts.run_args(sha, text, keys, argv, is_read_only, not session.database)
 
 
-def _is_counter(script: bytes) -> bool:
-    """Return whether a script is a variant of django-redis's counter that calls nothing else."""
-    return _COUNTER in script and script.count(b"call(") == 1 + script.count(b"'EXISTS'")
+def queued(session: RedisSession, args: list[bytes]) -> tuple[DataCommand, list[bytes]]:
+    """Return the data command that a transaction runs for one of `EVALS`.
+
+    As in Redis, an error such as NOSCRIPT is that command's reply, and does not abort the others.
+    """
+    try:
+        return _RUN, _run_args(session, args, eval_keys(args))
+    except CommandError as error:
+        return INTERNAL[scripts.DONE], scripts.done_args([], error.reply)
 
 
-def _counted(reply: Reply) -> Reply:
-    """Return the reply to django-redis's `incr` script. Errors that are not about the key's value
-    are reworded, so that django-redis does not fall back to another way of counting."""
-    if isinstance(reply, ReplyError) and not reply.text.startswith(("ERR ", "WRONGTYPE ")):
-        return ReplyError(f"{_NO_COUNTER}failed: {reply.text}")
+def delivered(session: RedisSession, reply: Reply) -> Reply:
+    """Send the messages that a script has published, and return its own reply."""
+    reply, messages = scripts.unwrapped(reply)
+    for at in range(0, len(messages), 2):
+        session.state.pubsub.publish(messages[at], messages[at + 1])
     return reply
 
 
-def translate(args: list[bytes], level: int) -> tuple[DataCommand, list[bytes]]:
-    """Return the store command, with its arguments, that does the work of an EVAL or EVALSHA.
-
-    Raises:
-        CommandError: the script is unknown, or its arguments are wrong.
-    """
-    by_text = args[0].upper() == b"EVAL"
-    sha1 = sha1_of(args[1]) if by_text else args[1].lower()
-    known = SCRIPTS.get(sha1)
-    if known is None:
-        if by_text and _is_counter(args[1]):
-            raise CommandError(_NO_COUNTER + "is not supported")
-        raise CommandError(_UNSUPPORTED if by_text else _NOSCRIPT)
-    keys = eval_keys(args)
-    command, count = known
-    if len(keys) != 1 or len(args) - 4 < count:
-        raise CommandError(f"ERR this script takes 1 key and {count} arguments")
-    if command.name == b"INCRBY.EXISTING" and level < _LEVEL:
-        raise CommandError(f"{_NO_COUNTER}needs level {_LEVEL}: see `ringleader cluster upgrade`")
-    if sha1 in _KEEP_LOCK and (span_ms := integer(args[5])) <= 0:
-        if span_ms < 0 and args[6 : 4 + count] == [b"0"]:  # LOCK.EXTEND could delete the lock
-            if level < _LEVEL:
-                raise CommandError("ERR cannot extend a lock by a negative time; use replace_ttl")
-            return INTERNAL[b"LOCK.SHORTEN"], [b"LOCK.SHORTEN", *args[3:6]]
-        if command.name == b"LOCK.REACQUIRE" and level >= _LEVEL:
-            return INTERNAL[b"LOCK.OWNED"], [b"LOCK.OWNED", *args[3:5]]
-        command = INTERNAL[b"LOCK.EXTEND"]  # by 0 ms
-        return command, [command.name, *args[3:5], b"0", b"0"]
-    return command, [command.name, *args[3 : 4 + count]]
+def all_delivered(session: RedisSession, reply: Reply) -> Reply:
+    """Send the messages of a transaction's scripts, and return its reply without them."""
+    return [delivered(session, each) for each in reply] if reply.__class__ is list else reply
 
 
 def eval_(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run EVAL or EVALSHA by executing the store command that stands for a known script."""
-    command, translated = translate(args, session.state.cluster.level.active)
-    if command.name.startswith(b"INCRBY"):
-        mapped = MappedWaiter(waiter, _counted)
-        return mapped.answer(session.route(command, translated, mapped))
-    return session.route(command, translated, waiter)
+    """Run one of `EVALS` on the shard of its keys. Without keys, that is the first shard."""
+    if not has_lua(session):
+        return known_scripts.eval_(session, args, waiter)
+    keys, shards = eval_keys(args), session.shards
+    run = _run_args(session, args, keys)
+    shard = shards[0]
+    if keys and not session.database:
+        shard, *others = {shards[slot_of(key)] for key in keys}
+        if others:
+            raise CommandError(CROSSSLOT)
+    is_counter = run[-3] in known_scripts.COUNTERS
+    change = known_scripts.counted if is_counter else partial(delivered, session)
+    mapped = MappedWaiter(waiter, change)
+    return mapped.answer(session.execute(_RUN, run, shard, mapped))
 
 
 def script_load(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run SCRIPT LOAD: return the SHA1 of a known script, and refuse any other."""
-    sha1 = sha1_of(args[2])
-    if sha1 not in SCRIPTS:
-        raise CommandError(_UNSUPPORTED)
-    return sha1
+    """Run SCRIPT LOAD: keep a script on this node, and return its SHA1."""
+    if not has_lua(session) and script_sha(args[2]) not in known_scripts.SCRIPTS:
+        raise CommandError(known_scripts.UNSUPPORTED)
+    return session.state.scripts.load(args[2])
 
 
 def script_exists(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run SCRIPT EXISTS: return 1 for each SHA1 of a known script, and 0 for any other."""
-    return [int(sha1.lower() in SCRIPTS) for sha1 in args[2:]]
+    """Run SCRIPT EXISTS: return 1 for each SHA1 that EVALSHA accepts on this node, and else 0."""
+    find = session.state.scripts.texts.get if has_lua(session) else known_scripts.SCRIPTS.get
+    return [int(find(sha.lower()) is not None) for sha in args[2:]]
 
 
 def script_flush(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run SCRIPT FLUSH, which does nothing because the known scripts are built in."""
+    """Run SCRIPT FLUSH: forget the scripts that were loaded on this node."""
     if len(args) > 3 or (len(args) == 3 and args[2].upper() not in (b"ASYNC", b"SYNC")):
         raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+    session.state.scripts.clear()
     return OK
 
 
@@ -149,16 +126,18 @@ _SCRIPT: Final = Subcommands(
     },
     (
         "EXISTS <sha1> [<sha1> ...]",
-        "    Return which of the scripts are known.",
+        "    Return which of the scripts are loaded on this node.",
         "FLUSH [ASYNC|SYNC]",
-        "    Does nothing: the known scripts stay.",
+        "    Forget the scripts that are loaded on this node.",
         "LOAD <script>",
-        "    Return the SHA1 of a known script.",
+        "    Load a script on this node, and return its SHA1.",
     ),
 )
 
 COMMANDS: Final = (
-    LocalCommand("EVAL", -3, eval_, "movablekeys", translate=translate),
-    LocalCommand("EVALSHA", -3, eval_, "movablekeys", translate=translate),
+    *(
+        LocalCommand(name.decode(), -3, eval_, "movablekeys", translate=known_scripts.translate)
+        for name in EVALS
+    ),
     LocalCommand("SCRIPT", -2, _SCRIPT.run, ""),
 )

@@ -26,7 +26,8 @@ from ringleader.services.store.machine.commands import (
 from ringleader.services.store.machine.globs import matcher
 from ringleader.services.store.machine.numbers import parse_int
 from ringleader.services.store.redis.commands.connection import text_of
-from ringleader.services.store.redis.commands.scripts import eval_keys
+from ringleader.services.store.redis.commands.known_scripts import eval_keys
+from ringleader.services.store.redis.commands.scripts import EVALS
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands, wrong_arity
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.state import ServerState
@@ -132,7 +133,7 @@ def command_getkeys(session: RedisSession, args: list[bytes], waiter: ReplyWaite
         raise CommandError("ERR Invalid command specified")
     data = entry[0]
     name = given[0].upper()
-    if name in (b"EVAL", b"EVALSHA") and len(given) >= 3:
+    if name in EVALS and len(given) >= 3:
         keys = eval_keys(given)
     elif data is None or not data.first_key:
         raise CommandError("ERR The command has no key arguments")

@@ -42,6 +42,8 @@ from ringleader.services.store.machine.commands import (
 )
 from ringleader.services.store.machine.cross_shard import CROSSSLOT, SPLIT_MEANWHILE
 from ringleader.services.store.machine.internal import exec_args
+from ringleader.services.store.machine.scripts import transaction_args
+from ringleader.services.store.redis.commands import scripts
 from ringleader.services.store.redis.commands.connection import integer, wait_in_transaction
 from ringleader.services.store.redis.commands.keyspace import knows_all_databases
 from ringleader.services.store.redis.commands.pubsub import check_publish, publish_at_once
@@ -106,6 +108,7 @@ class Transaction:
     __slots__ = (
         "_bytes",
         "_data",
+        "_has_scripts",
         "_is_alone",
         "_order",
         "_planned",
@@ -126,7 +129,7 @@ class Transaction:
         self._slots: set[int] = set()
         #: The names of the queued commands that choose their shards themselves, such as KEYS.
         self._planned: set[bytes] = set()
-        self._is_alone = self._publishes = False
+        self._is_alone = self._publishes = self._has_scripts = False
         self._bytes = 0
 
     @property
@@ -173,8 +176,7 @@ class Transaction:
             if local.name == b"CLIENT" and args[1].upper() == b"REPLY":
                 raise CommandError(_NOT_HERE)  # it would leave a hole in the reply of EXEC
             self._is_alone, command = True, None
-        translated = local.translated(args, level) if local is not None else None
-        if translated is not None:
+        if local is not None and (translated := self._translated(local, args, level)):
             command, args = translated
         if command is None:
             assert local is not None
@@ -191,6 +193,21 @@ class Transaction:
         self._data.append(args)
         self._order.append(None)
         return "QUEUED"
+
+    def _translated(
+        self, local: LocalCommand[RedisSession], args: list[bytes], level: int
+    ) -> tuple[DataCommand, list[bytes]] | None:
+        """Return the data command that the shard runs in place of a queued one, or None.
+
+        Raises:
+            CommandError: the arguments are wrong.
+        """
+        if local.name in scripts.EVALS and scripts.has_lua(self._session):
+            self._has_scripts = True
+            return scripts.queued(self._session, args)
+        if local.name == b"SCRIPT" and args[1].upper() == b"LOAD":
+            self._local(local, args, DeferredReply())  # a later EVALSHA needs the text before EXEC
+        return local.translated(args, level)
 
     def execute(self, waiter: ReplyWaiter) -> Reply:
         """Run the queued commands, and return the list of their replies, PENDING or BLOCKED.
@@ -209,14 +226,30 @@ class Transaction:
         if b"FLUSHALL" in self._planned and not knows_all_databases(session):
             return BLOCKED
         shard = max(_one_shard(session, watched, self._slots), default=-1)
+        if shard < 0 and self._data:
+            shard = session.shards[0]  # its scripts have no keys
         if self._is_alone:
             steps = self._steps(shard, session.state.router.shard_count, watched)
             return session.run_alone(self._job(steps, waiter))
         if shard < 0:
             return self._merge([], waiter)
         mapped = MappedWaiter(waiter, partial(self._answered, waiter))
-        args = exec_args(watched.items(), self._data)
-        return mapped.answer(session.execute(_EXEC, args, shard, mapped))
+        return mapped.answer(self._send(watched, self._data, shard, mapped))
+
+    def _send(
+        self,
+        watched: dict[bytes, int],
+        commands: list[list[bytes]],
+        shard: int,
+        waiter: ReplyWaiter,
+    ) -> Reply:
+        """Have a shard run these commands as one, and return its reply or PENDING."""
+        session = self._session
+        if not self._has_scripts:
+            return session.execute(_EXEC, exec_args(watched.items(), commands), shard, waiter)
+        args = transaction_args(watched.items(), commands)
+        mapped = MappedWaiter(waiter, partial(scripts.all_delivered, session))
+        return mapped.answer(session.execute(INTERNAL[args[0]], args, shard, mapped))
 
     def _answered(self, waiter: ReplyWaiter, reply: Reply) -> Reply:
         """Merge the shard's reply to EXEC with the replies to the transaction's commands that this
@@ -275,8 +308,8 @@ class Transaction:
             raise CommandError(SPLIT_MEANWHILE)
         replies: Reply = []
         if commands or watched:
-            later, args = DeferredReply(), exec_args(watched.items(), commands)
-            replies = yield from _awaited(later, session.execute(_EXEC, args, shard, later))
+            later = DeferredReply()
+            replies = yield from _awaited(later, self._send(watched, commands, shard, later))
             if replies.__class__ is not list:
                 return replies
         merged, left = [], iter(replies)

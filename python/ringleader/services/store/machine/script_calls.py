@@ -1,0 +1,237 @@
+"""Executes the calls of one script on a trial copy, and collects what the log needs of them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from types import GeneratorType
+from typing import TYPE_CHECKING, Final, TypeAlias, final
+
+from ringleader.kernels import hashing
+from ringleader.limits import (
+    BATCH_COMMANDS_MAX,
+    COMMAND_BYTES_MAX,
+    LUA_MEMORY_BYTES_MAX,
+    LUA_REPLY_ITEMS_MAX,
+    SCRIPT_SECONDS_MAX,
+    STORE_KEY_BYTES_MAX,
+    TRANSACTION_BYTES_MAX,
+)
+from ringleader.runtime.base.replies import CommandError, Reply, ReplyError, ReplyStream, Rows
+from ringleader.runtime.base.streams import ListingStream, ValueStream, held_bytes, shaped
+from ringleader.services.store.machine import scripts
+from ringleader.services.store.machine.commands import (
+    COMMANDS,
+    INTERNAL,
+    DataCommand,
+    check_sizes,
+    has_arity,
+    keys_of,
+    seeded,
+)
+from ringleader.services.store.machine.stepwise import Steps, resumed
+
+if TYPE_CHECKING:
+    from ringleader.services.store.machine.store import Store
+
+#: A running script. It yields a command and is sent its reply, or yields None to offer a pause.
+Run: TypeAlias = Generator[list[bytes] | None, Reply, Reply]
+#: Starts a script, given its SHA1, text, keys and other arguments (`lua.sandbox.Sandbox.run`).
+Runner: TypeAlias = Callable[[bytes, bytes, list[bytes], list[bytes]], Run]
+#: Returns the error for a write for which there is no room, or None.
+Refusal: TypeAlias = Callable[[DataCommand, list[bytes]], ReplyError | None]
+
+#: Redis's replies to calls that a script may not make.
+UNKNOWN_COMMAND: Final = ReplyError("ERR Unknown Redis command called from script")
+WRONG_ARITY: Final = ReplyError("ERR Wrong number of args calling Redis command from script")
+NOT_ALLOWED: Final = ReplyError("ERR This Redis command is not allowed from script")
+
+_DATA: Final = {
+    spelling: command
+    for command in (*COMMANDS.values(), *(INTERNAL[it] for it in (b"HSCAN", b"MEMORY", b"OBJECT")))
+    if command.flags.isdisjoint(("noscript", "pubsub"))
+    for spelling in (command.name, command.name.lower())
+}
+#: The commands that need no keys, each with its possible numbers of arguments.
+_LOCAL: Final = {b"PUBLISH": (3,), b"TIME": (1,), b"PING": (1, 2), b"ECHO": (2,)}
+#: The commands of clients that scripts cannot call, besides those with the flag "noscript".
+_FORBIDDEN: Final = frozenset(
+    b"ASKING AUTH CLIENT CLUSTER COMMAND CONFIG DISCARD EVAL EVAL_RO EVALSHA EVALSHA_RO EXEC "
+    b"FLUSHALL FLUSHDB HELLO INFO MULTI PSUBSCRIBE PUBSUB PUNSUBSCRIBE QUIT READONLY READWRITE "
+    b"RESET SCRIPT SELECT SLOWLOG SUBSCRIBE UNSUBSCRIBE UNWATCH WAIT WATCH".split()
+)
+_READ_ONLY: Final = ReplyError("ERR Write commands are not allowed from read-only scripts.")
+_ELSEWHERE: Final = "or use a database from 1 to 15, which has no such limit"
+_UNDECLARED: Final = (
+    "ERR Script attempted to access a key outside the slots of its KEYS. "
+    f"Pass the key in KEYS, give it the same {{hash tag}}, {_ELSEWHERE}"
+)
+_ALL_KEYS: Final = (
+    "ERR A script in database 0 sees only one shard, so it cannot call a command on all keys. "
+    f"Send that command by itself, {_ELSEWHERE}"
+)
+TOO_LARGE: Final = (
+    f"its writes and its reply do not fit into one log entry, which holds {BATCH_COMMANDS_MAX} "
+    f"writes and {TRANSACTION_BYTES_MAX >> 20} MiB"
+)
+#: What each argument adds to a log entry besides its own bytes.
+_ARGUMENT_BYTES: Final = 5
+
+
+def stopped(why: str) -> CommandError:
+    """Return the error that ends a script at a limit."""
+    return CommandError(
+        f"ERR The script was stopped and has changed nothing, because {why}. "
+        "Divide its work among several scripts."
+    )
+
+
+@final
+class ScriptCalls:
+    """Runs one SCRIPT.RUN on a store.
+
+    Attributes:
+        writes: the commands that repeat the script's changes on the replicas.
+        refusal: the error of a write for which there is no room, or None. That write was executed
+            nevertheless, and the caller decides whether the script's changes stay.
+    """
+
+    __slots__ = (
+        "_bytes",
+        "_is_read_only",
+        "_messages",
+        "_refusal_of",
+        "_slots",
+        "_store",
+        "refusal",
+        "writes",
+    )
+
+    def __init__(self, store: Store, refusal_of: Refusal) -> None:
+        self._store = store
+        self._refusal_of = refusal_of
+        self._is_read_only = False
+        #: The only slots that the script may use, or None if it may use all keys.
+        self._slots: set[int] | None = None
+        self._messages: list[bytes] = []
+        self._bytes = 0
+        self.writes: list[list[bytes]] = []
+        self.refusal: ReplyError | None = None
+
+    def running(
+        self, runner: Runner, args: list[bytes], text: bytes, clock_s: Callable[[], float]
+    ) -> Steps:
+        """Run the script in steps, and return its reply with its messages.
+
+        Raises:
+            CommandError: a limit has stopped the script. The caller must undo its changes.
+        """
+        store, has_time = self._store, self._store.has_time
+        keys = scripts.declared_keys(args)
+        if mode := args[1]:
+            self._is_read_only = scripts.READ_ONLY in mode
+            self._slots = set(map(hashing.redis_slot, keys)) if scripts.SHARDED in mode else None
+        deadline_s = clock_s() + SCRIPT_SECONDS_MAX
+        most_bytes = store.data.value_bytes + COMMAND_BYTES_MAX
+        script = runner(args[-3], text, keys, args[3 + len(keys) : -3])
+        reply: Reply = None
+        try:
+            while True:
+                call = script.send(reply)
+                if call is None:
+                    reply = yield
+                    continue
+                reply = self._begin(call)
+                if (kind := reply.__class__) is not int and kind is not bytes:
+                    if kind is GeneratorType:
+                        reply = yield from resumed(store, reply)
+                    if isinstance(reply, (ReplyStream, Rows)):
+                        reply = yield from _whole(reply)
+                if store.data.value_bytes > most_bytes:
+                    raise stopped(f"it added more than {COMMAND_BYTES_MAX >> 20} MiB of data")
+                if clock_s() > deadline_s:
+                    raise stopped(f"other writes waited for it for {SCRIPT_SECONDS_MAX:g} s")
+                if not has_time():
+                    yield
+        except StopIteration as end:
+            return scripts.with_messages(end.value, self._messages)
+        finally:
+            script.close()
+
+    def _begin(self, args: list[bytes]) -> Reply:
+        """Check and begin one call, and return its reply or its remaining steps."""
+        command = _DATA.get(args[0]) or _DATA.get(args[0].upper())
+        if command is None:
+            return self._local(args)
+        if not has_arity(command, args):
+            return WRONG_ARITY
+        if command.is_write and self._is_read_only:
+            return _READ_ONLY
+        size = sum(map(len, args))
+        try:
+            if size > STORE_KEY_BYTES_MAX:
+                check_sizes(command, args)
+            if self._slots is not None:
+                if not command.first_key:
+                    raise CommandError(_ALL_KEYS)
+                if not self._slots.issuperset(map(hashing.redis_slot, keys_of(command, args))):
+                    raise CommandError(_UNDECLARED)
+        except CommandError as error:
+            return error.reply
+        args = seeded(command, args)
+        if command.is_write:
+            # A write that fails is logged too, because it may have removed an expired key.
+            self.writes.append(args)
+            self._count(size + _ARGUMENT_BYTES * len(args))
+            if self.refusal is None:
+                self.refusal = self._refusal_of(command, args)
+        return self._store.begin(args)
+
+    def _local(self, args: list[bytes]) -> Reply:
+        """Answer a call that is no command on keys."""
+        name = args[0].upper()
+        if name not in _LOCAL:
+            return NOT_ALLOWED if name in _FORBIDDEN or name in COMMANDS else UNKNOWN_COMMAND
+        if len(args) not in _LOCAL[name]:
+            return WRONG_ARITY
+        if name == b"TIME":
+            return [b"%d" % part for part in divmod(1000 * self._store.now, 10**6)]
+        if name != b"PUBLISH":
+            return args[1] if len(args) > 1 else "PONG"
+        if self._is_read_only:
+            return _READ_ONLY
+        self._messages += args[1:]
+        self._count(len(args[1]) + len(args[2]) + 2 * _ARGUMENT_BYTES)
+        return 0
+
+    def _count(self, size: int) -> None:
+        """Count the bytes of a write or a message, and stop the script if the log has no room."""
+        self._bytes += size
+        count = len(self.writes) + len(self._messages) // 2
+        if self._bytes > TRANSACTION_BYTES_MAX or count > BATCH_COMMANDS_MAX:
+            raise stopped(TOO_LARGE)
+
+
+def _whole(reply: Reply) -> Generator[None, None, Reply]:
+    """Read the streams in a reply in steps, and return it as an ordinary value.
+
+    Raises:
+        CommandError: it is too large for a script.
+    """
+    if isinstance(reply, Rows):
+        for at, item in enumerate(reply):
+            reply[at] = yield from _whole(item)
+        return reply
+    if not isinstance(reply, (ListingStream, ValueStream)):
+        return reply.whole() if isinstance(reply, ReplyStream) else reply
+    items: list[Reply] = []
+    size = 0
+    for part in reply.parts():
+        items += part
+        size += held_bytes(part)
+        if len(items) > LUA_REPLY_ITEMS_MAX or size > LUA_MEMORY_BYTES_MAX:
+            raise stopped(
+                f"one call returned more than {LUA_REPLY_ITEMS_MAX} elements or "
+                f"{LUA_MEMORY_BYTES_MAX >> 20} MiB"
+            )
+        yield
+    return shaped(items, reply.kind) if isinstance(reply, ValueStream) else items

@@ -1,0 +1,115 @@
+"""The forms in which a script travels to its shard's leader, and in which it enters the log.
+
+    SCRIPT.RUN mode count key ... argument ... sha1 text ATTACHED
+    SCRIPT.EXEC watches commands digest texts ATTACHED
+    SCRIPT.DONE writes reply [items ...]
+
+SCRIPT.EXEC is an EXEC with scripts among its commands. Their texts are moved to `texts`. Neither it
+nor SCRIPT.RUN enters the log: the leader runs each script, and logs SCRIPT.DONE in its place
+(`trial.py`). That applies the script's writes and returns its reply. A long array continues in
+further arguments, so that it is decoded in steps.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Generator, Iterable, Sequence
+from typing import Final
+
+import msgspec
+
+from ringleader.limits import STORE_STEP_BYTES
+from ringleader.runtime.base.replies import CommandError, Reply, pack, unpack
+from ringleader.runtime.base.streams import is_long, portions
+from ringleader.runtime.groups.attachments import ATTACHED
+from ringleader.services.store.machine.batches import decoding_commands
+from ringleader.services.store.machine.internal import exec_args
+from ringleader.services.store.machine.keys import Keys
+
+RUN: Final = b"SCRIPT.RUN"
+EXEC: Final = b"SCRIPT.EXEC"
+DONE: Final = b"SCRIPT.DONE"
+#: The letters of a mode: the script may not write, and it may use only the slots of its keys.
+READ_ONLY: Final = b"r"
+SHARDED: Final = b"s"
+NOT_RUN: Final = "TRYAGAIN the shard's leader was not ready for scripts: this one was not executed"
+
+_encode = msgspec.msgpack.Encoder().encode
+decode_texts = msgspec.msgpack.Decoder(dict[bytes, bytes]).decode
+
+
+def run_args(
+    sha: bytes,
+    text: bytes,
+    keys: list[bytes],
+    argv: list[bytes],
+    is_read_only: bool = False,
+    is_sharded: bool = False,
+) -> list[bytes]:
+    """Return the SCRIPT.RUN that runs a script. `is_sharded` applies the rules of database 0."""
+    mode = READ_ONLY * is_read_only + SHARDED * is_sharded
+    return [RUN, mode, b"%d" % len(keys), *keys, *argv, sha, text, ATTACHED]
+
+
+def declared_keys(args: list[bytes]) -> list[bytes]:
+    """Return the keys that the client has named for a SCRIPT.RUN."""
+    return args[3 : 3 + int(args[2])]
+
+
+def transaction_args(
+    watches: Iterable[tuple[bytes, int]], commands: Sequence[list[bytes]]
+) -> list[bytes]:
+    """Encode a transaction like `exec_args`, but as SCRIPT.EXEC if a command is SCRIPT.RUN."""
+    texts = {args[-3]: args[-2] for args in commands if args[-1] is ATTACHED}
+    if not texts:
+        return exec_args(watches, commands)
+    bare = [[*args[:-2], b"", b""] if args[-1] is ATTACHED else args for args in commands]
+    digest = hashlib.sha256(b"".join(texts)).digest()
+    return [EXEC, *exec_args(watches, bare)[1:], digest, _encode(texts), ATTACHED]
+
+
+def done_args(writes: list[list[bytes]], reply: Reply) -> list[bytes]:
+    """Return the SCRIPT.DONE that applies these writes and returns this reply."""
+    return [DONE, _encode(writes), pack(reply)]
+
+
+def packing(writes: list[list[bytes]], reply: Reply) -> Generator[None, None, list[bytes]]:
+    """Return a SCRIPT.DONE like `done_args`, and pause while a long array is encoded."""
+    if reply.__class__ is not list or not is_long(reply):
+        return done_args(writes, reply)
+    args = done_args(writes, [])
+    for items in portions(reply):
+        yield
+        args.append(pack(items))
+    return args
+
+
+def done(store: Keys, args: list[bytes]) -> Generator[None, None, Reply]:
+    """Run SCRIPT.DONE in steps: apply a script's writes, and return its reply."""
+    reply = unpack(args[2])
+    for packed in args[3:]:
+        reply += unpack(packed)
+        yield
+    writes = yield from decoding_commands(args[1])
+    yield from store.running(writes, len(args[1]) <= STORE_STEP_BYTES)
+    return reply
+
+
+def not_run(store: Keys, args: list[bytes]) -> Reply:
+    """Refuse a script that was logged as it is, by a leader that was still at an older level."""
+    raise CommandError(NOT_RUN)
+
+
+def with_messages(reply: Reply, messages: list[bytes]) -> Reply:
+    """Add [channel, message, ...] to the reply of a script that has called PUBLISH.
+
+    The result begins with a boolean, which no other reply does.
+    """
+    return [False, reply, *messages] if messages else reply
+
+
+def unwrapped(reply: Reply) -> tuple[Reply, list[bytes]]:
+    """Return a script's own reply, and the [channel, message, ...] that it has published."""
+    if reply.__class__ is list and reply and reply[0] is False:
+        return reply[1], reply[2:]
+    return reply, []

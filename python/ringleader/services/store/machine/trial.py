@@ -1,0 +1,234 @@
+"""Runs a leader's scripts on a copy of its store, and replaces each by its writes and its reply.
+
+A leader's store holds only committed batches. Its *trial copy* also holds those in flight, so it
+has the state that the next batch will meet. The chain of batches guarantees that the batch takes
+effect on that state or not at all. So the logged writes are right, and so is the logged reply.
+
+This module does no I/O and knows no Lua. docs/design/queues.md gives the reasons for the design.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from typing import TYPE_CHECKING, Final, TypeAlias, final
+
+from ringleader.limits import (
+    BATCH_BYTES,
+    CLOCK_MS_MAX,
+    SCRIPT_BATCH_SECONDS,
+    TRANSACTION_BYTES_MAX,
+    TRIAL_COPY_SECONDS,
+)
+from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
+from ringleader.runtime.groups.attachments import ATTACHED
+from ringleader.runtime.groups.request_ids import ONCE
+from ringleader.services.store.machine import scripts
+from ringleader.services.store.machine.batches import decoding_commands
+from ringleader.services.store.machine.commands import BUG_ERRORS, find
+from ringleader.services.store.machine.internal import decode_watches, exec_args, is_unchanged
+from ringleader.services.store.machine.keys import HIDE_NONE, Expiries
+from ringleader.services.store.machine.overlay import Overlay
+from ringleader.services.store.machine.script_calls import (
+    TOO_LARGE,
+    Refusal,
+    Runner,
+    ScriptCalls,
+    stopped,
+)
+
+if TYPE_CHECKING:
+    from ringleader.runtime.groups.machine import ChainView, Rewriting
+    from ringleader.services.store.machine.store import Store
+
+#: The steps of a script or a transaction. They return the command for the log.
+_Tried: TypeAlias = Generator[None, None, list[bytes]]
+#: Stands in the log for a script that the replicas will answer from its record, or refuse.
+_SKIPPED: Final = scripts.done_args([], ReplyError(scripts.NOT_RUN))
+
+
+@final
+class _Savepoint:
+    """Holds all that a script or a transaction can change in a store, to undo its changes."""
+
+    __slots__ = ("_data", "_store", "_watches")
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._data = store.data.copy()
+        self._watches = store.watch_version, store.watched.copy(), store.watched_until.copy()
+
+    def roll_back(self) -> int:
+        """Undo the changes, and return by how many bytes they had made the store larger."""
+        store, size = self._store, self._store.size
+        store.data, store.expires = self._data, Expiries(self._data)
+        store.watch_version, store.watched, store.watched_until = self._watches
+        return size - store.size
+
+
+@final
+class Trial:
+    """Rewrites the batches with scripts that one store's leader is about to propose.
+
+    Args:
+        runner: starts a script.
+        refusal: is asked before each write whether there is room for it. If not, a script is undone
+            unless it leaves the store no larger. So workers can still drain a full queue.
+        clock_s: bounds the time of a script, of a batch, and of the copy's life.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        runner: Runner,
+        refusal: Refusal = lambda command, args: None,
+        clock_s: Callable[[], float] = lambda: 0.0,
+    ) -> None:
+        self._store = store
+        self._runner = runner
+        self._refusal_of = refusal
+        self._clock_s = clock_s
+        self._copy: Store | None = None
+        self._copied_s = 0.0
+        #: The error of a write in the current script or transaction for which there is no room.
+        self._refusal: ReplyError | None = None
+
+    def drop(self) -> None:
+        """Forget the trial copy. The next script gets a new one."""
+        self._copy = None
+
+    def rewriting(self, chain: ChainView, time_ms: int, commands: list[list[bytes]]) -> Rewriting:
+        """Run a batch on the trial copy in steps, and return the commands to log in its place.
+
+        The batch ends early once it is large, or has taken long.
+        """
+        copy = yield from self._current_copy(chain)
+        copy.begin_batch(max(0, min(time_ms, CLOCK_MS_MAX)))
+        ends_s = self._clock_s() + SCRIPT_BATCH_SECONDS
+        logged: list[list[bytes]] = []
+        size = tried_count = 0
+        for args in commands:
+            if args[-1] is not ATTACHED:
+                logged.append(args)
+                continue
+            if len(logged) > tried_count:
+                yield from _running(copy, logged[tried_count:])
+            logged.append((yield from self._request(copy, args)))
+            tried_count = len(logged)
+            size += sum(map(len, logged[-1]))
+            if size > BATCH_BYTES or self._clock_s() > ends_s:
+                break
+            yield
+        if len(logged) > tried_count:
+            yield from _running(copy, logged[tried_count:])
+        copy.hide_ms = HIDE_NONE
+        copy.last_batch = chain.next_id
+        self._copy = copy
+        return logged
+
+    def _current_copy(self, chain: ChainView) -> Generator[None, None, Store]:
+        """Return a copy of the store to which every batch in flight has been applied."""
+        store, copy = self._store, self._copy
+        self._copy = None  # it is of no use if the caller abandons its batch
+        if self._clock_s() > self._copied_s + TRIAL_COPY_SECONDS:
+            copy = None  # it shares ever less memory with the store
+        while copy is None or copy.last_batch != chain.last_id:
+            while chain.is_applying:
+                yield
+            if is_new := copy is None:
+                copy, self._copied_s = store.trial_copy(), self._clock_s()
+            assert copy is not None
+            yield from self._catching_up(copy, chain)
+            if copy.last_batch != chain.last_id:
+                copy = None  # the store has overtaken it
+                if is_new:
+                    yield
+        return copy
+
+    def _catching_up(self, copy: Store, chain: ChainView) -> Generator[None, None, None]:
+        """Apply to the copy the batches in flight that it lacks. Those that it has are void.
+
+        If the store overtakes an `Overlay` of its watches, the copy is made to match no chain.
+        """
+        store, applied = self._store, self._store.applied
+        for index, entry in chain.in_flight():
+            if index > applied:
+                for _ in copy.applying(index, entry):
+                    yield
+                    if store.applied != applied and isinstance(copy.watched, Overlay):
+                        copy.last_batch = b""
+                        return
+
+    def _request(self, copy: Store, args: list[bytes]) -> _Tried:
+        """Run a script or a transaction unless its request has a record, and return what to log."""
+        if args[0] != ONCE:
+            return (yield from self._within_memory(copy, args))
+        if copy.records.begin(args[1], copy.now, copy.generation) is not None:
+            return [*args[:2], *_SKIPPED]
+        done = yield from self._within_memory(copy, args[2:])
+        copy.records.keep(args[1], copy.now, b"")  # on the copy, only its presence matters
+        return [*args[:2], *done]
+
+    def _within_memory(self, copy: Store, args: list[bytes]) -> _Tried:
+        """Run a script or a transaction, and undo it if it adds data for which there is no room."""
+        before, self._refusal = _Savepoint(copy), None
+        try:
+            if args[0] == scripts.RUN:
+                tried = yield from self._script(copy, args, args[-2], before, TRANSACTION_BYTES_MAX)
+            else:
+                tried = yield from self._transaction(copy, args)
+        except BUG_ERRORS as error:
+            before.roll_back()
+            return _failed(self._store.internal_error(error))
+        if self._refusal is not None:
+            after = _Savepoint(copy)
+            if before.roll_back() > 0:
+                return _failed(self._refusal)
+            after.roll_back()
+        return tried
+
+    def _script(
+        self, copy: Store, args: list[bytes], text: bytes, before: _Savepoint, room: int
+    ) -> _Tried:
+        """Run a script, and undo it if a limit stops it or it needs more than `room` log bytes."""
+        calls = ScriptCalls(copy, self._refusal_of)
+        try:
+            reply = yield from calls.running(self._runner, args, text, self._clock_s)
+            done = yield from scripts.packing(calls.writes, reply)
+            if sum(map(len, done)) > room:
+                raise stopped(TOO_LARGE)
+        except CommandError as error:
+            before.roll_back()
+            return _failed(error.reply)
+        self._refusal = self._refusal or calls.refusal
+        return done
+
+    def _transaction(self, copy: Store, args: list[bytes]) -> _Tried:
+        """Run a SCRIPT.EXEC, which becomes an ordinary EXEC."""
+        watches, texts = decode_watches(args[1]), scripts.decode_texts(args[-2])
+        commands = yield from decoding_commands(args[2])
+        if not is_unchanged(copy, watches):
+            return exec_args(watches, [])
+        logged, room = [], TRANSACTION_BYTES_MAX
+        for inside in commands:
+            if inside[0] == scripts.RUN:
+                text = texts[inside[-3]]
+                done = yield from self._script(copy, inside, text, _Savepoint(copy), room)
+                room -= sum(map(len, done))
+                logged.append(done)
+            else:
+                if (command := find(inside[0])) and command.is_write:
+                    self._refusal = self._refusal or self._refusal_of(command, inside)
+                    yield from _running(copy, [inside])
+                logged.append(inside)
+            yield
+        return exec_args(watches, logged)
+
+
+def _failed(error: Reply) -> list[bytes]:
+    """Return the command for the log of a script that changes nothing and replies `error`."""
+    return scripts.done_args([], error)
+
+
+def _running(copy: Store, commands: list[list[bytes]]) -> Generator[None, None, Reply]:
+    """Run ordinary commands on the copy. It gets its own lists, because it may empty long ones."""
+    return copy.running(map(list.copy, commands), False)

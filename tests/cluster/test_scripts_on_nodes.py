@@ -1,0 +1,51 @@
+"""Scripts on real nodes: from any node, at their limits, and across a restart."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+import redis
+from cluster.processes import Cluster
+
+ENDLESS = (
+    "while true do end",
+    "while true do pcall(function() while true do end end) end",
+    "while true do pcall(redis.call, 'get', 'n') end",
+    "while true do redis.pcall('incr', 'n') end",
+    "local t = {} while true do t[#t + 1] = string.rep('x', 2^16) .. #t redis.call('ping') end",
+)
+
+
+@pytest.mark.soak
+def test_endless_scripts_change_nothing_and_cost_no_leader(tmp_path: Path) -> None:
+    with Cluster(tmp_path, settings={"shards": 1}) as cluster:
+        cluster.start()
+        cluster.healthy("eu-1")
+        names = ["eu-1", "eu-2", "eu-3"]
+        clients = [redis.Redis(port=cluster.nodes[name].port, db=1) for name in names]
+        incr = clients[0].register_script("return redis.call('incr', 'n')")
+        assert [incr(client=client) for client in clients * 2] == [1, 2, 3, 4, 5, 6]
+        with clients[1].lock("lock", timeout=5) as lock:
+            assert lock.extend(5)
+
+        def terms() -> list[list[int]]:
+            statuses = (
+                json.load(urlopen(f"http://127.0.0.1:{cluster.nodes[name].http_port}/status"))
+                for name in names
+            )
+            return [[shard["term"] for shard in status["shards"]] for status in statuses]
+
+        before = terms()
+        assert all(len(each) >= 2 for each in before), before
+        for at, rest in enumerate(ENDLESS):
+            with pytest.raises(redis.ResponseError, match="stopped and has changed nothing"):
+                clients[at % 3].eval(f"redis.call('set', 'n', 0) {rest}", 0)
+        assert (clients[0].mget("n", "lock"), terms()) == ([b"6", None], before)
+        for name in names:
+            cluster.kill(name)
+        cluster.start()
+        cluster.healthy("eu-1")
+        assert incr(client=redis.Redis(port=cluster.nodes["eu-2"].port, db=1)) == 7
