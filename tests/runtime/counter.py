@@ -77,6 +77,9 @@ class CounterCommands:
     def find(self, name: bytes, /) -> Any:
         return SimpleNamespace(is_write=name == b"ADD") if name in (b"ADD", b"VALUE") else None
 
+    def is_push(self, command: Any, args: list[bytes], /) -> bool:
+        return False
+
     def may_grow(self, command: Any, args: list[bytes], /) -> bool:
         return False
 

@@ -44,6 +44,9 @@ SHARDS = 1
 SHARDS_OF_LARGER = 6
 REPLICAS = 3
 BASE_PORT = 7000
+#: The file with the memory limit of a container, and the unit of a new cluster's memory limit.
+CGROUP_MEMORY = Path("/sys/fs/cgroup/memory.max")
+MEMORY_UNIT_BYTES = 100_000_000
 #: Round trips in ms that `--wan` simulates between these datacenters, and between all others.
 WAN_MS = {frozenset(("eu", "us")): 80, frozenset(("us", "ap")): 150, frozenset(("eu", "ap")): 180}
 OTHER_WAN_MS = 100
@@ -120,6 +123,17 @@ def tighten(directory: Path) -> list[str]:
     return durable.tighten((*files, *durable.everything(directory / "logs")))
 
 
+def default_memory_bytes(node_count: int) -> int:
+    """Return the memory limit for each of these nodes on this machine, or in this container.
+
+    Together they get half of the memory. Snapshots, logs and clients need the rest.
+    """
+    total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    with contextlib.suppress(OSError, ValueError):  # there is no control group, or no limit
+        total = min(total, int(CGROUP_MEMORY.read_bytes()))
+    return max(1, total // (2 * max(1, node_count) * MEMORY_UNIT_BYTES)) * MEMORY_UNIT_BYTES
+
+
 def cluster_file_text(options: Options) -> str:
     """Return the TOML text of the cluster file for these options.
 
@@ -146,6 +160,8 @@ def cluster_file_text(options: Options) -> str:
         lines += ["", "[wan]  # round trips in ms, simulated by the nodes"]
         for pair, value in sorted(parse_wan(options.wan, dcs).items(), key=lambda x: sorted(x[0])):
             lines.append(f"{'.'.join(map(toml_key, sorted(pair, key=dcs.index)))} = {value:g}")
+    memory_bytes = default_memory_bytes(len(dcs) * per_dc)
+    lines += ["", "[limits]", f"memory_bytes_max = {memory_bytes:_}  # the data of one node"]
     lines += ["", "[locks]  # the lock service"]
     names = [(dc, number) for dc in dcs for number in range(1, per_dc + 1)]
     for at, (dc, number) in enumerate(names):

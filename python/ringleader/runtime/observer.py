@@ -16,6 +16,7 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import disks
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
+from ringleader.runtime.memory import MemoryGuard
 from ringleader.runtime.monitor import state
 from ringleader.runtime.monitor.health import (
     LocalDatabaseStatus,
@@ -30,6 +31,7 @@ from ringleader.runtime.monitor.state import Fault, describe_error
 from ringleader.runtime.monitor.turns import SlowTurns
 from ringleader.runtime.monitor.verdict import format_shards
 from ringleader.runtime.peers.peers import Peers
+from ringleader.runtime.service import is_shard
 
 #: A group without a leader is a warning after this many election timeouts.
 ELECTIONS_QUIET = 10
@@ -60,13 +62,9 @@ class NodeObserver:
             config.groups_of(peers.name), logger, self._absence, warn_after_s
         )
         self._own_absence = ""
-        self._limited = [it for it in self._shards if it.memory_bytes]
-        #: The replies to writes that add data, by shard: without disk space, and in full databases.
-        self._disk_errors: dict[int, ReplyError] = {}
-        self._memory_errors: dict[int, ReplyError] = {}
+        self.memory = MemoryGuard(config, logger, router, peers)
         # The following hold the state as it was last logged.
         self._disk_state = self._own_disk_state()
-        self._is_full = False
         self._faults: dict[int, Fault] = {}
         self._replicas: dict[int, tuple[object, int]] = {}
         self._snapshots: dict[int, int] = {}
@@ -75,7 +73,7 @@ class NodeObserver:
         """Update the list of this node's consensus groups after the cluster map has changed."""
         self._layout = config.layout
         self._shards = config.layout.of(self.peers.name)
-        self._limited = [it for it in self._shards if it.memory_bytes]
+        self.memory.use(config)
         self._leaders.use(config.groups_of(self.peers.name))
 
     def label(self, number: int) -> str:
@@ -116,19 +114,12 @@ class NodeObserver:
         self.space.update(sizes.values())
         has_failed = any(isinstance(replica.failed, StorageError) for replica in groups.values())
         self._refuse_writes_without_space(has_failed=has_failed)
-        self._refuse_writes_to_full_databases(sizes)
-        self.router.space_errors = self._memory_errors | self._disk_errors
+        self.memory.poll({n: size for n, size in sizes.items() if is_shard(n)}, groups.values())
         was, self._disk_state = self._disk_state, self._own_disk_state()
         if was != self._disk_state == disks.MEMBER:
             why = "the refetch is complete" if was == disks.REFETCHING else "it lost no data"
             why = "no other replica has its data" if was == disks.LOST else why
             self.logger.info("this node votes in all its shards", why=why)
-        if self._is_full != self.router.is_full:
-            self._is_full = self.router.is_full
-            if self._is_full:
-                self.logger.warning("refusing writes", why="the data has reached memory_bytes_max")
-            else:
-                self.logger.info("the data is below memory_bytes_max again")
 
     def log_faults(self, faults: Mapping[int, Fault]) -> None:
         """Log the faults of this node's replicas that have begun or ended since the last call."""
@@ -167,7 +158,7 @@ class NodeObserver:
                 refusals[spec.number] = ReplyError(
                     f"OOM command not allowed: no room on the disk of {' and '.join(short)}"
                 )
-        before, self._disk_errors = self._disk_errors, refusals
+        before, self.memory.disk_errors = self.memory.disk_errors, refusals
         if begun := sorted(refusals.keys() - before.keys()):
             why = "no majority has room on its disks"
             self.logger.error(
@@ -177,24 +168,6 @@ class NodeObserver:
             self.logger.info(
                 "no longer refusing writes for disk space",
                 shards=format_shards([*map(self.label, ended)]),
-            )
-
-    def _refuse_writes_to_full_databases(self, sizes: Mapping[int, int]) -> None:
-        """Refuse more data for each database whose replica here has reached its memory limit."""
-        before, self._memory_errors = self._memory_errors, {}
-        for spec in self._limited:
-            database = spec.database
-            if sizes.get(spec.number, 0) < spec.memory_bytes:
-                if spec.number in before:
-                    self.logger.info("a database is below its memory limit", database=database)
-                continue
-            if spec.number not in before:
-                why = "the database has reached its memory limit"
-                self.logger.warning("refusing writes", database=database, why=why)
-            self._memory_errors[spec.number] = ReplyError(
-                f"OOM command not allowed: database {database} has reached its memory limit of "
-                f"{spec.memory_bytes} bytes. Delete keys, or raise the limit with "
-                f"`ringleader cluster set --db {database} memory SIZE`"
             )
 
     def _own_disk_state(self) -> str:
@@ -239,9 +212,9 @@ class NodeObserver:
         leaders = filter(None, map(self.router.known_leader, self.router.slot_shards))
         status = LocalNodeStatus(
             cut_off=not any(it == self.peers.name or self.peers.connected(it) for it in leaders),
-            refuses_writes=self.router.is_full or bool(self._disk_errors),
+            refuses_writes=self.router.is_full or bool(self.memory.disk_errors),
             memory_full=self.router.is_full,
-            no_room=sorted(self._disk_errors),
+            no_room=sorted(self.memory.disk_errors),
             disk_low=self.space.is_low,
             disk_short=self.space.is_short,
             slow_turns=self.turns.count,

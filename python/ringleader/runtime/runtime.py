@@ -193,7 +193,11 @@ class Runtime:
         #: The groups that hold old log segments and cannot take snapshots; each is logged once.
         self._stuck: set[int] = set()
         self._turn_due = False
-        self._before_turn = (*self.services.overrides(Service.before_turn), self._send_requests)
+        self._before_turn = (
+            self.observer.memory.before_turn,
+            *self.services.overrides(Service.before_turn),
+            self._send_requests,
+        )
         self._timer = NodeTimer(self.loop, self.clock, self._tick)
         self.observer.turns.on_work = self.wake
         self._needs_ticks = self.services.overrides(Service.needs_ticks)
@@ -508,7 +512,6 @@ class Runtime:
             replica.bound_log()
             if replica.failed is not None:
                 self.router.remove(replica)
-        self.router.is_full = 0 < self.config.limits.memory_bytes_max <= self.registry.shard_bytes()
         self.observer.poll(changed, sizes, is_ready=self.ready, hangs=bool(self.disk_warning))
 
     def _tick_agent(self) -> None:

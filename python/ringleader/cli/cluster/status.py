@@ -118,6 +118,19 @@ def show(out: Console, seen: dict[str, Any], contents: str = "keys") -> None:
     if seen["locks"]:
         out.print(locks_lines(seen["locks"]))
     out.print(level_line(seen))
+    if contents == "keys" and (warning := memory_warning(seen)):
+        out.print(warning, style="yellow", soft_wrap=True)
+
+
+def memory_warning(seen: dict[str, Any]) -> str:
+    """Return a warning if a node has no memory limit, or else "". This fails no health check."""
+    names = [node["name"] for node in seen["nodes"] if node.get("memory_bytes_max") == 0]
+    if not names:
+        return ""
+    who = "the nodes have" if len(names) == len(seen["nodes"]) else f"{', '.join(names)}:"
+    return (
+        f"warning: {who} no memory limit, so data can fill the memory: set limits.memory_bytes_max"
+    )
 
 
 def locks_lines(locks: dict[str, Any]) -> str:

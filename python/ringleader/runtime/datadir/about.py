@@ -44,6 +44,8 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
             bootstrapped from one file have different labels.
         lease_ms: the longest lease that the sender's election timeout protects, or 0 if the
             sender does not say.
+        memory: 1 if the sender's data is near its memory limit, 2 if it has reached it, or else 0
+            (`runtime.memory`).
     """
 
     level: _Level = 1
@@ -66,6 +68,7 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
     second_port: Annotated[int, Meta(ge=0, le=65_535)] = 0
     map: Annotated[bytes, Meta(max_length=16)] = b""
     lease_ms: Annotated[int, Meta(ge=0, le=2**31)] = 0
+    memory: Annotated[int, Meta(ge=0, le=255)] = 0
 
     def __post_init__(self) -> None:
         if self.level > self.knows:

@@ -45,6 +45,10 @@ class CommandTable(Protocol):
         """Return whether the command may add data. It is refused if memory or disk is full."""
         ...
 
+    def is_push(self, command: Any, args: list[bytes], /) -> bool:
+        """Return whether the command adds to a queue. It is refused if memory is nearly full."""
+        ...
+
     def divided(
         self,
         command: Any,

@@ -147,8 +147,10 @@ class Router(LeaderCache):
         self.expiry = KeyExpiry(self.scheduler)
         #: Whether the local shards have reached the memory limit.
         self.is_full = False
-        #: The reply to writes that add data, for each full database or shard without disk space.
+        #: The reply to writes that add data, for each shard that lacks memory or disk space.
         self.space_errors: dict[int, ReplyError] = {}
+        #: The shards among these that refuse only pushes.
+        self.nearly_full: set[int] = set()
         #: Describes this node's own problem, if any. It is appended to CLUSTERDOWN errors.
         self.error_suffix = ""
         #: A removed node gets no new connection to another node, so no command waits for one.
@@ -738,6 +740,8 @@ class Router(LeaderCache):
     def no_space_error(self, number: int, command: RoutedCommand, args: Args) -> ReplyError | None:
         """Return the error for a command that adds data while memory or disk is full, or None."""
         refusal = FULL if self.is_full else self.space_errors.get(number)
+        if number in self.nearly_full and not self.is_full:
+            return refusal if self.commands.is_push(command, args) else None
         return refusal if refusal and self.commands.may_grow(command, args) else None
 
     # --- status ---------------------------------------------------------------------------------

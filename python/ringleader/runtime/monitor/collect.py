@@ -3,7 +3,7 @@
     {"nodes": [{"name", "dc", "zone", "pid", "host", "port", "peer_port", "http_port", "alive",
                 "ready", "failed", "waiting", "started", "version", "level", "knows", "shards",
                 "leads", "peers", "clients", "wal", "disk_warning", "trouble", "cut_off",
-                "problems", "warnings"}],
+                "problems", "warnings", "memory_bytes_max"}],
      "shards": [{"id", "slots", "replicas", "leader", "term", "commit", "applied", "lag", "keys",
                  "bytes", "faults"}],
      "databases": [{"number", "group", "state", "replicas", "dcs", "leader", "keys", "bytes",
@@ -216,6 +216,7 @@ def merge_statuses_in_steps(
                 "clients": status.get("clients", {}),
                 "wal": status.get("wal", {}),
                 "disk_warning": status.get("disk_warning"),
+                "memory_bytes_max": status.get("memory_bytes_max"),
                 "trouble": answer
                 if isinstance(answer, str)
                 else status.get("waiting")

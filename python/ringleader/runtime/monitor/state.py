@@ -105,7 +105,7 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
             has free disk space.
         data_bytes: the size of the data that counts towards `memory_bytes_max`.
         memory_bytes_max: that limit; 0 if there is none, or if it is unknown.
-        memory_full: the limit is reached, so the shards that it leads refuse more data.
+        memory_full: the limit is reached, so the shards that it holds refuse more data.
         certificate_left_s: seconds until its certificate or authority expires; None without TLS.
         timing_warning: a warning of a wrong clock, or of too short an election timeout.
         service_problems: sentences of a service that fail the health check, but not readiness.

@@ -221,7 +221,7 @@ def _shortages(state: NodeState) -> Iterable[Problem]:
         text = f"writes that add data to {groups} are refused with -OOM"
         yield Problem(Severity.CLUSTER, f"{text}: no majority has disk space", is_refusal=True)
     if state.memory_full:
-        text = "writes that add data are refused with -OOM in the shards that it leads"
+        text = "writes that add data are refused with -OOM in the shards that it holds"
         why = "its data has reached memory_bytes_max; delete keys or raise the limit"
         if not state.memory_bytes_max:  # an older release does not tell the two causes apart
             why = "memory_bytes_max is reached, or no majority has disk space"

@@ -97,6 +97,7 @@ class Connections(Dialer):
         self.incarnation = wall_ms() if incarnation is None else incarnation
         #: Whether this node's disk is nearly full or has failed. Call `announce` after a change.
         self.no_room = False
+        self.memory = 0
         #: The handlers of RPCs, by purpose.
         self.rpc_handlers: dict[str, RpcHandler] = {}
         #: Is called, repeatedly, with a node that is reachable but may have another cluster map.
@@ -202,7 +203,7 @@ class Connections(Dialer):
         more |= {"no_room": self.no_room, "second_port": self._own.second_port}
         more["map"] = self._map_label
         more |= self.service_fields()
-        more["lease_ms"] = self.lease_ms
+        more["lease_ms"], more["memory"] = self.lease_ms, self.memory
         if self.clock is not None:
             more["ahead_ms"] = self.clock.advertised_ahead_ms()
         return About(

@@ -99,6 +99,11 @@ def may_grow(command: Verb, args: Args, /) -> bool:
     return command is CALL or command is OPEN
 
 
+def is_push(command: Verb, args: Args, /) -> bool:
+    """Return False, because every command is accepted until memory is full."""
+    return False
+
+
 def divided(
     command: Verb, args: Args, shard_of_slot: Sequence[int], children: Sequence[int], /
 ) -> tuple[list[tuple[int, Args]], Callable[[list[Any]], Any]]:

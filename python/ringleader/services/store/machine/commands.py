@@ -411,17 +411,27 @@ def seeded(command: DataCommand, args: list[bytes]) -> list[bytes]:
 
 def may_grow(command: DataCommand, args: list[bytes]) -> bool:
     """Return whether a command, or any command of a transaction, may make the store larger."""
+    return _has_flag("denyoom", command, args)
+
+
+def is_push(command: DataCommand, args: list[bytes]) -> bool:
+    """Return whether a command, or any command of a transaction, adds elements to a list."""
+    return _has_flag("push", command, args)
+
+
+def _has_flag(flag: str, command: DataCommand, args: list[bytes]) -> bool:
+    """Return whether a command has a flag, or any command inside a request or a transaction."""
     if command.name in (ONCE, ONCE_ALL):
         inside = [(find(each[0]), each) for each in commands_in(args)]
-        return any(found is not None and may_grow(found, each) for found, each in inside)
+        return any(found is not None and _has_flag(flag, found, each) for found, each in inside)
     if command.name != b"EXEC":
-        return command.denyoom
+        return flag in command.flags
     try:
         _, commands = internal.exec_parts(args)
     except FormatError:
         return False
     found = [find(inside[0]) for inside in commands]
-    return any(each is not None and each.denyoom for each in found)
+    return any(each is not None and flag in each.flags for each in found)
 
 
 def keys_of(command: DataCommand, args: list[bytes]) -> list[bytes]:

@@ -1,0 +1,109 @@
+"""Which writes a leader refuses when its own node, another voter or a database is full."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from support.node_group import NodeGroup
+
+from ringleader.runtime.base.replies import ReplyError
+from ringleader.runtime.datadir.about import About
+from ringleader.runtime.memory import FULL, HAS_ROOM, NEARLY_FULL, MemoryGuard
+from ringleader.services.store.machine.internal import exec_args
+
+LIMIT = 100_000
+
+
+class Leader:
+    """Node a, which leads one shard on a, b and c."""
+
+    def __init__(self, node_limit: int = 0, database_limit: int = 0) -> None:
+        self.group = NodeGroup(level=5)
+        self.replica = self.group.lead("a")
+        self.abouts: dict[str, About | None] = dict.fromkeys("bcd", About())
+        self.silent: set[str] = set()
+        self.announced: list[int] = []
+        self.logged: list[str] = []
+        peers: Any = SimpleNamespace(name="a", memory=0, abouts=lambda: self.abouts)
+        peers.silent = self.silent.__contains__
+        peers.announce = lambda: self.announced.append(peers.memory)
+        spec = SimpleNamespace(number=0, database=1, replicas="abc", memory_bytes=database_limit)
+        config: Any = SimpleNamespace(
+            limits=SimpleNamespace(memory_bytes_max=node_limit),
+            layout=SimpleNamespace(of=lambda name: [spec]),
+        )
+        logger: Any = SimpleNamespace()
+        logger.info = logger.warning = lambda event, **fields: self.logged.append(event)
+        self.guard = MemoryGuard(config, logger, self.group["a"].router, peers)
+        self.poll()
+
+    def poll(self) -> None:
+        self.guard.poll({0: self.replica.machine.size}, [self.replica])
+
+    def ask(self, *args: bytes | str) -> Any:
+        got = self.group["b"].ask(*args)
+        self.group.tick()
+        self.guard.before_turn()
+        return got[0].text if isinstance(got[0], ReplyError) else got[0]
+
+
+@pytest.mark.parametrize("limits", [(LIMIT, 0), (0, LIMIT)])
+def test_workers_can_empty_a_queue_that_was_filled_between_two_polls(
+    limits: tuple[int, int],
+) -> None:
+    leader = Leader(*limits)
+    while isinstance(reply := leader.ask("LPUSH", "q", "x" * 4000), int):
+        count = reply
+    assert reply.startswith("OOM")
+    assert 0.9 * LIMIT <= leader.replica.machine.size < 0.95 * LIMIT
+    transaction = exec_args([], [[b"SET", b"k", b"v"], [b"RPUSH", b"q", b"x"]])
+    assert leader.ask(*transaction).startswith("OOM")
+    assert leader.ask("EXISTS", "k") == 0
+    assert leader.ask("RPOPLPUSH", "q", "q") == b"x" * 4000
+    assert leader.ask("HSET", "unacked", "1", "x" * 12_000) == 1
+    assert leader.ask("HSET", "unacked", "2", "x").startswith("OOM")
+    assert leader.ask("LMOVE", "q", "q", "LEFT", "LEFT") == b"x" * 4000
+    assert leader.ask("HDEL", "unacked", "1") == 1
+    for _ in range(count):
+        assert leader.ask("RPOP", "q")
+    assert leader.ask("LPUSH", "q", "x") == 1
+
+
+def test_a_node_announces_its_state_and_logs_a_busy_queue_once() -> None:
+    leader = Leader(LIMIT)
+    for size in (91, 88, 91, 101, 91, 88, 10):
+        leader.ask("DEL", "k")
+        leader.ask("SET", "k", "x" * 1000 * size)
+        leader.poll()
+    assert leader.announced == [NEARLY_FULL, HAS_ROOM, NEARLY_FULL, FULL, NEARLY_FULL, HAS_ROOM]
+    assert len(leader.logged) == 4
+
+
+def test_only_a_voter_that_answers_makes_its_leader_refuse() -> None:
+    leader = Leader()
+
+    def refusals() -> list[bool]:
+        leader.poll()
+        replies = leader.ask("LPUSH", "q", "x"), leader.ask("SET", "k", "v")
+        return [str(reply).startswith("OOM") for reply in replies]
+
+    leader.abouts["d"] = About(memory=FULL)
+    assert refusals() == [False, False]
+    leader.abouts["b"] = About(memory=NEARLY_FULL)
+    assert refusals() == [True, False]
+    leader.abouts["c"] = About(memory=FULL)
+    assert refusals() == [True, True]
+    assert leader.ask("SET", "k", "v").endswith(" c")
+    leader.silent.add("c")
+    leader.abouts["b"] = None
+    assert refusals() == [False, False]
+
+
+def test_a_full_disk_refuses_more_than_pushes() -> None:
+    leader = Leader()
+    leader.abouts["b"] = About(memory=NEARLY_FULL)
+    leader.guard.disk_errors = {0: ReplyError("OOM no disk")}
+    leader.poll()
+    assert leader.ask("SET", "k", "v") == "OOM no disk"
