@@ -57,13 +57,19 @@ def test_blocked_clients(tmp_path: Path, consensus: str) -> None:
             assert worker.reply() == [b"q", large]
 
             # An element whose client leaves during the pop comes back, also to a full list.
-            cluster.call(other, "RPUSH", "q", large)
+            cluster.call(own, "LPOP", "q")  # lets the shard drop its record of the large reply
+            wait_until(lambda: cluster.call(other, "RPUSH", "q", large), "there is room again")
             with pytest.raises(Exception, match="90 %"):
                 cluster.call(other, "RPUSH", "q", "more")
-            with cluster.connect(own) as gone:
+            with cluster.connect(leader) as gone:
+                gone.call("PING")
+                cluster.pause(leader)  # it then finds the end right behind the command
                 gone.send(("BRPOP", "q", 0))
-            wait_until(lambda: cluster.call(own, "LLEN", "q") == 1, "the element is there")
-            assert cluster.call(own, "BRPOP", "q", 5) == [b"q", large]
+            cluster.resume(leader)
+            back = b"pushed_back_elements:1\r\n"
+            wait_until(lambda: back in cluster.call(leader, "INFO", "stats"), "a push-back")
+            assert cluster.call(own, "LRANGE", "q", 0, -1) == [large]
+            cluster.call(own, "DEL", "q")
 
         with cluster.connect(own) as worker:
             worker.send(("BRPOP", "q", 0))

@@ -40,7 +40,7 @@ class Leader:
         self.poll()
 
     def poll(self) -> None:
-        self.guard.poll({0: self.replica.machine.size}, [self.replica])
+        self.guard.poll({0: self.replica.machine.size})
 
     def ask(self, *args: bytes | str) -> Any:
         got = self.group["b"].ask(*args)

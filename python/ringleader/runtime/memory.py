@@ -10,7 +10,7 @@ node announces how full it is, and a leader goes by the fullest voter that it he
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Final, final
 
 from ringleader.limits import MEMORY_NEAR_BYTES, MEMORY_PUSHES_PART
@@ -72,7 +72,7 @@ class MemoryGuard:
         self._peers = peers
         self.state = HAS_ROOM
         self.disk_errors: dict[int, ReplyError] = {}
-        #: The size of each local shard, and its replica if that is measured in every turn.
+        #: The size of each local shard, and the replicas that are measured in every turn.
         self._sizes: dict[int, int] = {}
         self._watched: list[Replica] = []
         #: How full the other nodes are, and the databases by shard, unless they have room.
@@ -88,12 +88,10 @@ class MemoryGuard:
         self._shards = config.layout.of(self._peers.name)
         self._limited = [it for it in self._shards if it.memory_bytes]
 
-    def poll(self, sizes: Mapping[int, int], changed: Iterable[Replica]) -> None:
-        """Apply the limits, announce this node's state, and log changes. Call this periodically.
+    def poll(self, sizes: Mapping[int, int]) -> None:
+        """Apply the limits, announce this node's state, and log changes.
 
-        Args:
-            sizes: the bytes of each local shard.
-            changed: the replicas that are not quiesced.
+        Call this periodically, with the bytes of each local shard.
         """
         peers = self._peers
         self._sizes = dict(sizes)
@@ -110,7 +108,11 @@ class MemoryGuard:
             for it in self._limited
             if it.memory_bytes <= sizes.get(it.number, 0) + self._margin(it.memory_bytes)
         }
-        self._watched = [it for it in changed if it.number in (sizes if is_near else near)]
+        self._watched = [
+            it
+            for it in self._router.local_replicas
+            if it and it.number in (sizes if is_near else near)
+        ]
         if peers.memory != self.state:
             peers.memory = self.state
             peers.announce()
@@ -131,7 +133,8 @@ class MemoryGuard:
         """
         if self._watched:
             for replica in self._watched:
-                self._sizes[replica.number] = replica.machine.size
+                if replica.driver.on_wake is None:  # it is not quiesced
+                    self._sizes[replica.number] = replica.machine.size
             if self._measure():
                 self._tell_router()
 

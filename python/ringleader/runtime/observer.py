@@ -114,7 +114,7 @@ class NodeObserver:
         self.space.update(sizes.values())
         has_failed = any(isinstance(replica.failed, StorageError) for replica in groups.values())
         self._refuse_writes_without_space(has_failed=has_failed)
-        self.memory.poll({n: size for n, size in sizes.items() if is_shard(n)}, groups.values())
+        self.memory.poll({n: size for n, size in sizes.items() if is_shard(n)})
         was, self._disk_state = self._disk_state, self._own_disk_state()
         if was != self._disk_state == disks.MEMBER:
             why = "the refetch is complete" if was == disks.REFETCHING else "it lost no data"

@@ -9,16 +9,13 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias, final
+from typing import Any, Final, Protocol, TypeAlias, final
 
 from ringleader.runtime.base.replies import Reply
 from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups.interfaces import ReplicaClock
 from ringleader.runtime.groups.machine import RoutedCommand
-
-if TYPE_CHECKING:
-    from ringleader.runtime.groups.leader_calls import LeaderCalls
 
 
 @final
@@ -178,6 +175,23 @@ class Topology:
         object.__setattr__(self, "by_name", {node.name: node for node in self.nodes})
 
 
+class LeaderCaller(Protocol):
+    """Calls functions on the leaders of shards. `leader_calls.LeaderCalls` describes it."""
+
+    handlers: dict[bytes, Callable[[Any, list[bytes], Callable[[Reply], None]], None]]
+
+    def call(
+        self,
+        name: bytes,
+        number: int,
+        args: list[bytes],
+        timeout_s: float,
+        answer: Callable[[Reply], None],
+    ) -> None:
+        """Call a handler on the leader of a shard, and pass its reply or None to `answer`."""
+        ...
+
+
 class CommandRouter(Protocol):
     """Executes a session's commands on the leaders of their shards. `Router` implements it.
 
@@ -186,7 +200,6 @@ class CommandRouter(Protocol):
         slot_shards, shard_count: the shards that have slots, which form database 0, and how many.
         shard_of_database: the shard of each open database from 1 on. Entries are only added.
         timeout_s: how long a command waits for a leader before it is refused.
-        leader_calls: calls functions on the leaders of shards, outside the log.
     """
 
     shard_count: int
@@ -196,7 +209,11 @@ class CommandRouter(Protocol):
     scheduler: Scheduler
     clock: ReplicaClock
     timeout_s: float
-    leader_calls: LeaderCalls
+
+    @property
+    def leader_calls(self) -> LeaderCaller:
+        """Return the object that calls functions on the leaders of shards, outside the log."""
+        ...
 
     def execute(
         self,
