@@ -306,7 +306,11 @@ class Process:
         computer, wire = self.computer, self.wire
         while self._dirty:
             replica, _ = self._dirty.popitem()
-            if replica.flush() and replica not in self._late:
+            is_left = replica.flush()
+            if replica.chain.rewriting is not None:  # it continues in a later turn
+                self._dirty.pop(replica, None)
+                is_left = True
+            if is_left and replica not in self._late:
                 self._late.add(replica)
                 computer.later(self.site.tick_us // 2, self._flush_late, replica)
         self.checker.after(self.drivers)
@@ -322,6 +326,10 @@ class Process:
         if self._is_ending:
             computer.power = False
             computer.crash(self.site.election_us)
+
+    def has_time(self) -> bool:
+        """Return whether a replica may go on with costly work in this turn, which it always may."""
+        return True
 
     def _flush_late(self, replica: Replica) -> None:
         """Let the next event-loop turn propose the commands that a replica has held back."""
@@ -463,6 +471,7 @@ class Process:
                 on_dirty=self._dirty.setdefault,
                 on_refused=self.router.refused,
                 on_unknown=self.router.unknown,
+                has_time=self.has_time,
             )
             self.router.add(self.shards[group])
             self.quiescence.add(self.shards[group])

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, Final
 
 from ringleader.consensus.driver import Driver, StateMachine
-from ringleader.runtime.base.replies import INT64_MAX
+from ringleader.runtime.base.replies import INT64_MAX, Reply, ReplyError
+from ringleader.runtime.groups import request_ids
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.redis.commands.table import TABLE
 from ringleader.services.store.redis.session import RedisSession
@@ -15,6 +16,12 @@ from ringleader.services.store.split_log import SplitLog
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.process import Process
 from ringleader.sim.scenarios.queues.history import Histories
+
+_REFUSALS: Final = {
+    request_ids.NO_SESSION: "refused: their session has ended",
+    request_ids.SPLIT: "refused: their shard was split",
+    request_ids.GIVEN_UP: "refused: below the watermark",
+}
 
 
 class _ObservedStore(Store):  # type: ignore[misc]
@@ -38,6 +45,14 @@ class _ObservedStore(Store):  # type: ignore[misc]
         state = tuple(value.listed(0, len(value), INT64_MAX)[1]) if value else ()
         process = self._process
         process.histories.observe(process.name, (self._shard, index, count), key, state)
+
+    def run_request(self, args: list[bytes]) -> Reply:
+        """Run a request, and count it if its session answers or refuses it."""
+        reply = super().run_request(args)
+        if type(reply) is list or type(reply) is ReplyError:
+            what = "answered from their record" if type(reply) is list else _REFUSALS[reply]
+            self._process.histories.count(f"requests {what}", self._shard, self.applied)
+        return reply
 
     def _is_next(self, link: bytes) -> bool:
         """Check a batch's link, and count the batch if it is void."""
@@ -72,6 +87,10 @@ class QueueProcess(Process):
         """Return whether the node waits for the outcome of any command, even of a closed client."""
         shards = self.shards.values()
         return self.router.needs_ticks or any(it.settled < it.sequence for it in shards)
+
+    def has_time(self) -> bool:
+        """Return whether a script may go on in this turn. With the faults `pieces`, it may not."""
+        return self.pacer.has_time()
 
     def start_replica(
         self,

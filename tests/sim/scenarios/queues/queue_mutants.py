@@ -1,0 +1,107 @@
+"""Mistakes in the chain, in request ids, in scripts and in blocking pops, put in one by one.
+
+The simulator must find each. tests/support/mutants.py describes the command line.
+"""
+
+from __future__ import annotations
+
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+from support.injection import Changes, patched
+from support.mutants import Outcome, Story, Table, main
+from support.mutants import in_function as Mutant
+
+from ringleader.runtime.groups.chain import Chain
+from ringleader.runtime.groups.requests import Requests, _Session
+from ringleader.runtime.groups.sessions import Session
+from ringleader.services.store.machine import commands
+from ringleader.services.store.machine.records import Records
+from ringleader.services.store.machine.store import Store
+from ringleader.services.store.machine.trial import Trial
+from ringleader.sim.runner import SECOND, Settings, run
+from ringleader.sim.scenarios.queues.scenario import QueueScenario
+
+FAULTS = "failovers"
+
+
+def settings(seed: int, faults: str = FAULTS) -> Settings:
+    """Return the settings of a short run. Odd seeds use Raft, and even ones Multi-Paxos."""
+    consensus = "raft" if seed % 2 else "paxos"
+    return Settings(seed, "lan-3", faults, 3 * SECOND, clients=2, consensus=consensus)
+
+
+def _run(changes: Changes, setting: Story, seed: int) -> Outcome:
+    """Run one seed with `changes` made."""
+    with patched(changes):
+        failure = run(settings(seed, setting.faults), scenario=QueueScenario).failure
+    return (
+        Outcome(seed, frozenset({str(failure.number)}), failure.text) if failure else Outcome(seed)
+    )
+
+
+#: A request that runs twice pushes its element again, or pops one that no client gets.
+TWICE = "15 17"
+
+# fmt: off
+MUTANTS = {
+    "chain-not-checked": Mutant(
+        "16", Store._is_next, "self.last_batch == (link[:ID_BYTES] or NO_BATCH)", "True", FAULTS),
+    "chain-not-in-snapshots": Mutant(
+        "6", Store.cut, "self.state().copy()",
+        "(state := self.state().copy(), state.parts.pop(CHAIN_PART, None))[0]", FAULTS),
+    "record-not-looked-up": Mutant(
+        TWICE, Records.begin, "session.results.get(number)", "None", FAULTS),
+    "records-not-in-snapshots": Mutant(
+        "6", Store.cut, "self.state().copy()",
+        "(state := self.state().copy(), state.parts.pop(RECORDS_PART, None))[0]", FAULTS),
+    "followers-record-nothing": Mutant(
+        f"6 {TWICE}", Store._running_request,
+        "self.records.keep(args[1], self.now, (yield from recording(replies, is_pop)))",
+        "self.answering and self.records.keep(args[1], self.now, pack(replies))", FAULTS),
+    "number-below-the-watermark-runs": Mutant(
+        TWICE, Session.may_apply, "not watermark <= number <", "not number <", FAULTS),
+    "watermark-passes-a-request-in-flight": Mutant(
+        "17", _Session.watermark.fget, "next(iter(self.unsettled), self.last + 1)",
+        "self.last", FAULTS),
+    "unknown-outcome-moves-to-a-new-session": Mutant(
+        TWICE, Requests._refused, "request.is_unknown or error is",
+        "(request.is_unknown and error != request_ids.NO_SESSION) or error is", FAULTS),
+    "refused-repeat-counts-as-not-executed": Mutant(
+        TWICE, Requests._refused, "self._fail(request, UNCERTAIN)", "self._fail(request, error)",
+        FAULTS),
+    "request-not-repeated": Mutant(
+        "17", Requests._repeats, "if is_overdue or all(", "if True or all(", FAULTS),
+    "split-is-checked-before-the-record": Mutant(
+        TWICE, Records.begin, "if record is not None:",
+        "if record is not None and routed_by == generation:", FAULTS),
+    "request-runs-on-the-old-shard": Mutant(
+        "6 13", Records.begin, "None if routed_by == generation else SPLIT", "None", FAULTS),
+    "split-forgets-the-records": Mutant(
+        TWICE, Store._splitting, "self._set_state(state)",
+        "self._set_state(state)\n"
+        "            for it in self.records._table._sessions.values(): it.results.clear()", FAULTS),
+    "later-commands-pass-a-request": Mutant(
+        "13", Requests.hold, "if origin.held is not None:",
+        "if origin.held == []:\n            origin = Origin(0.0)\n"
+        "        if origin.held is not None:", FAULTS),
+    "copy-lacks-the-batches-in-flight": Mutant(
+        "13 16", Trial._catching_up, "for index, entry in chain.in_flight():",
+        "copy.last_batch = chain.last_id\n        for index, entry in ():", FAULTS),
+    "copy-skips-ordinary-commands": Mutant(
+        "13 16", Trial.rewriting,
+        "yield from _running(copy, logged[tried_count:])\n        copy.hide_ms",
+        "pass\n        copy.hide_ms", FAULTS),
+    "copy-runs-a-recorded-script": Mutant(
+        "13 14 16", Trial._request, "copy.generation) is not None:",
+        "copy.generation).__class__ is ReplyError:", FAULTS),
+    "stopped-script-stays-on-the-copy": Mutant(
+        "13 16", Trial._script, "before.roll_back()", "pass", FAULTS),
+}
+# fmt: on
+TABLE = Table(MUTANTS, _run, 200, Path(__file__).with_suffix(".json"))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

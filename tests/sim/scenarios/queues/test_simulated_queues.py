@@ -1,0 +1,87 @@
+"""Task queues in the simulator: their invariants hold, and each mistake is found."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from dataclasses import replace
+
+import pytest
+from sim.scenarios.queues.queue_mutants import MUTANTS, TABLE, settings
+from support.scale import seeds
+
+from ringleader.errors import InvariantViolation
+from ringleader.runtime.groups.replica import BUSY
+from ringleader.sim.runner import Report, Settings, Total, run
+from ringleader.sim.scenarios.queues.calls import Kind
+from ringleader.sim.scenarios.queues.scenario import QueueScenario
+
+MUST_HAPPEN = (
+    "batches voided",
+    "connections closed by their node",
+    "crashes",
+    "elements pushed back",
+    "moves of databases",
+    "requests answered from their record",
+    "requests refused: below the watermark",
+    "requests refused: their session has ended",
+    "requests refused: their shard was split",
+    "requests repeated",
+    "splits",
+)
+
+
+def sound(chosen: Settings) -> Report:
+    report = run(chosen, scenario=QueueScenario)
+    if failure := report.failure:
+        pytest.fail("\n".join((*failure.story, failure.text, f"{chosen.command} --machine queues")))
+    return report
+
+
+def test_the_invariants_hold_and_everything_happens() -> None:
+    total = Total()
+    for seed in seeds(range(1, 9), soak=200):
+        total.add(sound(settings(seed)))
+    assert [name for name in MUST_HAPPEN if not total.coverage[name]] == []
+    assert total.coverage["operations checked"] > 30 * total.runs
+
+
+@pytest.mark.parametrize("seed", seeds(range(1, 3), soak=60))
+def test_the_invariants_hold_under_all_faults(seed: int) -> None:
+    chosen = settings(seed, "all,failovers,pieces,rollback,databases")
+    assert sound(replace(chosen, profile="wan-3dc")).coverage["operations checked"]
+
+
+@pytest.mark.parametrize("name", MUTANTS)
+def test_a_mistake_is_found(name: str) -> None:
+    assert not TABLE.check(name)
+
+
+@pytest.mark.parametrize(
+    ("kind", "lie", "number"),
+    [
+        (Kind.PUSH, BUSY, 15),
+        (Kind.PUSH, 0, 13),
+        (Kind.POP, b"never pushed", 17),
+        (Kind.POP, BUSY, 17),
+        (Kind.SCRIPT, [b"never pushed"], 13),
+        (Kind.READING_SCRIPT, [b"never pushed"], 13),
+    ],
+)
+def test_a_false_reply_is_found(kind: Kind, lie: object, number: int) -> None:
+    scenario = QueueScenario(replace(settings(1, "none"), clients=30))
+    scenario.run()
+    next(call for call in scenario.clients.calls if call.kind is kind and call.reply).reply = lie
+    with pytest.raises(InvariantViolation, match=f"invariant {number} "):
+        scenario.check()
+
+
+@pytest.mark.soak
+def test_the_command_replays_a_run_in_another_process() -> None:
+    chosen = settings(3)
+    command = [sys.executable, "-m", *chosen.command.split(), "--machine", "queues"]
+    said = subprocess.check_output(
+        command, encoding="utf-8", env=os.environ | {"PYTHONHASHSEED": "7"}
+    )
+    assert f"digest {sound(chosen).digest}" in said
