@@ -72,6 +72,7 @@ class Wire:
     Attributes:
         heard_us: when the last frame from each peer arrived.
         frames: the frames that this event-loop turn will send, by peer.
+        on_call: is called after each request to a peer, so that a fault can aim at it.
     """
 
     def __init__(self, computer: Computer) -> None:
@@ -79,6 +80,7 @@ class Wire:
         self.clock = computer.site.clock
         self.heard_us: dict[str, int] = {}
         self.frames: dict[str, Frame] = {}
+        self.on_call: Callable[[], None] = lambda: None
         self._pipes: dict[str, _Pipe] = {}
         self._calls: dict[int, tuple[Callable[[PeerResponse], None], str, int]] = {}
         self._count = 0
@@ -130,6 +132,7 @@ class Wire:
         request.id = self._count = self._count + 1
         self._calls[request.id] = done, peer, self.clock.now_us + 1000 * request.budget_ms
         self._pipes[peer].send(request)
+        self.on_call()
         return True
 
     def _connect(self, other: Computer) -> _Pipe:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
+from functools import partial
 from random import Random
 from typing import Final
 
@@ -20,6 +21,8 @@ from ringleader.sim.scenarios.queues.clients import QUEUES, QueueClients
 #: The number of clients in a burst, and how long the burst lasts at least.
 BURST_CLIENTS: Final = 6
 BURST_US: Final = 80_000
+#: A split takes about this long if nothing fails.
+SPLIT_US: Final = 300_000
 
 
 class QueueNemesis(ClusterNemesis):
@@ -32,25 +35,25 @@ class QueueNemesis(ClusterNemesis):
         self.workers = workers
         self._burst_us = BURST_US + self.site.profile.rtt_max_us // 2
 
-    def _load(self, random: Random) -> tuple[int, Queue]:
-        """Begin a burst of calls for a random queue, and return that queue's shard and itself."""
-        queue, map = random.choice((QUEUES[0], *QUEUES)), self.site.checker.map
-        self.workers.burst(queue, random, BURST_CLIENTS, self._burst_us)
+    def _load(self, random: Random, queues: Sequence[Queue], within_us: int) -> int:
+        """Begin a burst of calls for one of these queues, and return that queue's shard."""
+        queue, map = random.choice(queues), self.site.checker.map
+        self.workers.burst(queue, random, BURST_CLIENTS, within_us)
         if queue.database:
-            return map.databases[queue.database].number, queue
+            return map.databases[queue.database].number
         slot = slot_of(queue.key)
-        return next(it.number for it in map.slot_shards if slot in it.slots), queue
+        return next(it.number for it in map.slot_shards if slot in it.slots)
 
     def _burst(self, decision: Decision, random: Random) -> None:
         """Begin a burst of calls without any fault."""
-        self._load(random)
+        self._load(random, QUEUES, self._burst_us)
 
     def _failover(self, decision: Decision, random: Random) -> None:
         """Lose some of a leader's messages during a burst, and then crash or isolate that leader.
 
         So Multi-Paxos often loses one batch and keeps the next.
         """
-        site, (number, _) = self.site, self._load(random)
+        site, number = self.site, self._load(random, (QUEUES[0], *QUEUES), self._burst_us)
         leader = site.nodes.get(site.checker.leader(number))
         if leader is None:
             return
@@ -76,11 +79,21 @@ class QueueNemesis(ClusterNemesis):
             self.isolate(fault[0].id, fault[1], hears=True)
 
     def _reset(self, decision: Decision, random: Random) -> None:
-        """Break the connections of each node during a burst, so that requests are repeated."""
-        self._load(random)
+        """Break connections between nodes during a burst, so that requests are repeated."""
+        self._load(random, QUEUES, self._burst_us)
+        self._break_connections(random, 3 * self._burst_us, decision.lasts_us)
+
+    def _break_connections(self, random: Random, lasts_us: int, late_us: int) -> None:
+        """For a while, break the connections of a node after about half of its requests. Those
+        requests still arrive, at once or up to `late_us` later."""
+        clock, until_us = self.site.clock, self.site.clock.now_us + lasts_us
+
+        def aim(node: Computer) -> None:
+            if clock.now_us < until_us and not self._healed and random.randrange(2):
+                node.later(0, node.process.wire.reset, random.choice((0, 0, late_us // 4, late_us)))
+
         for node in self.site.running():
-            late_us = random.choice((0, decision.lasts_us // 10, decision.lasts_us))
-            node.later(random.randrange(self._burst_us), node.process.wire.reset, late_us)
+            node.process.wire.on_call = partial(aim, node)
 
     def _leap(self, decision: Decision, random: Random) -> None:
         """Move all wall clocks so far ahead that all sessions expire, with requests in flight."""
@@ -90,20 +103,17 @@ class QueueNemesis(ClusterNemesis):
             for node in self.site.nodes.values():
                 node.wall_offset_ms += 2 * SESSION_IDLE_MS
 
-        self._reset(decision._replace(lasts_us=0), random)
+        self._reset(decision, random)
         self.site.clock.after(random.randrange(self._burst_us), leap)
 
     def _reshape(self, decision: Decision, random: Random) -> None:
-        """Split the shard of database 0, or replace a node, while requests are repeated."""
+        """Split the shard of database 0 while its requests are repeated, or replace a node."""
         map = self.site.checker.map
         if len(map.slot_shards) == 1 and random.random() < 0.7:
             self.operator.ask(requests.Split(2))
             for _ in range(2):
-                self.site.clock.after(
-                    random.randrange(1_000_000),
-                    lambda _: None if self._healed else self._reset(late, random),
-                )
-            late = decision._replace(lasts_us=1_000_000)
+                self._load(random, QUEUES[1:], SPLIT_US + self._burst_us)
+            self._break_connections(random, 2 * (SPLIT_US + self._burst_us), SPLIT_US)
         elif len(self.site.nodes) == len(map.nodes) and not self.operator.open:
             self.operator.replace(random.choice(sorted(map.nodes)))
 

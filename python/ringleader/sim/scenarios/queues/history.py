@@ -145,7 +145,7 @@ class QueueHistory:
                 if changes[call].start < first:
                     self.checker.violate(13, f"{call} overtakes an earlier call")
                 end = changes[call].stop
-            elif call.is_ok and call.kind is not Kind.BLOCKING_POP:
+            elif call.is_ok:
                 end = self._place_of(call, first)
             else:
                 continue

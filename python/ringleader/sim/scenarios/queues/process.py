@@ -85,8 +85,13 @@ class QueueProcess(Process):
     @property
     def is_busy(self) -> bool:
         """Return whether the node waits for the outcome of any command, even of a closed client."""
-        shards = self.shards.values()
-        return self.router.needs_ticks or any(it.settled < it.sequence for it in shards)
+        is_proposing = any(it.settled < it.sequence for it in self.shards.values())
+        return bool(is_proposing or self.router.needs_ticks or self.state.blocking.unsettled_count)
+
+    def tick(self, count: int) -> None:
+        """Do the node's periodic work, and end the waits of blocking pops that are over."""
+        super().tick(count)
+        self.state.blocking.tick()
 
     def has_time(self) -> bool:
         """Return whether a script may go on in this turn. With the faults `pieces`, it may not."""
@@ -116,6 +121,7 @@ class QueueProcess(Process):
         """End an event-loop turn, and then send the clients their replies."""
         requests = self.router.requests
         while True:
+            self.state.blocking.flush()
             requests.flush()
             super().turn()
             if not self.computer.up:
@@ -123,7 +129,8 @@ class QueueProcess(Process):
             awake, self.awake = self.awake, {}
             for flush in awake:
                 flush()
-            if not (self.awake or self._dirty or requests.is_due or self.wire.frames):
+            is_due = requests.is_due or self.state.blocking.waits.changed
+            if not (is_due or self.awake or self._dirty or self.wire.frames):
                 break
         if requests.repeats:
             self.checker.coverage["requests repeated"] += requests.repeats
