@@ -6,17 +6,14 @@ The simulator must find each. tests/support/mutants.py describes the command lin
 from __future__ import annotations
 
 import sys
-from dataclasses import replace
 from pathlib import Path
 
 from support.injection import Changes, patched
 from support.mutants import Outcome, Story, Table, main
 from support.mutants import in_function as Mutant
 
-from ringleader.runtime.groups.chain import Chain
 from ringleader.runtime.groups.requests import Requests, _Session
 from ringleader.runtime.groups.sessions import Session
-from ringleader.services.store.machine import commands
 from ringleader.services.store.machine.records import Records
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.machine.trial import Trial

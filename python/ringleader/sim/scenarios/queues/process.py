@@ -9,12 +9,14 @@ from ringleader.consensus.driver import Driver, StateMachine
 from ringleader.runtime.base.replies import INT64_MAX, Reply, ReplyError
 from ringleader.runtime.groups import request_ids
 from ringleader.services.store.machine.store import Store
+from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.redis.commands.table import TABLE
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.state import ServerState
 from ringleader.services.store.split_log import SplitLog
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.process import Process
+from ringleader.sim.scenarios.queues.calls import PythonScripts
 from ringleader.sim.scenarios.queues.history import Histories
 
 _REFUSALS: Final = {
@@ -78,6 +80,8 @@ class QueueProcess(Process):
         self.state: ServerState[RedisSession] = ServerState(
             self.router, cluster, TABLE, clock_s=lambda: self.wall_ms() / 1000
         )
+        self._scripts: Any = PythonScripts()
+        self.state.scripts.sandbox = self._scripts
         self.awake: dict[Callable[[], None], None] = {}
         self._starting = 0
         self.router.requests.wake = lambda: None  # a turn follows every event
@@ -106,7 +110,10 @@ class QueueProcess(Process):
     ) -> Driver:
         """Start a replica whose store reports its changes."""
         self._starting = group
-        return super().start_replica(group, replica_id, initial_members, machine)
+        driver = super().start_replica(group, replica_id, initial_members, machine)
+        if isinstance(store := driver.machine, Store) and store.trial is None:
+            store.trial = Trial(store, self._scripts.run, clock_s=self.now_s)
+        return driver
 
     def prepare_split(self, group: int) -> SplitLog:
         """Create the initial log of a new shard, whose store reports its changes."""
