@@ -38,7 +38,7 @@ _MISSING: Final = {
     "use PUBLISH and SUBSCRIBE, which reach all nodes": (
         "SPUBLISH SSUBSCRIBE SUNSUBSCRIBE PUBSUB|SHARDCHANNELS PUBSUB|SHARDNUMSUB"
     ),
-    "use EVAL or EVALSHA": "EVAL_RO EVALSHA_RO FCALL FCALL_RO FUNCTION",
+    "use EVAL or EVALSHA": "FCALL FCALL_RO FUNCTION",
     "a script that runs too long is stopped by itself, and changes nothing": "SCRIPT|KILL",
     'the only user is "default", and the cluster file sets its password': "ACL",
     "every write is on disk before its reply; for a copy, use `ringleader backup`": (
