@@ -471,8 +471,8 @@ CLIENT_SWEEP_SECONDS: Final = 1.0
 CLIENT_BACKLOG_MAX: Final = 1024
 #: TCP probes a client that is silent for this time, up to three times.
 CLIENT_KEEPALIVE_SECONDS: Final = 300
-#: Shortest time between two warnings about web pages that try to send commands.
-WEB_PAGE_WARNING_SECONDS: Final = 60
+#: Shortest time between two warnings that a client was closed for the same reason.
+CLIENT_WARNING_SECONDS: Final = 60
 #: Time that a client has for a TLS handshake.
 CLIENT_TLS_SECONDS: Final = 10
 #: TLS handshakes that begin in one turn of the event loop (each takes 1 ms or more), and handshakes

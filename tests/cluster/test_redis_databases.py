@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import itertools
+import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from threading import Event
 
 import pytest
 import redis
@@ -94,3 +98,44 @@ def test_without_a_majority_no_database_is_created_or_called_empty(tmp_path: Pat
         with client_of(cluster, "eu-1", db=2, socket_timeout=30) as client:
             assert client.get("a") is None
             assert client.incr("a") == 1
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+def test_writes_take_effect_once_while_leaders_are_killed(tmp_path: Path, consensus: str) -> None:
+    with Cluster(tmp_path, settings={"shards": 1, "consensus": consensus}) as cluster:
+        cluster.start()
+        cluster.healthy("eu-1")
+        with client_of(cluster, "eu-1", db=1) as client:
+            client.set("n", 0)
+        is_over = Event()
+
+        def work(name: str, key: str) -> int:
+            with cluster.connect(name, seconds=20) as connection:
+                connection.call("SELECT", 1)
+                for count in itertools.count(1):
+                    connection.send(["MULTI"], ["INCR", "n"], ["LPUSH", key, count], ["EXEC"])
+                    assert [connection.reply() for _ in range(4)][3][1] == 1
+                    assert connection.call("RPOP", key) == b"%d" % count
+                    assert connection.call("INCR", key + ":count") == count
+                    if is_over.is_set():
+                        break
+            return count
+
+        total = 0
+        for turn in range(3):
+            status = cluster.admin("eu-1", "status", codes=(0, 1))
+            (leader,) = (it["leader"] for it in status["databases"] if it["number"] == 1)
+            others = [name for name in NODES if name != leader]
+            is_over.clear()
+            with ThreadPoolExecutor(8) as pool:
+                jobs = [pool.submit(work, others[at % 2], f"{turn}:{at}") for at in range(8)]
+                time.sleep(0.5)
+                cluster.kill(leader)
+                time.sleep(0.5)
+                is_over.set()
+                total += sum(job.result() for job in jobs)
+            cluster.start(leader)
+            cluster.healthy(leader)
+            with client_of(cluster, leader, db=1) as client:
+                assert client.incrby("n", 0) == total

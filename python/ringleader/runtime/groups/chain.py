@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, final
 
 from ringleader.consensus.driver import Driver, Outcome
@@ -44,6 +45,7 @@ class Chain:
         "_entries",
         "_last",
         "_machine",
+        "_next",
         "rewriting",
         "time_ms",
     )
@@ -56,14 +58,16 @@ class Chain:
         self._begun: tuple[int, int] | None = None
         #: The id that the next batch names as its predecessor.
         self._last = NO_BATCH
-        #: The proposed entries without an outcome, by log index, oldest first.
-        self._entries: dict[int, bytes] = {}
+        #: The id of the batch that was encoded last.
+        self._next = NO_BATCH
+        #: The proposed entries without an outcome, by id, oldest first.
+        self._entries: dict[bytes, bytes] = {}
         self.rewriting: Rewriting | None = None
         self.time_ms = 0
 
     def in_flight(self) -> list[tuple[int, bytes]]:
         """Return the index and the payload of each batch that has no outcome yet, oldest first."""
-        return list(self._entries.items())
+        return [(_ID.unpack(id)[1], entry) for id, entry in self._entries.items()]
 
     @property
     def last_id(self) -> bytes:
@@ -126,21 +130,19 @@ class Chain:
 
     def encode(self, time_ms: int, commands: list[list[bytes]]) -> bytes:
         """Return the log entry of the next batch. Call `is_ready` first."""
-        link = self._last + self.next_id
-        return self._machine.encode_linked(link, time_ms, commands)
+        self._next = self.next_id
+        return self._machine.encode_linked(self._last + self._next, time_ms, commands)
 
     def propose(self, entry: bytes, done: Callable[[Outcome], None]) -> None:
         """Propose the entry that `encode` has just returned, and pass its outcome to `done`."""
-        index = self._core.log.last + 1
-        self._last = _ID.pack(self._core.term, index)
-        self._entries[index] = entry
+        id = self._last = self._next
+        self._entries[id] = entry
+        self._driver.propose((entry,), partial(self._ended, id, done))
 
-        def ended(outcome: Outcome) -> None:
-            self._entries.pop(index, None)
-            if outcome.kind != "applied":
-                self.end()
-            elif not self._entries and self.rewriting is None:
-                self._machine.drop_trial()
-            done(outcome)
-
-        self._driver.propose((entry,), ended)
+    def _ended(self, id: bytes, done: Callable[[Outcome], None], outcome: Outcome) -> None:
+        del self._entries[id]
+        if outcome.kind != "applied":
+            self.end()
+        elif not self._entries and self.rewriting is None:
+            self._machine.drop_trial()
+        done(outcome)

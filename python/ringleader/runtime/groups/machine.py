@@ -106,6 +106,8 @@ class ReplicaMachine(ABC):
         divergence: None, or a sentence that says how this machine differs from the other replicas,
             with the remedy. The replica then still stores the log and votes. It takes and sends no
             snapshot, leads only while no other replica can, and is reported as a fault.
+        extra_commands: how many more commands of clients the last entry has executed than its batch
+            lists, because they shared a request. Only metrics use it.
         last_batch: the id of the last linked batch that took effect (`chain.py`).
     """
 
@@ -114,6 +116,7 @@ class ReplicaMachine(ABC):
 
     divergence: str | None = None
     answering: bool = False
+    extra_commands: int = 0
     generation: int = 0
     last_batch: bytes = NO_BATCH
 

@@ -139,7 +139,7 @@ class _Batch:
                 refused_batches.append(batch)
         if kind == "applied":
             took_s = replica.clock.now_s() - self.begun_s
-            replica.meter.commands("write", "ok", count, took_s)
+            replica.meter.commands("write", "ok", count + replica.machine.extra_commands, took_s)
             replica._answer(self.waiters, outcome.results[0])
         elif is_overloaded:
             replica.meter.commands("write", "refused", count)

@@ -46,6 +46,20 @@ def test_a_request_runs_once_and_only_within_its_session_watermark_and_generatio
     assert store.read([b"GET", b"n"]) == b"6"
 
 
+def test_the_bytes_of_a_linked_request_and_of_its_record_stay_the_same() -> None:
+    id = bytes.fromhex("01" + "00" * 7 + "07" + "00" * 7 + "02" + "00" * 7 + "01" + "00" * 10)
+    entry = b"\xc1C\x00" + bytes(16) + b"i" * 16 + b"\x92\x09\x92\x92\xc4\x09ONCE.OPEN\xc4\x08\x07"
+    entry += bytes(7) + b"\x94\xc4\x04ONCE\xc4\x23" + id + b"\xc4\x04INCR\xc4\x01n"
+    store = Store()
+    commands = [OPEN, [ids.ONCE, id_of(2), b"INCR", b"n"]]
+    assert store.encode_linked(bytes(16) + b"i" * 16, 9, commands) == entry
+    assert store.apply([(1, entry)]) == [[1, [1]]]
+    records = bytes.fromhex("01 dd00000001 01070901 df00000001 02 c600000002 9101")
+    assert store.snapshot()[:-4].endswith(
+        b"\xc4\x05chain" + b"i" * 16 + b"\xc4\x07records" + records
+    )
+
+
 def many(count: int) -> list[bytes]:
     return [b"%d" % n for n in range(count)]
 

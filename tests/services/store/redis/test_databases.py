@@ -11,6 +11,7 @@ from services.store.redis.conversation import Error, Talk
 from services.store.redis.fake_router import FakeRouter
 from support.resp import encoded
 
+from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.datadir import level
 from ringleader.services.store.catalog import DatabaseCatalog
 from ringleader.services.store.redis import cursors
@@ -201,3 +202,23 @@ def test_random_pipelines_match_a_model(talk: Talk, seed: int) -> None:
             lines.append(f"{kind} {database if kind == 'SELECT' else key}")
         assert pipeline(talk, ";".join(lines)) == expected
     assert set(talk.router.shard_of_database) == {number for number, _ in counts} - {0}
+
+
+@pytest.mark.parametrize("database", [0, 1])
+@pytest.mark.parametrize("text", ["UNCERTAIN lost", "CLUSTERDOWN none", "TRYAGAIN busy"])
+def test_no_answer_closes_the_connection_after_the_earlier_replies(
+    database: int, text: str
+) -> None:
+    warnings: list[dict[str, str]] = []
+    talk = Talk(FakeRouter(deferred=True), warn=lambda event, **fields: warnings.append(fields))
+    assert [talk.line(f"SELECT {database}"), talk.line("SET a 1")] == [OK, OK]
+    slots = []
+    talk.router.begin_writes = lambda origin, writes, shard, waiters: not slots.extend(waiters)
+    talk.session.receive(packed("INCR a;INCR a;INCR a"))
+    for slot, reply in zip(slots[::-1], (4, ReplyError(text), 2), strict=True):
+        slot.resolve(reply)
+    replies = talk.commit()
+    assert (replies[0], len(replies)) == (2, 1 if database else 3)
+    assert talk.session.is_finished == bool(database)
+    assert [it["error"] for it in warnings] == [text] * database
+    assert talk.state.unanswered_connections == database

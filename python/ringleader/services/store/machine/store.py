@@ -20,6 +20,7 @@ Rules:
 
 from __future__ import annotations
 
+import struct
 from itertools import islice, takewhile
 from types import GeneratorType
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast, final
@@ -58,6 +59,7 @@ from ringleader.services.store.machine.prepared_splits import PreparedSplit
 from ringleader.services.store.machine.records import Records, recording
 from ringleader.services.store.machine.snapshots import (
     CHAIN_PART,
+    GENERATION_MAX,
     RECORDS_PART,
     SNAPSHOT_MAGIC,
     SNAPSHOT_VERSION,
@@ -67,6 +69,7 @@ from ringleader.services.store.machine.snapshots import (
     reading,
     writing,
 )
+from ringleader.services.store.machine.split_entries import LINKED_HEAD_BYTES
 from ringleader.services.store.machine.strings import set_plain, wrong_arity
 
 if TYPE_CHECKING:
@@ -87,6 +90,13 @@ _MAY_BE_LONG: Final = {
 _VALUES_TOGETHER: Final = 32
 #: The feature level from which leaders link their batches.
 _CHAIN_LEVEL: Final = 5
+#: The types of the replies that always fit into a record.
+_SHORT_TYPES: Final = frozenset((int, str, type(None)))
+#: The header of a linked batch for each generation, and the reader of a header with its link.
+_LINKED_HEADS: Final = [
+    split_entries.head(split_entries.LINKED, it) for it in range(GENERATION_MAX + 1)
+]
+_linked_head = struct.Struct(f"{split_entries.HEAD_BYTES}s{2 * ID_BYTES}s").unpack_from
 _known = KNOWN.get
 
 
@@ -134,6 +144,7 @@ class Store(Keys, ReplicaMachine):
         "answering",
         "applied",
         "child_state",
+        "extra_commands",
         "faults",
         "generation",
         "has_time",
@@ -164,7 +175,7 @@ class Store(Keys, ReplicaMachine):
         self.reply_bytes_max = reply_bytes_max
         self.applied = 0
         self.answering = True
-        self.faults = 0
+        self.faults = self.extra_commands = 0
         self.generation = 0
         self.last_batch = NO_BATCH
         self.records = Records()
@@ -248,18 +259,20 @@ class Store(Keys, ReplicaMachine):
     def _enter(self, entry: bytes) -> int | None:
         """Return where the batch of a log entry begins, and make it the last of the chain. Return
         None if the entry holds no batch, or one that is void."""
-        if entry[:1] != split_entries.MARK:
-            return None if self.generation or not self._is_next(b"") else 0
-        if len(entry) < split_entries.HEAD_BYTES or entry[2] != self.generation:
+        self.extra_commands = 0
+        if len(entry) >= LINKED_HEAD_BYTES:
+            head, link = _linked_head(entry)
+            if head == _LINKED_HEADS[self.generation]:
+                if not self._is_next(link):
+                    return None
+                self.last_batch = link[ID_BYTES:]
+                return LINKED_HEAD_BYTES
+        if not self._is_next(b""):
             return None
-        if entry[:2] == split_entries.LINKED:
-            link = bytes(entry[split_entries.HEAD_BYTES : split_entries.LINKED_HEAD_BYTES])
-            if len(link) != 2 * ID_BYTES or not self._is_next(link):
-                return None
-            self.last_batch = link[ID_BYTES:]
-            return split_entries.LINKED_HEAD_BYTES
-        is_next = entry[:2] == split_entries.BATCH and self._is_next(b"")
-        return split_entries.HEAD_BYTES if is_next else None
+        if entry[:1] != split_entries.MARK:
+            return None if self.generation else 0
+        head = split_entries.head(split_entries.BATCH, self.generation)
+        return len(head) if entry[: len(head)] == head else None
 
     def _is_next(self, link: bytes) -> bool:
         """Return whether a batch with this link, which is b"" if it has none, may take effect."""
@@ -367,21 +380,42 @@ class Store(Keys, ReplicaMachine):
         """Open a session, or answer a request from its record, or return the steps that run it."""
         if self._is_recording:
             raise CommandError("ERR a request cannot hold another")
-        if args[0].upper() == OPEN:
-            return self.records.open(args[1], self.now)
-        answer = self.records.begin(args[1], self.now, self.generation)
-        return self._running_request(args) if answer is None else answer
+        name, id = args[0].upper(), args[1]
+        if name == OPEN:
+            self.extra_commands -= 1
+            return self.records.open(id, self.now)
+        if (answer := self.records.begin(id, self.now, self.generation)) is not None:
+            return answer
+        if name != ONCE:
+            replies = None if self.watched else self._set_batch(args[2], self.now)
+            if replies is None:
+                return self._running_request(args)
+        else:
+            command = _known(args[2]) or find(args[2])
+            if command is None or not (command.is_write and command.first_key):
+                return self._running_request(args)
+            if len(args) > STORE_FEW_ARGS:
+                return self._running_request(args, "pop" in command.flags)
+            reply = self._run_one(args[2:])
+            if type(reply) not in _SHORT_TYPES:
+                return self._recording(id, reply, "pop" in command.flags)
+            replies = [reply]
+        self.records.keep(id, self.now, pack(replies))
+        self.extra_commands += len(replies) - 1
+        return replies
 
-    def _running_request(self, args: list[bytes]) -> stepwise.Steps:
+    def _recording(self, id: bytes, reply: Reply, is_pop: bool) -> stepwise.Steps:
+        """Finish the only write of a request, record its reply, and return a list of that."""
+        if type(reply) is GeneratorType:
+            reply = yield from stepwise.resumed(self, reply)
+        self.records.keep(id, self.now, (yield from recording([reply], is_pop)))
+        return [reply]
+
+    def _running_request(self, args: list[bytes], is_pop: bool = False) -> stepwise.Steps:
         """Run the commands of a request in steps, record their replies, and return the list."""
         commands: Iterable[list[bytes]]
-        is_pop = False
         if args[0].upper() == ONCE:
             commands = [args[2:]]
-            is_pop = (command := find(args[2])) is not None and "pop" in command.flags
-        elif not self.watched and (replies := self._set_batch(args[2], self.now)) is not None:
-            self.records.keep(args[1], self.now, pack(replies))
-            return replies
         else:
             try:
                 commands = yield from decoding_commands(decode_time(args[2])[1])
@@ -396,6 +430,7 @@ class Store(Keys, ReplicaMachine):
         finally:
             self._is_recording = False
         self.records.keep(args[1], self.now, (yield from recording(replies, is_pop)))
+        self.extra_commands += len(replies) - 1
         return replies
 
     @property
@@ -536,8 +571,7 @@ class Store(Keys, ReplicaMachine):
 
     def encode_linked(self, link: bytes, now_ms: int, commands: list[list[bytes]]) -> bytes:
         """Encode a log entry like `encode`, which also has no effect outside its chain."""
-        head = split_entries.head(split_entries.LINKED, self.generation)
-        return head + link + encode_batch(now_ms, commands)
+        return _LINKED_HEADS[self.generation] + link + encode_batch(now_ms, commands)
 
     # --- scripts -------------------------------------------------------------------------------
 

@@ -11,9 +11,9 @@ from typing import Final, Generic, Protocol, TypeVar
 from ringleader.limits import (
     CLIENT_OUTPUT_BYTES_MAX,
     CLIENT_UNANSWERED_MAX,
+    CLIENT_WARNING_SECONDS,
     CLIENTS_BYTES_MAX,
     CLIENTS_MAX,
-    WEB_PAGE_WARNING_SECONDS,
 )
 from ringleader.runtime.config.password import plain
 from ringleader.runtime.groups.routing import ClusterInfo, CommandRouter
@@ -147,7 +147,7 @@ class ServerState(Generic[S]):
         """Count and log a client that is closed because it sent HTTP."""
         self.web_page_connections += 1
         now_s = self.clock_s()
-        if now_s - self._warned_s >= WEB_PAGE_WARNING_SECONDS:
+        if now_s - self._warned_s >= CLIENT_WARNING_SECONDS:
             self._warned_s = now_s
             self._warn(
                 "client closed: it speaks HTTP, and may be a web page that tries to send commands",
@@ -158,7 +158,7 @@ class ServerState(Generic[S]):
         """Count and log a client that is closed in place of the reply `error`."""
         self.unanswered_connections += 1
         now_s = self.clock_s()
-        if now_s - self._unanswered_s >= WEB_PAGE_WARNING_SECONDS:
+        if now_s - self._unanswered_s >= CLIENT_WARNING_SECONDS:
             self._unanswered_s = now_s
             self._warn("client closed: its command got no answer", address=address, error=error)
 
