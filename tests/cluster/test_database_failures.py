@@ -27,7 +27,9 @@ def serves(cluster: Cluster, name: str, db: int, word: str) -> None:
 
 def is_stopped(cluster: Cluster, name: str, db: int) -> None:
     """Assert that a database takes no write through this node."""
-    with pytest.raises(hiredis.ReplyError, match=r"^(CLUSTERDOWN|UNCERTAIN|TRYAGAIN)"):
+    error = hiredis.ReplyError, r"^(CLUSTERDOWN|UNCERTAIN|TRYAGAIN)"
+    kind, words = (ConnectionError, "the server closed") if db else error
+    with pytest.raises(kind, match=words):
         cluster.call(name, "SET", "refused", "v", db=db, seconds=30)
 
 

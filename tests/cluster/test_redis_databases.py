@@ -12,7 +12,7 @@ import pytest
 import redis
 from cluster.processes import Cluster, wait_until
 from cluster.test_clients import NODES, client_of
-from redis.exceptions import OutOfMemoryError, ResponseError
+from redis.exceptions import OutOfMemoryError
 
 
 def accepts_data(client: redis.Redis) -> bool:
@@ -20,12 +20,6 @@ def accepts_data(client: redis.Redis) -> bool:
         return bool(client.set("small", 1))
     except OutOfMemoryError:
         return False
-
-
-def error_of(client: redis.Redis) -> str:
-    with pytest.raises(ResponseError) as caught:
-        client.set("a", 2)
-    return str(caught.value)
 
 
 @pytest.mark.soak
@@ -86,7 +80,11 @@ def test_without_a_majority_no_database_is_created_or_called_empty(tmp_path: Pat
             client.set("a", 1)
             cluster.kill("eu-2", "eu-3")
             # This takes longer than the coordinator's lease.
-            wait_until(lambda: "database 3 had no" in error_of(client), "CLUSTERDOWN")
+            with pytest.raises(ConnectionError):
+                cluster.call("eu-1", "SET", "a", 2, db=3, seconds=30)
+            assert (
+                "client closed: its command got no answer" in cluster.nodes["eu-1"].log.read_text()
+            )
             with cluster.connect("eu-1") as reader, cluster.connect("eu-1") as writer:
                 reader.send(("SELECT", 1), ("GET", "a"))
                 writer.send(("SELECT", 2), ("SET", "a", 1))

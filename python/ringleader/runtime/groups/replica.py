@@ -536,11 +536,11 @@ class Replica(GroupMember):
             self.on_refused(self, batch.commands, batch.waiters, batch.origins, since_s)
         if not self._commands:
             return
-        self.chain.abandon()
         commands, self._commands = self._commands, []
         waiters, self._waiters = self._waiters, []
         origins, self._origins = self._origins, []
         self.settled = self.sequence
+        self.chain.abandon()
         self.meter.commands("write", "refused", len(commands))
         since_s = self._arrivals.of(self.sequence - len(commands) + 1, self.clock.now_s())
         self.on_refused(self, commands, waiters, origins, since_s)
