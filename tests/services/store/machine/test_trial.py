@@ -1,0 +1,218 @@
+"""A script runs once, on the state that its batch meets, whatever is in flight or gets lost."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Generator
+from typing import Any
+
+import pytest
+from support.node_group import NodeGroup
+from support.scale import seeds
+
+from ringleader.runtime.base.replies import NULL_ARRAY, ReplyError
+from ringleader.runtime.groups import attachments
+from ringleader.runtime.groups.routing import Origin
+from ringleader.services.store.machine import scripts, store
+from ringleader.services.store.machine.batches import encode_batch
+from ringleader.services.store.machine.internal import exec_args
+from ringleader.services.store.machine.overlay import Overlay
+from ringleader.services.store.machine.store import Store
+from ringleader.services.store.machine.trial import Trial
+
+both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
+TEXT = b"the text of a script"
+INCR = scripts.run_args(b"incr", TEXT, [b"n"], [])
+ENDLESS = scripts.run_args(b"endless", TEXT, [b"n"], [])
+
+
+class Group(NodeGroup):
+    """Nodes whose scripts add 1 to a key by GET and SET. `runs` names the node of each run."""
+
+    def __init__(self, consensus: str = "raft") -> None:
+        super().__init__(consensus=consensus, level=5)
+        self.runs: list[str] = []
+        self.stores: list[Any] = [node.shards[0].machine for node in self.nodes.values()]
+        for node, machine in zip(self.nodes.values(), self.stores, strict=True):
+            machine.trial = Trial(machine, self._runner(node.name), clock_s=node.time.now_s)
+        self.lead("a")
+        for node in self.nodes.values():  # each opens its session
+            node.ask(*exec_args([], []))
+        self.tick(3)
+
+    def _runner(self, name: str) -> Any:
+        def run(
+            sha: bytes, text: bytes, keys: list[bytes], argv: list[bytes]
+        ) -> Generator[list[bytes] | None, Any, int]:
+            assert text == TEXT
+            self.runs.append(name)
+            number = int((yield [b"GET", keys[0]]) or 0) + 1
+            yield None
+            yield [b"SET", keys[0], b"%d" % number]
+            while sha == b"endless":
+                self[name].time.pass_s(0.5)
+                yield [b"PING"]
+            return number
+
+        return run
+
+    def values(self) -> set[bytes | None]:
+        self.tick(10)
+        return {machine.data.get(b"n") for machine in self.stores}
+
+
+def ask(group: NodeGroup, name: str, args: list[bytes]) -> list[Any]:
+    """Send a command on a connection of its own."""
+    return group[name].ask(*args, origin=Origin(0.0))
+
+
+@both
+def test_a_script_reads_batches_in_flight_and_is_answered_after_them(consensus: str) -> None:
+    group, answers = Group(consensus), []
+    for args in ([b"INCR", b"n"], INCR, INCR, [b"INCR", b"n"], INCR):
+        answers.append(ask(group, "a", args))
+        group["a"].time.pass_s(0.004)
+        group["a"].turn()
+    assert (group["a"].shards[0].inflight, group.runs, answers) == (5, ["a"] * 3, [[]] * 5)
+    assert (group.values(), answers) == ({b"5"}, [[1], [2], [3], [4], [5]])
+    assert group.runs == ["a"] * 3
+
+
+@both
+def test_a_repeat_meets_its_record_and_runs_no_script(consensus: str) -> None:
+    group = Group(consensus)
+    group.mute.add("a")
+    answer = ask(group, "b", INCR)
+    group.settle()
+    group.mute.clear()
+    assert answer == []
+    assert (group.values(), answer, group.runs) == ({b"1"}, [1], ["a"])
+    assert group["b"].router.requests.repeats == 1
+
+
+@both
+def test_a_script_whose_leader_was_cut_off_runs_again_on_the_new_state(consensus: str) -> None:
+    group = Group(consensus)
+    group.cut("a")
+    answer = ask(group, "a", INCR)
+    group.tick(45)
+    other = ask(group, group.leader() if group.leader() != "a" else "b", [b"INCRBY", b"n", b"10"])
+    group.tick(10)
+    assert (answer, other) == ([], [10])
+    group.cuts.clear()
+    group.tick(60)
+    assert (answer, group.values(), len(group.runs)) == ([11], {b"11"}, 2)
+
+
+def test_reads_go_on_while_a_script_takes_several_turns() -> None:
+    group = Group()
+    group["a"].shards[0]._has_time = lambda: False
+    script = ask(group, "a", INCR)
+    group["a"].turn()
+    write = ask(group, "a", [b"INCR", b"n"])
+    assert (ask(group, "a", [b"GET", b"n"]), group.runs, script) == ([None], ["a"], [])
+    assert (group.values(), script, write) == ({b"2"}, [1], [2])
+
+
+def test_a_script_that_keeps_other_writes_waiting_is_stopped() -> None:
+    group = Group()
+    stopped = ask(group, "a", ENDLESS)
+    group["a"].turn()
+    group.settle()
+    assert "other writes waited" in stopped[0].text
+    assert group.values() == {None}
+
+
+def test_a_text_travels_only_when_the_leader_lacks_it() -> None:
+    group, sent = Group(), []
+
+    def answers(*commands: list[bytes]) -> list[list[Any]]:
+        got = [group["b"].ask(*args) for args in commands]
+        group["b"].turn()
+        sent.extend(TEXT in request.args for _, _, request, _ in group.wire)
+        group.tick(5)
+        return got
+
+    assert answers(INCR) + answers(INCR) == [[1], [2]]
+    group["a"].router._attachments = attachments.Attachments()  # as after a restart
+    group["b"].router.requests.wake = lambda: None  # so that the next two leave together
+    assert answers(INCR, [b"INCR", b"n"]) + answers(INCR) == [[3], [4], [5]]
+    assert sent == [True, False, False, False, False]
+
+
+@both
+@pytest.mark.parametrize("seed", seeds(range(3), 100))
+def test_scripts_and_watched_transactions_count_each_number_once(
+    consensus: str, seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The copy shares the store's watches, and the store often overtakes it."""
+    monkeypatch.setattr(store, "TRIAL_COPIED_WATCHES_MAX", 0)
+    group, rng = Group(consensus), random.Random(seed)
+    for node, machine in zip(group.nodes.values(), group.stores, strict=True):
+        node.shards[0]._has_time = machine.has_time = lambda: rng.random() < 0.6
+    answers, watches = [], []
+    for _ in range(400):
+        name, key, choice = rng.choice("aab"), b"%c" % rng.choice(b"uvwxyz"), rng.randrange(8)
+        if choice < 2:
+            watches.append((key, ask(group, name, [b"WATCH", key])))
+        elif choice == 2:
+            ask(group, name, [b"SET", key, b""])
+        elif choice < 6 and (known := [(key, got[0]) for key, got in watches if got]):
+            inside = rng.choice([INCR, [b"INCR", b"n"]])
+            answers.append(ask(group, name, scripts.transaction_args(known[-1:], [inside])))
+        else:
+            answers.append(ask(group, name, INCR))
+        group["a"].time.pass_s(0.001)
+        group["a"].turn()
+        if rng.random() < 0.15:
+            group.tick()
+    values = group.values()
+    replies = [got[0] for got in answers]
+    numbers = [it[0] if type(it) is list else it for it in replies if it is not NULL_ARRAY]
+    assert NULL_ARRAY in replies
+    assert (sorted(numbers), values) == ([*range(1, len(numbers) + 1)], {b"%d" % len(numbers)})
+
+
+@pytest.mark.parametrize("seed", seeds(range(3), 30))
+def test_an_overlay_acts_as_a_copy_while_its_base_follows(seed: int) -> None:
+    rng = random.Random(seed)
+    base = {b"%d" % number: number for number in range(20)}
+    overlay, model, behind = Overlay(base), dict(base), []
+    for value in range(500):
+        key, is_set = b"%d" % rng.randrange(30), rng.random() < 0.6
+        behind.append((key, is_set, value))
+        changed = [(overlay, behind[-1]), (model, behind[-1])]
+        if rng.random() < 0.7:
+            changed.append((base, behind.pop(0)))
+        for table, (key, is_set, value) in changed:  # noqa: PLW2901
+            table.pop(key, None)
+            if is_set:
+                table[key] = value
+        overlay = overlay.copy()
+        assert (len(overlay), [*overlay.items()]) == (len(model), [*model.items()])
+
+
+def test_a_stored_entry_of_a_script() -> None:
+    entry = (
+        b"\x92\x01\x91\x94\xc4\x0bSCRIPT.DONE\xc4\x0b\x91\x92\xc4\x04INCR\xc4\x01n"
+        b"\xc4\x02\x91\x01\xc4\x02\x91\x02"
+    )
+    machine = Store()
+    assert (machine.apply([(1, entry)]), machine.data.get(b"n")) == ([[[1, 2]]], b"1")
+
+
+@pytest.mark.parametrize("seed", seeds([0], 10))
+def test_a_damaged_result_gets_an_error_or_a_reply(seed: int) -> None:
+    rng, whole = random.Random(seed), scripts.done_args([[b"SET", b"k", b"v"]], [1, [b"x", None]])
+    for _ in range(1000):
+        args, at = whole.copy(), rng.choice((1, 2))
+        damaged = bytearray(args[at])
+        damaged[rng.randrange(len(damaged))] = rng.randrange(256)
+        args[at], machine = bytes(damaged), Store()
+        (replies,) = machine.apply([(1, encode_batch(1, [args]))])
+        assert replies is not None
+        assert not (type(replies[0]) is ReplyError and machine.count), args
+
+
+def test_a_script_that_was_logged_as_it_is_changes_nothing() -> None:
+    assert Store().apply([(1, encode_batch(1, [INCR]))]) == [[ReplyError(scripts.NOT_RUN)]]
