@@ -494,6 +494,8 @@ def compare_types(redis: Redis, seed: int) -> None:
                 assert own == normal(name, redis(*args, *more))
         elif "blocking" in command.flags and has_arity(command, args):  # so that it does not wait
             theirs = redis.pipeline([[b"MULTI"], args, [b"EXEC"]])[2].removeprefix(b"*1\r\n")
+            if args[-1] == b"%d" % 2**63:  # Redis 7.0 overflows, and 7.2 has our error
+                theirs = theirs.replace(b"timeout is negative", b"timeout is out of range")
             assert own == normal(name, theirs)
         else:
             assert own == normal(name, redis(*args))
