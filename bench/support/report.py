@@ -50,6 +50,7 @@ SERVICES = {
     "objects": "Replicated objects",
     "wan": "Datacenters apart",
     "databases": "Databases with a home datacenter",
+    "queues": "The commands of task queues",
 }
 #: In the order in which they run.
 SUITES = (*TITLES, *SERVICES)

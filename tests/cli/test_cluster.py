@@ -25,7 +25,7 @@ from support.ports import free_ports
 from ringleader.cli.cluster.histogram import Histogram, upper_us
 from ringleader.cli.cluster.load import BenchPlan, LoadGenerator, owners_of
 from ringleader.cli.cluster.resp import RespError
-from ringleader.cli.cluster.status import locks_lines, state_of
+from ringleader.cli.cluster.status import locks_lines, memory_warning, state_of
 from ringleader.cli.tables import console
 from ringleader.errors import LocalClusterError
 from ringleader.node import local
@@ -121,6 +121,23 @@ def test_contradictions_are_refused(tmp_path: Path, options: dict[str, Any], wor
     with pytest.raises(LocalClusterError, match=words):
         local.prepare(tmp_path, local.Options(**options))
     assert (tmp_path / "cluster.toml").read_bytes() == before
+
+
+def test_new_nodes_share_half_of_the_memory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(local, "CGROUP_MEMORY", tmp_path / "memory.max")
+    local.CGROUP_MEMORY.write_bytes(b"1300000000\n")
+    assert local.plan_config(tmp_path, local.Options()).limits.memory_bytes_max == 200_000_000
+    local.CGROUP_MEMORY.write_bytes(b"max\n")
+    assert local.plan_config(tmp_path, local.Options()).limits.memory_bytes_max > 0
+
+
+def test_status_names_the_nodes_without_a_memory_limit() -> None:
+    limits = {"a": 0, "b": 1, "c": None}
+    nodes = [{"name": name, "memory_bytes_max": limit} for name, limit in limits.items()]
+    assert memory_warning({"nodes": nodes}).startswith("warning: a:")
+    assert memory_warning({"nodes": nodes[1:]}) == ""
 
 
 def test_default_round_trips() -> None:

@@ -48,22 +48,23 @@ def test_the_same_run_finds_the_jobs_that_redis_loses(tmp_path: Path) -> None:
     assert all(outcome.lost[DOOMED] for outcome in fail_over(tmp_path, "redis"))
 
 
-def test_celery_empties_a_queue_that_is_full(tmp_path: Path) -> None:
+@pytest.mark.parametrize("framework", ["celery", "dramatiq"])
+def test_workers_empty_a_queue_that_is_full(tmp_path: Path, framework: str) -> None:
     with Cluster(tmp_path / "cluster", settings={"shards": 1}) as cluster:
         cluster.start()
         cluster.admin("eu-1", "set", "--db", "1", "memory", "4MB")
         urls = {"eu": f"redis://127.0.0.1:{cluster.nodes['eu-1'].port}/1"}
-        with closing(Application("celery", tmp_path, urls)) as celery:
-            celery.start_producer("eu", rate=100, padding_bytes=10_000)
-            wait_until(lambda: len(celery.lines("errors")) > 10, "the queue is full")
-            celery.kill_producer("eu")
-            assert all("memory" in error for error in celery.lines("errors"))
-            assert len(celery.waiting()) > 100
+        with closing(Application(framework, tmp_path, urls)) as queue:
+            queue.start_producer("eu", rate=100, padding_bytes=10_000)
+            wait_until(lambda: len(queue.lines("errors")) > 10, "the queue is full")
+            queue.kill_producer("eu")
+            assert all("memory" in error.lower() for error in queue.lines("errors"))
+            assert len(queue.waiting()) > 100
 
-            celery.keep_workers()
-            wait_until(lambda: not celery.waiting(), "every acknowledged job has run")
-            celery.keep_workers()
-            assert celery.exits == 0
-            celery.start_producer("eu", rate=100, padding_bytes=10_000)
-            runs = celery.runs().total()
-            wait_until(lambda: celery.runs().total() > runs + 10, "the queue takes jobs again")
+            queue.keep_workers()
+            wait_until(lambda: not queue.waiting(), "every acknowledged job has run")
+            queue.keep_workers()
+            assert queue.exits == 0
+            queue.start_producer("eu", rate=100, padding_bytes=10_000)
+            runs = queue.runs().total()
+            wait_until(lambda: queue.runs().total() > runs + 10, "the queue takes jobs again")
