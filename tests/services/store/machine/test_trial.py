@@ -184,7 +184,7 @@ def test_an_overlay_acts_as_a_copy_while_its_base_follows(seed: int) -> None:
         changed = [(overlay, behind[-1]), (model, behind[-1])]
         if rng.random() < 0.7:
             changed.append((base, behind.pop(0)))
-        for table, (key, is_set, value) in changed:  # noqa: PLW2901
+        for table, (key, is_set, value) in changed:
             table.pop(key, None)
             if is_set:
                 table[key] = value
@@ -195,10 +195,10 @@ def test_an_overlay_acts_as_a_copy_while_its_base_follows(seed: int) -> None:
 def test_a_stored_entry_of_a_script() -> None:
     entry = (
         b"\x92\x01\x91\x94\xc4\x0bSCRIPT.DONE\xc4\x0b\x91\x92\xc4\x04INCR\xc4\x01n"
-        b"\xc4\x02\x91\x01\xc4\x02\x91\x02"
+        b"\xc4\x03\x92\x01\x90\xc4\x03\x01\x91\x02"
     )
     machine = Store()
-    assert (machine.apply([(1, entry)]), machine.data.get(b"n")) == ([[[1, 2]]], b"1")
+    assert (machine.apply([(1, entry)]), machine.data.get(b"n")) == ([[[1, [2]]]], b"1")
 
 
 @pytest.mark.parametrize("seed", seeds([0], 10))

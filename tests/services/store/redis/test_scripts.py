@@ -180,6 +180,8 @@ def test_long_replies_reach_a_script_and_its_client(talk: Talk) -> None:
     talk.ask("HSET", "h", *items)
     assert talk.ask(*calling("LRANGE", "l", 0, -1)) == items
     assert talk.ask(*calling("HGETALL", "h")) == items
+    nested = "local l = redis.call('lrange', 'l', 0, -1) return {1, {l, 2}, l}"
+    assert talk.ask("EVAL", nested, 0) == [1, [items, 2], items]
 
 
 def test_each_node_keeps_its_recent_scripts(talk: Talk, monkeypatch: pytest.MonkeyPatch) -> None:

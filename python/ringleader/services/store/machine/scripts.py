@@ -13,7 +13,7 @@ further arguments, so that it is decoded in steps.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Generator, Iterable, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from typing import Final
 
 import msgspec
@@ -78,17 +78,30 @@ def packing(writes: list[list[bytes]], reply: Reply) -> Generator[None, None, li
     if reply.__class__ is not list or not is_long(reply):
         return done_args(writes, reply)
     args = done_args(writes, [])
-    for items in portions(reply):
+    for part in _parts(reply, 0):
         yield
-        args.append(pack(items))
+        args.append(part)
     return args
+
+
+def _parts(array: list[Reply], depth: int) -> Iterator[bytes]:
+    """Yield the items of a long array in short packed lists, each after one byte for its depth."""
+    for items in portions(array):
+        if len(items) == 1 and items[0].__class__ is list and is_long(items):
+            yield bytes([depth]) + pack([[]])
+            yield from _parts(items.pop(), depth + 1)
+        else:
+            yield bytes([depth]) + pack(items)
 
 
 def done(store: Keys, args: list[bytes]) -> Generator[None, None, Reply]:
     """Run SCRIPT.DONE in steps: apply a script's writes, and return its reply."""
     reply = unpack(args[2])
-    for packed in args[3:]:
-        reply += unpack(packed)
+    for part in args[3:]:
+        array = reply
+        for _ in range(part[0]):
+            array = array[-1]
+        array.extend(unpack(part[1:]))
         yield
     writes = yield from decoding_commands(args[1])
     yield from store.running(writes, len(args[1]) <= STORE_STEP_BYTES)
