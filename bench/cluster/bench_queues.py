@@ -31,7 +31,7 @@ from bench.support.harness import Record
 ROUNDS = scaled(9, 2)
 CONNECTIONS = 32
 #: The commands in one turn of a load, and the pushes in one turn of a latency.
-TURN_COMMANDS = scaled(8000, 320)
+TURN_COMMANDS = scaled(6000, 320)
 TURN_PUSHES = scaled(30, 3)
 #: The time in which a blocking command gets to its wait.
 BLOCK_SECONDS = 0.003
