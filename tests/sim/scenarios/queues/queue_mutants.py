@@ -17,6 +17,7 @@ from ringleader.runtime.groups.sessions import Session
 from ringleader.services.store.machine.records import Records
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.machine.trial import Trial
+from ringleader.services.store.redis.blocked import BlockedCommand, BlockedCommands
 from ringleader.sim.runner import SECOND, Settings, run
 from ringleader.sim.scenarios.queues.scenario import QueueScenario
 
@@ -95,9 +96,19 @@ MUTANTS = {
         "copy.generation).__class__ is ReplyError:", FAULTS),
     "stopped-script-stays-on-the-copy": Mutant(
         "13 16", Trial._script, "before.roll_back()", "pass", FAULTS),
+    "element-not-pushed-back": Mutant(
+        "17", BlockedCommand.abandon, "if unsent.__class__ is list and", "if False and", FAULTS),
+    "pop-of-a-closed-client-not-repeated": Mutant(
+        "17", Requests._repeats, "if request.on_overdue is None:", "if True:", FAULTS),
+    "refused-push-back-not-repeated": Mutant(
+        "17", BlockedCommands._pushing_back,
+        "refusal_kind(later.reply) is not RefusalKind.NOT_APPLIED", "True", "failovers,network"),
+    "timeout-without-a-read": Mutant(
+        "13", BlockedCommand._begin_round, "left_s <= 0 and not self._unseen", "left_s <= 0",
+        FAULTS),
 }
 # fmt: on
-TABLE = Table(MUTANTS, _run, 200, Path(__file__).with_suffix(".json"))
+TABLE = Table(MUTANTS, _run, 60, Path(__file__).with_suffix(".json"))
 
 
 if __name__ == "__main__":

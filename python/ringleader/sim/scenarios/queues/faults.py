@@ -51,15 +51,18 @@ class QueueNemesis(ClusterNemesis):
     def _failover(self, decision: Decision, random: Random) -> None:
         """Lose some of a leader's messages during a burst, and then crash or isolate that leader.
 
-        So Multi-Paxos often loses one batch and keeps the next.
+        Often it hears no follower meanwhile, so that all its batches stay in flight. Multi-Paxos
+        then often loses one batch and keeps the next.
         """
         site, number = self.site, self._load(random, (QUEUES[0], *QUEUES), self._burst_us)
         leader = site.nodes.get(site.checker.leader(number))
         if leader is None:
             return
         site.checker.coverage["failovers"] += 1
-        for _ in range(random.randrange(3)):
-            lasts_us = random.randrange(self._burst_us // 2)
+        if leader.up and random.random() < 0.6:
+            leader.process.deaf_until_us = site.clock.now_us + self._burst_us
+        for _ in range(random.randint(1, 2)):
+            lasts_us = random.randrange(self._burst_us // 4)
             site.clock.after(random.randrange(self._burst_us // 2), self._mute, (leader, lasts_us))
 
         def fail(_: None) -> None:
@@ -71,7 +74,7 @@ class QueueNemesis(ClusterNemesis):
             else:
                 self.isolate(leader.id, decision.lasts_us)
 
-        site.clock.after(random.randrange(self._burst_us // 2, self._burst_us), fail)
+        site.clock.after(random.randrange(2 * self._burst_us // 3, self._burst_us), fail)
 
     def _mute(self, fault: tuple[Computer, int]) -> None:
         """Lose all that a node sends for a while."""

@@ -16,6 +16,7 @@ from ringleader.services.store.redis.state import ServerState
 from ringleader.services.store.split_log import SplitLog
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.process import Process
+from ringleader.sim.scenarios.cluster.wire import Frame
 from ringleader.sim.scenarios.queues.calls import PythonScripts
 from ringleader.sim.scenarios.queues.history import Histories
 
@@ -70,6 +71,7 @@ class QueueProcess(Process):
     Attributes:
         state: the state that the node's Redis sessions share.
         awake: the functions that pass on the replies of a session at the end of this turn.
+        deaf_until_us: until then, the node gets commands from its peers, but no consensus messages.
     """
 
     def __init__(self, histories: Histories, computer: Computer) -> None:
@@ -83,6 +85,7 @@ class QueueProcess(Process):
         self._scripts: Any = PythonScripts()
         self.state.scripts.sandbox = self._scripts
         self.awake: dict[Callable[[], None], None] = {}
+        self.deaf_until_us = 0
         self._starting = 0
         self.router.requests.wake = lambda: None  # a turn follows every event
 
@@ -96,6 +99,11 @@ class QueueProcess(Process):
         """Do the node's periodic work, and end the waits of blocking pops that are over."""
         super().tick(count)
         self.state.blocking.tick()
+
+    def receive(self, frame: Frame) -> None:
+        """Take a peer's frame, unless a fault loses it."""
+        if self.site.clock.now_us >= self.deaf_until_us:
+            super().receive(frame)
 
     def has_time(self) -> bool:
         """Return whether a script may go on in this turn. With the faults `pieces`, it may not."""
