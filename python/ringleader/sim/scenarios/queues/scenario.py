@@ -36,7 +36,6 @@ class QueueScenario(OperatedCluster):
         """Bootstrap the cluster, use its queues under faults, let it recover, and check it."""
         site, clients = self.site, self.clients
         self.operator.bootstrap(self.count, self.operator.fewest)
-        self.operator.ask(requests.OpenDatabase(QUEUES[0].database))
         self.wait(self._unopened)
         begun_us = self.clock.now_us
         decisions = [it._replace(at_us=begun_us + it.at_us) for it in self.settings.decisions()]
@@ -53,7 +52,10 @@ class QueueScenario(OperatedCluster):
         self.check()
 
     def _unopened(self) -> Iterator[str]:
-        """Yield a reason if some node cannot serve the queues yet."""
+        """Ask for the queues' database unless it exists, and yield a reason if some node cannot
+        serve it yet."""
+        if not self.operator.open and not self.checker.map.databases:
+            self.operator.ask(requests.OpenDatabase(QUEUES[0].database))
         self.operator.intervene()
         if not self.checker.map.epoch or len(self.clients.nodes()) < len(self.site.running()):
             yield "the queues' database is not open on all nodes"
