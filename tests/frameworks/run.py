@@ -5,6 +5,7 @@
 Each script in quickstarts/ uses one framework as its documentation shows, with real workers. The
 frameworks live in an environment of their own, which `.ci/frameworks` sets up. Without `--all` or
 a name, the scripts that are known to fail are left out. With them, such a script must fail.
+Database 0 has three shards, because one shard would hide most of its limits.
 """
 
 from __future__ import annotations
@@ -35,7 +36,11 @@ ENVIRONMENT = Path(os.environ.get("RINGLEADER_FRAMEWORKS", ROOT / "build/venv-fr
 WITH_OLD_REDIS = {"arq", "limits", "saq"}
 #: The quick starts that fail, by database. docs/howto/redis-clients.md gives the reasons.
 FAILING = {
-    0: {"taskiq"},
+    0: {
+        *("aiocache", "apscheduler", "arq", "celery", "channels_redis", "django", "django_redis"),
+        *("dogpile_cache", "dramatiq", "limits", "python_redis_lock", "redis", "rq", "saq"),
+        "taskiq",
+    },
     1: {"taskiq"},
 }
 SECONDS_MAX = 60

@@ -1,4 +1,4 @@
-"""Taskiq, with each of its brokers that the README of taskiq-redis shows."""
+"""Taskiq, with its broker on lists, and the one on streams that the README of taskiq-redis uses."""
 
 import asyncio
 
