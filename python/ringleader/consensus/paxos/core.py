@@ -261,6 +261,12 @@ class MultiPaxos(RepairingCore):
         first, membership = self.memberships[-1]
         return membership if first > self.commit + 1 else None
 
+    @property
+    def is_membership_durable(self) -> bool:
+        """Whether this node would still know after a crash that `membership` is in force."""
+        is_written = all(ready.hard_state is None for ready in self._outstanding)
+        return is_written and self._shown.commit >= self._commit_to_persist
+
     def chosen_beyond(self) -> tuple[tuple[int, int], ...]:
         """Leader: the ranges of slots known to be chosen beyond a gap. Quadratic in the number of
         ranges that members hold beyond gaps."""
@@ -502,11 +508,8 @@ class MultiPaxos(RepairingCore):
 
     def _acceptors(self) -> list[NodeId]:
         """The voters of every membership in force in the window after the commit index."""
-        found: dict[NodeId, None] = {}
-        for _, membership in self._in_force():
-            for voter in membership.voters:
-                found[voter] = None
-        return list(found)
+        voters = [voter for _, membership in self._in_force() for voter in membership.voters]
+        return list(dict.fromkeys(voters))
 
     def _on_prepare(self, message: Prepare) -> None:
         """Phase 1b."""
@@ -1101,12 +1104,8 @@ class MultiPaxos(RepairingCore):
             self._fetch_end = self._incoming_bytes + (
                 self.config.snapshot_chunk_bytes * self.config.max_inflight_chunks
             )
-        self._early.append(
-            Fetch(
-                *(self.id, sender, self.term),
-                *(self.commit + 1, index, checksum, self._incoming_bytes),
-            )
-        )
+        wanted = self.commit + 1, index, checksum, self._incoming_bytes
+        self._early.append(Fetch(self.id, sender, self.term, *wanted))
 
     def _fetch_elsewhere(self) -> None:
         """If a Fetch timed out and there is no leader, ask a random member."""

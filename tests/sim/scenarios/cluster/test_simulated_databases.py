@@ -50,3 +50,10 @@ def test_a_seed_that_once_failed(seed: int) -> None:
 def test_a_shard_is_not_rebuilt_on_a_leaving_node_with_a_hung_disk() -> None:
     chosen = replace(with_databases(1931), consensus="paxos")
     assert sound(chosen).coverage["jobs done: replace"]
+
+
+def test_a_former_voter_stays_until_the_paxos_leader_has_stored_its_removal() -> None:
+    """The only voter left has a hung disk during the swap, and restarts afterwards."""
+    coverage = sound(replace(with_databases(5322), consensus="paxos")).coverage
+    assert coverage["jobs done: replace"]
+    assert coverage["splits"]

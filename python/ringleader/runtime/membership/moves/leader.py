@@ -329,7 +329,10 @@ def _is_settled(core: Any) -> bool:
     # ones must learn them, or one lost disk could take the last copy.
     last = core.memberships[-1][0] - 1
     knowing = [name for name, peer in core.progress.items() if peer.known >= last]
-    return bool(core.quorum.has_quorum([core.id, *knowing]))
+    # A leader that restarts without its commit index asks the old voters for those slots again.
+    if core.is_membership_durable:
+        knowing.append(core.id)
+    return bool(core.quorum.has_quorum(knowing))
 
 
 def _is_near(core: Any, name: NodeId) -> bool:
