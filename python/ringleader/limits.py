@@ -530,6 +530,9 @@ STORE_STEP_BYTES: Final = 2**18
 STORE_STEP_PAGES: Final = 16
 #: A command with more arguments than this is applied in steps.
 STORE_FEW_ARGS: Final = 16
+#: The keys that SUNION, PFCOUNT, XREAD and similar commands read, and the fields of one XADD.
+STORE_COMBINED_KEYS_MAX: Final = 2**12
+STORE_ENTRY_FIELDS_MAX: Final = 2**12
 #: Once the replies of one entry have this many items, further lists of more than
 #: STORE_PACKED_ITEMS_MIN strings are kept as one object each.
 STORE_UNPACKED_ITEMS_MAX: Final = 2**15

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import tracemalloc
 from random import Random
 from typing import Any
 
@@ -253,3 +254,43 @@ def test_xread_hides_an_expired_stream() -> None:
     args = b"XREAD BLOCK 5 STREAMS other x 0 0".split()
     assert shard.store.read(args, hide_due_ms=5009) == [b"x", [[b"1-0", [b"f", b"v"]]]]
     assert shard.store.read(args, hide_due_ms=5010) is NULL_ARRAY
+
+
+@pytest.mark.parametrize(
+    "line", ["SUNION *", "SINTERSTORE d *", "PFCOUNT *", "PFMERGE *", "XREAD STREAMS * *"]
+)
+def test_a_command_reads_a_limited_number_of_keys(line: str) -> None:
+    def reply(count: int) -> Any:
+        return shard.line(line.replace("*", " ".join(["0"] * count)))
+
+    shard = Shard()
+    assert "at most 4096 keys" in reply(limits.STORE_COMBINED_KEYS_MAX + 1).text
+    assert not shard.store.count
+    assert not isinstance(reply(limits.STORE_COMBINED_KEYS_MAX), ReplyError)
+
+
+def test_an_entry_has_a_limited_number_of_fields() -> None:
+    shard, fields = Shard(), ["f", "v"] * limits.STORE_ENTRY_FIELDS_MAX
+    assert "at most 4096 fields" in shard("XADD", "x", "1", *fields, "f", "v").text
+    assert shard("XADD", "x", "1", *fields) == b"1-0"
+
+
+@pytest.mark.parametrize("line", ["BITCOUNT bits", "PFCOUNT " + " ".join(map(str, range(50)))])
+def test_a_count_that_waits_for_its_reader_holds_no_copies(line: str) -> None:
+    shard = Shard()
+    shard("SETBIT", "bits", 2**23, 1)
+    shard.batch([("PFADD", number, "a") for number in range(50)])
+    tracemalloc.start()
+    try:
+        replies = [shard.store.read(line.encode().split()) for _ in range(10)]
+        held = tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+    assert held < 2**20
+    shard.store.data.clear()
+    assert replies[0].whole() == 1
+
+
+def test_bitfield_saturates_the_lowest_values_to_the_minimum() -> None:
+    line = f"BITFIELD k OVERFLOW SAT SET i8 0 {1 - 2**63} GET i8 0"
+    assert Shard().line(line) == [0, -128]

@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
-from ringleader.limits import STORE_FEW_ARGS, STORE_STEP_BYTES, STORE_STEP_ITEMS
+from ringleader.limits import (
+    PUBSUB_CHANNEL_BYTES_MAX,
+    STORE_COMBINED_KEYS_MAX,
+    STORE_FEW_ARGS,
+    STORE_STEP_BYTES,
+    STORE_STEP_ITEMS,
+)
 from ringleader.runtime.base.replies import INT64_MAX, INT64_MIN, CommandError
+from ringleader.runtime.base.scheduler import Steps
 from ringleader.services.store.machine.numbers import parse_int
 from ringleader.services.store.machine.strings import integer
 
@@ -33,6 +40,23 @@ def signed_count(text: bytes) -> int:
     return number
 
 
+def check_channel(channel: bytes) -> None:
+    """Raise `CommandError` if the name of a channel is too long."""
+    if len(channel) > PUBSUB_CHANNEL_BYTES_MAX:
+        raise CommandError(
+            f"ERR a channel's name may have at most {PUBSUB_CHANNEL_BYTES_MAX} bytes"
+        )
+
+
+def check_key_count(count: int) -> None:
+    """Raise `CommandError` if a command has more keys than it can look up in one step."""
+    if count > STORE_COMBINED_KEYS_MAX:
+        raise CommandError(
+            f"ERR this command may read at most {STORE_COMBINED_KEYS_MAX} keys: "
+            "divide them among several commands"
+        )
+
+
 def index_range(start: int, stop: int, length: int) -> range:
     """Return the positions from `start` to `stop`, both included, that exist among `length`
     elements. A negative index counts from the end."""
@@ -49,3 +73,14 @@ def parts(args: list[bytes], first: int) -> Iterator[list[bytes]]:
             del part[len(part) // 4 * 2 :]
         first += len(part)
         yield part
+
+
+def changing(change: Callable[[bytes, list[bytes]], int], args: list[bytes]) -> Steps[int]:
+    """Call `change` with a command's key and each part of its other arguments, in steps. Return the
+    sum of the results."""
+    count = 0
+    for number, part in enumerate(parts(args, 2)):
+        if number:
+            yield None
+        count += change(args[1], part)
+    return count

@@ -1,18 +1,17 @@
 """The Redis commands that treat a string as bits. Bit 0 is the highest bit of the first byte.
 
-A write copies the whole string, as SETRANGE does.
+Each command copies the whole string, as GETRANGE and SETRANGE do.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
 from ringleader.limits import STORE_STEP_BYTES, STORE_STEP_ITEMS, STORE_VALUE_BYTES_MAX
 from ringleader.runtime.base.replies import CommandError, Reply
-from ringleader.runtime.base.scheduler import Steps
+from ringleader.runtime.base.scheduler import Steps, finish
 from ringleader.runtime.base.streams import computed
 from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.numbers import parse_int
@@ -106,7 +105,12 @@ def bitcount(store: Keys, args: list[bytes]) -> Reply:
         raise CommandError(SYNTAX)
     length = 8 * len(value) // unit
     start, end = (max(index + length, 0) if index < 0 else index for index in (start, end))
-    return computed(partial(_counting, value, unit * start, unit * min(end + 1, length)))
+    start, stop = unit * start, unit * min(end + 1, length)
+    if stop - start <= 8 * STORE_STEP_BYTES:
+        return finish(_counting(value, start, stop))
+    # The reply may wait for its reader, among many others. So it holds no copy of the string.
+    data, key = store.data.copy(), args[1]
+    return computed(lambda: _counting(data[key], start, stop))
 
 
 class _Operation(NamedTuple):

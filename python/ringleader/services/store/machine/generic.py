@@ -14,7 +14,7 @@ from ringleader.services.store.machine.strings import SYNTAX, integer
 
 #: The default of SCAN's option COUNT.
 SCAN_COUNT: Final = 10
-#: A hash or set of this size is scanned in one call, whatever the COUNT. Programs rely on it.
+#: A collection of this size is scanned in one call, whatever the COUNT. Programs rely on it.
 SCAN_WHOLE_ITEMS: Final = 128
 NO_SUCH_KEY: Final = "ERR no such key"
 

@@ -12,10 +12,12 @@ import struct
 from functools import partial
 from typing import Final
 
+from ringleader.kernels import keyspace
 from ringleader.limits import STORE_STEP_ITEMS
 from ringleader.runtime.base.replies import OK, CommandError, Reply
 from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.base.streams import computed
+from ringleader.services.store.machine.arguments import check_key_count
 from ringleader.services.store.machine.keys import Keys
 
 _INDEX_BITS: Final = 14
@@ -67,12 +69,20 @@ def _hashing(element: bytes) -> Steps[int]:
     return state ^ state >> 47
 
 
-def _merging(values: list[bytes | None]) -> Steps[bytearray]:
-    """Return the highest rank of each register, in one step for each further value."""
-    registers = _unpacked(values[0])
-    for value in filter(None, values[1:]):
+def _existing(store: Keys, keys: list[bytes]) -> list[bytes]:
+    """Return each of these keys that exists, once. Refuse any value that is no HyperLogLog."""
+    check_key_count(len(keys))
+    count_of, hide_ms = store.data.count_of, store.hide_ms
+    return [key for key in dict.fromkeys(keys) if count_of([key], hide_ms) and _value(store, key)]
+
+
+def _merging(data: keyspace.Keyspace, keys: list[bytes]) -> Steps[bytearray]:
+    """Return the highest rank of each register, in one step for each further key. Only one value
+    at a time is copied out of `data`."""
+    registers = _unpacked(data[keys[0]] if keys else None)
+    for key in keys[1:]:
         yield None
-        registers = bytearray(map(max, registers, _unpacked(value)))
+        registers = bytearray(map(max, registers, _unpacked(data[key])))
     return registers
 
 
@@ -92,10 +102,10 @@ def _tau(x: float) -> float:
     return total / 3 if x else 0.0
 
 
-def _counting(values: list[bytes | None]) -> Steps[int]:
+def _counting(data: keyspace.Keyspace, keys: list[bytes]) -> Steps[int]:
     """Estimate the size of the union, as in Otmar Ertl's "New cardinality estimation algorithms for
     HyperLogLog sketches". IEEE 754 fixes the result of each operation, so replicas agree."""
-    registers = yield from _merging(values)
+    registers = yield from _merging(data, keys)
     counts = [registers.count(rank) for rank in range(_RANK_MAX + 1)]
     if counts[0] == _REGISTERS:
         return 0
@@ -127,17 +137,12 @@ def pfadd(store: Keys, args: list[bytes]) -> Steps[Reply]:
 
 def pfcount(store: Keys, args: list[bytes]) -> Reply:
     """Run PFCOUNT: estimate how many different elements were added to these keys."""
-    keys = [key for key in dict.fromkeys(args[1:]) if store.data.count_of([key], store.hide_ms)]
-    values = [_value(store, key) for key in keys]
-    return computed(partial(_counting, values)) if values else 0
+    keys = _existing(store, args[1:])
+    return computed(partial(_counting, store.data.copy(), keys)) if keys else 0
 
 
 def pfmerge(store: Keys, args: list[bytes]) -> Steps[Reply]:
     """Run PFMERGE: add to the first key all elements that were added to the others."""
-    values = []
-    for at in range(1, len(args)):
-        values.append(_value(store, args[at]))
-        if at % STORE_STEP_ITEMS == 0:
-            yield None
-    store.put(args[1], _packed((yield from _merging(values))))
+    registers = yield from _merging(store.data, _existing(store, args[1:]))
+    store.put(args[1], _packed(registers))
     return OK

@@ -20,7 +20,13 @@ from ringleader.runtime.base.replies import CommandError, Members, Reply
 from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.base.streams import listing
 from ringleader.services.store.machine import scan
-from ringleader.services.store.machine.arguments import natural, parts, signed_count
+from ringleader.services.store.machine.arguments import (
+    changing,
+    check_key_count,
+    natural,
+    parts,
+    signed_count,
+)
 from ringleader.services.store.machine.generic import SCAN_WHOLE_ITEMS, parse_cursor, scan_options
 from ringleader.services.store.machine.keys import HIDE_NONE, Keys
 from ringleader.services.store.machine.strings import SYNTAX
@@ -44,27 +50,17 @@ def _listed(members: Set) -> Iterator[list[bytes]]:
         yield found
 
 
-def _changing(change: Callable[[bytes, list[bytes]], int], args: list[bytes]) -> Steps[Reply]:
-    """Add or remove many members in steps, and return how many of them made a difference."""
-    count = 0
-    for number, part in enumerate(parts(args, 2)):
-        if number:
-            yield None
-        count += change(args[1], part)
-    return count
-
-
 def sadd(store: Keys, args: list[bytes]) -> Reply:
     """Run SADD: add members to a set, and return how many are new."""
     if len(args) > STORE_FEW_ARGS:
-        return _changing(store.add_members, args)
+        return changing(store.add_members, args)
     return store.add_members(args[1], args[2:])
 
 
 def srem(store: Keys, args: list[bytes]) -> Reply:
     """Run SREM: remove members from a set, and return how many of them existed."""
     if len(args) > STORE_FEW_ARGS:
-        return _changing(store.remove_members, args)
+        return changing(store.remove_members, args)
     return store.remove_members(args[1], args[2:])
 
 
@@ -246,6 +242,7 @@ def _difference(sets: list[Set | None]) -> Findings:
 
 def _sets(store: Keys, keys: list[bytes]) -> list[Set | None]:
     """Return the set under each key, or None for a key that is missing or has expired."""
+    check_key_count(len(keys))
     count_of, hide_ms = store.data.count_of, store.hide_ms
     return [store.set_at(key) if count_of([key], hide_ms) else None for key in keys]
 

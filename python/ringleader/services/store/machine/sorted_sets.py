@@ -15,8 +15,8 @@ from ringleader.limits import STORE_FEW_ARGS, STORE_STEP_BYTES, STORE_STEP_ITEMS
 from ringleader.runtime.base.replies import CommandError, Pairs, Reply, format_double
 from ringleader.runtime.base.streams import VALUES, listing
 from ringleader.services.store.machine import scan
-from ringleader.services.store.machine.arguments import OPTIONS_MAX, natural, parts
-from ringleader.services.store.machine.generic import parse_cursor, scan_options
+from ringleader.services.store.machine.arguments import OPTIONS_MAX, changing, natural, parts
+from ringleader.services.store.machine.generic import SCAN_WHOLE_ITEMS, parse_cursor, scan_options
 from ringleader.services.store.machine.keys import HIDE_NONE, Keys
 from ringleader.services.store.machine.ranges import remove_and_reply
 from ringleader.services.store.machine.scores import (
@@ -31,8 +31,6 @@ from ringleader.services.store.machine.strings import SYNTAX, integer
 _Parse: TypeAlias = Callable[[bytes, bytes], Ranks]
 _ADD_OPTIONS: Final = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
 _RANGE_KINDS: Final[dict[bytes, _Parse]] = {b"BYSCORE": by_score, b"BYLEX": by_member}
-#: Redis scans a sorted set of this many members in one call, by rank, whatever the COUNT.
-_SMALL_MEMBERS: Final = 128
 
 
 # --- adding ------------------------------------------------------------------------------------
@@ -150,18 +148,9 @@ def zrevrank(store: Keys, args: list[bytes]) -> Reply:
 
 def zrem(store: Keys, args: list[bytes]) -> Reply:
     """Run ZREM: remove members, and return how many of them existed."""
-    if len(args) <= STORE_FEW_ARGS:
-        return store.remove_scores(args[1], args[2:])
-
-    def steps() -> Generator[None, None, int]:
-        """Remove the members in steps."""
-        count = 0
-        for members in parts(args, 2):
-            count += store.remove_scores(args[1], members)
-            yield
-        return count
-
-    return steps()
+    if len(args) > STORE_FEW_ARGS:
+        return changing(store.remove_scores, args)
+    return store.remove_scores(args[1], args[2:])
 
 
 def zscan(store: Keys, args: list[bytes]) -> Reply:
@@ -172,12 +161,12 @@ def zscan(store: Keys, args: list[bytes]) -> Reply:
     if scores is None:
         return [b"0", []]
     count, pattern, _ = scan_options(args[3:], b"MATCH")
-    is_small = len(scores) <= _SMALL_MEMBERS
-    count = _SMALL_MEMBERS if is_small else min(count, STORE_STEP_ITEMS)
+    is_small = len(scores) <= SCAN_WHOLE_ITEMS
+    count = SCAN_WHOLE_ITEMS if is_small else min(count, STORE_STEP_ITEMS)
     following, found = scan.step(scores, cursor, count, pattern, HIDE_NONE)
     pairs = [(scores[member], member) for member in found]
     if is_small:
-        pairs.sort()
+        pairs.sort()  # Redis lists a small sorted set by rank
     return [
         b"%d" % following,
         [part for score, member in pairs for part in (member, format_double(score))],

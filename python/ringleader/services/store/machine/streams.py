@@ -13,10 +13,15 @@ from typing import Final
 import msgspec
 
 from ringleader.kernels import keyspace
-from ringleader.limits import STORE_FEW_ARGS, STORE_STEP_BYTES, STORE_STEP_ITEMS
+from ringleader.limits import (
+    STORE_ENTRY_FIELDS_MAX,
+    STORE_FEW_ARGS,
+    STORE_STEP_BYTES,
+    STORE_STEP_ITEMS,
+)
 from ringleader.runtime.base.replies import INT64_MAX, NULL_ARRAY, CommandError, Reply, Rows
 from ringleader.runtime.base.streams import VALUES, Parts, ValueStream, listing
-from ringleader.services.store.machine.arguments import OPTIONS_MAX, parts
+from ringleader.services.store.machine.arguments import OPTIONS_MAX, check_key_count, parts
 from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.numbers import parse_int
 from ringleader.services.store.machine.ranges import remove_and_reply
@@ -154,6 +159,11 @@ def xadd(store: Keys, args: list[bytes]) -> Reply:
     """Run `XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] id field value
     ...`: add an entry, and return its id. The id `*` uses the time of the log entry."""
     key, options = args[1], _options(args, True)
+    if len(args) - options.end - 1 > 2 * STORE_ENTRY_FIELDS_MAX:
+        raise CommandError(
+            f"ERR an entry may have at most {STORE_ENTRY_FIELDS_MAX} fields: "
+            "divide them among several entries"
+        )
     fields = args[options.end + 1 :]
     if not fields or len(fields) % 2:
         raise wrong_arity(args)
@@ -306,6 +316,7 @@ def parse_read(args: list[bytes]) -> Read:
                     "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must "
                     "be specified."
                 )
+            check_key_count(left // 2)
             middle = len(args) - left // 2
             count = count if count > 0 else INT64_MAX
             return Read(count, block_ms, args[at + 1 : middle], args[middle:])
