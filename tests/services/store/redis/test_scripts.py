@@ -13,10 +13,11 @@ from services.store.redis.test_session_vs_redis import of_redis, of_session
 from support.resp import encoded
 from support.store_parts import redis_server
 
-from ringleader.runtime.base.replies import ReplyError
+from ringleader.runtime.base.replies import CommandError, ReplyError
 from ringleader.runtime.groups import attachments
 from ringleader.services.store.lua.sandbox import script_sha
 from ringleader.services.store.machine import script_calls
+from ringleader.services.store.machine.store import Store
 from ringleader.services.store.redis.commands.known_scripts import COUNTERS
 
 INCR = "return redis.call('incr', KEYS[1])"
@@ -203,3 +204,21 @@ def test_django_redis_does_not_take_a_failure_for_an_overflow() -> None:
     assert talk.ask("EVAL", script, 1, "n", 5) == 5
     talk.router.refusing[0] = ReplyError("CLUSTERDOWN why")
     assert talk.ask("EVAL", script, 1, "n", 5).startswith("NOAUTH")
+
+
+def test_a_script_cannot_publish_to_a_channel_that_other_nodes_would_refuse(talk: Talk) -> None:
+    listener = Talk(talk.router, state=talk.state)
+    listener.line("PSUBSCRIBE *")
+    refused = talk.ask(*calling("PUBLISH", "c" * 1025, "m"))
+    assert refused == talk.ask("PUBLISH", "c" * 1025, "m")
+    assert listener.read() + listener.commit() == []
+
+
+def test_the_deadline_holds_while_a_script_makes_no_calls() -> None:
+    def pausing(*_: Any) -> script_calls.Run:
+        yield from [None] * 100
+
+    calls = script_calls.ScriptCalls(Store(), lambda command, args: None)
+    args = [b"SCRIPT.RUN", b"", b"0", SHA, b"", b""]
+    with pytest.raises(CommandError, match="other writes waited"):
+        list(calls.running(pausing, args, b"", iter(range(200)).__next__))

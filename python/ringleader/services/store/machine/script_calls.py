@@ -19,6 +19,7 @@ from ringleader.limits import (
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError, ReplyStream, Rows
 from ringleader.runtime.base.streams import ListingStream, ValueStream, held_bytes, shaped
 from ringleader.services.store.machine import scripts
+from ringleader.services.store.machine.arguments import check_channel
 from ringleader.services.store.machine.commands import (
     COMMANDS,
     INTERNAL,
@@ -136,6 +137,8 @@ class ScriptCalls:
         reply: Reply = None
         try:
             while True:
+                if clock_s() > deadline_s:
+                    raise stopped(f"other writes waited for it for {SCRIPT_SECONDS_MAX:g} s")
                 call = script.send(reply)
                 if call is None:
                     reply = yield
@@ -148,8 +151,6 @@ class ScriptCalls:
                         reply = yield from _whole(reply)
                 if store.data.value_bytes > most_bytes:
                     raise stopped(f"it added more than {COMMAND_BYTES_MAX >> 20} MiB of data")
-                if clock_s() > deadline_s:
-                    raise stopped(f"other writes waited for it for {SCRIPT_SECONDS_MAX:g} s")
                 if not has_time():
                     yield
         except StopIteration as end:
@@ -199,6 +200,10 @@ class ScriptCalls:
             return args[1] if len(args) > 1 else "PONG"
         if self._is_read_only:
             return _READ_ONLY
+        try:
+            check_channel(args[1])
+        except CommandError as error:
+            return error.reply
         self._messages += args[1:]
         self._count(len(args[1]) + len(args[2]) + 2 * _ARGUMENT_BYTES)
         return 0

@@ -20,7 +20,7 @@ from ringleader.limits import (
     PUBSUB_UNREAD_BYTES_MAX,
     PUBSUB_WAKE_WORK,
 )
-from ringleader.runtime.base.replies import CommandError, Push, encoded
+from ringleader.runtime.base.replies import Push, encoded
 from ringleader.services.store.machine.globs import matcher
 
 #: The first byte of this module's messages between nodes.
@@ -36,18 +36,6 @@ _WORK_BYTES: Final = 2**10
 
 #: Yields the units of work that each of its steps has done.
 _Work = Iterator[int]
-
-
-def check_channel(channel: bytes) -> None:
-    """Refuse a channel whose name is too long.
-
-    Raises:
-        CommandError: it is.
-    """
-    if len(channel) > PUBSUB_CHANNEL_BYTES_MAX:
-        raise CommandError(
-            f"ERR a channel's name may have at most {PUBSUB_CHANNEL_BYTES_MAX} bytes"
-        )
 
 
 class Client(Protocol):

@@ -22,9 +22,9 @@ from ringleader.runtime.base.scheduler import Job
 from ringleader.runtime.base.streams import listing
 from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.routing import PENDING, ReplyWaiter
+from ringleader.services.store.machine.arguments import check_channel
 from ringleader.services.store.machine.globs import matcher
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands
-from ringleader.services.store.redis.pubsub import check_channel
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.waiters import NO_REPLY
 
