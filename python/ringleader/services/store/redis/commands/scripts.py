@@ -23,6 +23,7 @@ from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands
 from ringleader.services.store.redis.session import RedisSession
 
 _RUN: Final = INTERNAL[scripts.RUN]
+_SHA_BYTES: Final = 40
 #: The commands that run a script: whether each names it by its SHA1, and whether it is read-only.
 EVALS: Final = {
     b"EVAL": (False, False),
@@ -35,6 +36,17 @@ EVALS: Final = {
 def has_lua(session: RedisSession) -> bool:
     """Return whether the cluster's feature level allows any script."""
     return session.state.cluster.level.active >= _RUN.level
+
+
+def _keys(args: list[bytes]) -> list[bytes]:
+    """Return the keys of one of `EVALS`. Redis checks the length of a SHA1 before their number.
+
+    Raises:
+        CommandError: either is wrong.
+    """
+    if len(args[1]) != _SHA_BYTES and EVALS[args[0].upper()][0]:
+        raise CommandError(NOSCRIPT)
+    return eval_keys(args)
 
 
 def _run_args(session: RedisSession, args: list[bytes], keys: list[bytes]) -> list[bytes]:
@@ -61,7 +73,7 @@ def queued(session: RedisSession, args: list[bytes]) -> tuple[DataCommand, list[
     As in Redis, an error such as NOSCRIPT is that command's reply, and does not abort the others.
     """
     try:
-        return _RUN, _run_args(session, args, eval_keys(args))
+        return _RUN, _run_args(session, args, _keys(args))
     except CommandError as error:
         return INTERNAL[scripts.DONE], scripts.done_args([], error.reply)
 
@@ -83,7 +95,7 @@ def eval_(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
     """Run one of `EVALS` on the shard of its keys. Without keys, that is the first shard."""
     if not has_lua(session):
         return known_scripts.eval_(session, args, waiter)
-    keys, shards = eval_keys(args), session.shards
+    keys, shards = _keys(args), session.shards
     run = _run_args(session, args, keys)
     shard = shards[0]
     if keys and not session.database:
