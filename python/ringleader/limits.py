@@ -593,6 +593,8 @@ LUA_PIECE_ITEMS: Final = 2**10
 LUA_VARARG_PARAMETERS_MAX: Final = 4
 #: A script is stopped when the other writes of its shard have waited for this long.
 SCRIPT_SECONDS_MAX: Final = 2.0
+#: The messages that a script publishes, which are all sent in one turn.
+SCRIPT_MESSAGES_MAX: Final = 2**12
 #: A batch whose scripts have run for this long takes no more commands.
 SCRIPT_BATCH_SECONDS: Final = 0.01
 #: A leader renews its trial copy after this time. It copies this many watches, and shares more.

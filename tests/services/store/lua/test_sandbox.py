@@ -342,3 +342,18 @@ def test_the_log_gets_a_few_lines() -> None:
 def test_lupa_is_imported_by_the_first_script() -> None:
     code = f"import sys, {module.__name__} as m; m.Sandbox(); assert 'lupa' not in sys.modules"
     subprocess.run([sys.executable, "-c", code], check=True)
+
+
+def test_pieces_shrink_when_lua_is_slow_to_take_strings(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The clock is simulated: each string costs more than the one before, as in a hash chain."""
+    sandbox, costs = Sandbox(), [0.0]
+    extend = sandbox._lua.extend
+
+    def slowly(table: Any, done: int, *piece: bytes) -> Any:
+        costs.append(len(piece) * done * 4e-8)
+        return extend(table, done, *piece)
+
+    monkeypatch.setattr(sandbox._lua, "extend", slowly)
+    monkeypatch.setattr(module, "perf_counter", lambda: sum(costs))
+    assert evaluate(sandbox, "return redis.call('many')") == REPLIES[b"many"]
+    assert max(costs) < 0.02

@@ -222,3 +222,9 @@ def test_the_deadline_holds_while_a_script_makes_no_calls() -> None:
     args = [b"SCRIPT.RUN", b"", b"0", SHA, b"", b""]
     with pytest.raises(CommandError, match="other writes waited"):
         list(calls.running(pausing, args, b"", iter(range(200)).__next__))
+
+
+def test_a_script_publishes_a_limited_number_of_messages(talk: Talk) -> None:
+    text = "for _ = 1, ARGV[1] do redis.call('publish', 'c', '') end return 1"
+    assert talk.ask("EVAL", text, 0, 4096) == 1
+    assert talk.ask("EVAL", text, 0, 4097).startswith(STOPPED)

@@ -48,6 +48,9 @@ _ARRAY, _END, _STATUS, _ERROR = range(1, 5)
 _DEPTH_MAX: Final = limits.REPLY_DEPTH_MAX - 2  # a transaction and a batch enclose the reply
 #: Room for what lupa allocates outside a protected call, where a failure would end the process.
 _SLACK_BYTES: Final = 2**20
+#: Lua 5.1 hashes only 32 bytes of a string, so taking in one of many similar strings is slow. The
+#: pieces of an array therefore begin with this many items, and grow only while they are quick.
+_FIRST_PIECE_ITEMS: Final = 32
 _REASONS: Final = {
     b"busy": f"it ran for {limits.LUA_STRETCH_INSTRUCTIONS_MAX} instructions or "
     f"{limits.LUA_STRETCH_SECONDS_MAX * 1000:g} ms without calling Redis",
@@ -335,15 +338,18 @@ class _Usage:
         if kind is Rows:
             reply = in_pairs(reply)
         table: Any = False
-        done = size = 0
+        done, size, most = 0, 0, _FIRST_PIECE_ITEMS
         piece: list[Any] = []
         for item in chain.from_iterable(reply.items()) if kind is dict else reply:
             value = item if item.__class__ is bytes else (yield from self.to_lua(item))
             piece.append(value)
             if value.__class__ is bytes:
                 size += len(value)
-            if len(piece) == LUA_PIECE_ITEMS or size > limits.LUA_STRING_BYTES_MAX:
+            if len(piece) == most or size > limits.LUA_STRING_BYTES_MAX:
+                before = self.seconds
                 table = self.step(self.lua.extend, size, table, done, *piece)
+                is_slow = self.seconds - before > LUA_PAUSE_SECONDS
+                most = len(piece) // 2 + 1 if is_slow else min(2 * len(piece), LUA_PIECE_ITEMS)
                 done, size, piece = done + len(piece), 0, []
                 yield None
         table = self.step(self.lua.extend, size, table, done, *piece)

@@ -12,6 +12,7 @@ from ringleader.limits import (
     COMMAND_BYTES_MAX,
     LUA_MEMORY_BYTES_MAX,
     LUA_REPLY_ITEMS_MAX,
+    SCRIPT_MESSAGES_MAX,
     SCRIPT_SECONDS_MAX,
     STORE_KEY_BYTES_MAX,
     TRANSACTION_BYTES_MAX,
@@ -204,6 +205,8 @@ class ScriptCalls:
             check_channel(args[1])
         except CommandError as error:
             return error.reply
+        if len(self._messages) == 2 * SCRIPT_MESSAGES_MAX:
+            raise stopped(f"it published more than {SCRIPT_MESSAGES_MAX} messages")
         self._messages += args[1:]
         self._count(len(args[1]) + len(args[2]) + 2 * _ARGUMENT_BYTES)
         return 0
