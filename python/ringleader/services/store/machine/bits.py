@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 from ringleader.limits import STORE_STEP_BYTES, STORE_STEP_ITEMS, STORE_VALUE_BYTES_MAX
 from ringleader.runtime.base.replies import CommandError, Reply
@@ -110,7 +110,7 @@ def bitcount(store: Keys, args: list[bytes]) -> Reply:
         return finish(_counting(value, start, stop))
     # The reply may wait for its reader, among many others. So it holds no copy of the string.
     data, key = store.data.copy(), args[1]
-    return computed(lambda: _counting(data[key], start, stop))
+    return computed(lambda: _counting(cast("bytes", data[key]), start, stop))
 
 
 class _Operation(NamedTuple):

@@ -9,10 +9,10 @@ from __future__ import annotations
 import binascii
 import math
 import struct
+from collections.abc import Mapping
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
-from ringleader.kernels import keyspace
 from ringleader.limits import STORE_STEP_ITEMS
 from ringleader.runtime.base.replies import OK, CommandError, Reply
 from ringleader.runtime.base.scheduler import Steps
@@ -76,7 +76,7 @@ def _existing(store: Keys, keys: list[bytes]) -> list[bytes]:
     return [key for key in dict.fromkeys(keys) if count_of([key], hide_ms) and _value(store, key)]
 
 
-def _merging(data: keyspace.Keyspace, keys: list[bytes]) -> Steps[bytearray]:
+def _merging(data: Mapping[bytes, Any], keys: list[bytes]) -> Steps[bytearray]:
     """Return the highest rank of each register, in one step for each further key. Only one value
     at a time is copied out of `data`."""
     registers = _unpacked(data[keys[0]] if keys else None)
@@ -102,7 +102,7 @@ def _tau(x: float) -> float:
     return total / 3 if x else 0.0
 
 
-def _counting(data: keyspace.Keyspace, keys: list[bytes]) -> Steps[int]:
+def _counting(data: Mapping[bytes, Any], keys: list[bytes]) -> Steps[int]:
     """Estimate the size of the union, as in Otmar Ertl's "New cardinality estimation algorithms for
     HyperLogLog sketches". IEEE 754 fixes the result of each operation, so replicas agree."""
     registers = yield from _merging(data, keys)
