@@ -6,7 +6,9 @@ The simulator must find each. tests/support/mutants.py describes the command lin
 from __future__ import annotations
 
 import sys
+from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 from support.injection import Changes, patched
 from support.mutants import Outcome, Story, Table, main
@@ -19,6 +21,8 @@ from ringleader.services.store.machine.store import Store
 from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.redis.blocked import BlockedCommand, BlockedCommands
 from ringleader.sim.runner import SECOND, Settings, run
+from ringleader.sim.scenarios.cluster.computer import Computer
+from ringleader.sim.scenarios.cluster.process import Process
 from ringleader.sim.scenarios.queues.scenario import QueueScenario
 
 FAULTS = "failovers"
@@ -33,10 +37,34 @@ def settings(seed: int, faults: str = FAULTS) -> Settings:
 def _run(changes: Changes, setting: Story, seed: int) -> Outcome:
     """Run one seed with `changes` made."""
     with patched(changes):
-        failure = run(settings(seed, setting.faults), scenario=QueueScenario).failure
+        scenario = setting.story or QueueScenario
+        failure = run(settings(seed, setting.faults), scenario=scenario).failure
     return (
         Outcome(seed, frozenset({str(failure.number)}), failure.text) if failure else Outcome(seed)
     )
+
+
+class CutOff(QueueScenario):
+    """The first node that pushes an element back reaches no peer for longer than its timeout."""
+
+    def __init__(self, settings: Settings) -> None:
+        super().__init__(replace(settings, duration_us=7 * SECOND))
+        self._make, self.site.make_process = self.site.make_process, self._process
+
+    def _process(self, node: Computer) -> Process:
+        process = self._make(node)
+        blocking, coverage = process.state.blocking, self.checker.coverage
+        push_back = blocking.push_back
+
+        def cut_off(*args: Any) -> None:
+            if not coverage["cut off"]:
+                coverage["cut off"] += 1
+                process.wire.heard_us.clear()
+                process.deaf_until_us = self.clock.now_us + 4 * SECOND
+            push_back(*args)
+
+        blocking.push_back = cut_off
+        return process
 
 
 #: A request that runs twice pushes its element again, or pops one that no client gets.
@@ -102,13 +130,13 @@ MUTANTS = {
         "17", Requests._repeats, "if request.on_overdue is None:", "if True:", FAULTS),
     "refused-push-back-not-repeated": Mutant(
         "17", BlockedCommands._pushing_back,
-        "refusal_kind(later.reply) is not RefusalKind.NOT_APPLIED", "True", "failovers,network"),
+        "refusal_kind(later.reply) is not RefusalKind.NOT_APPLIED", "True", FAULTS, CutOff),
     "timeout-without-a-read": Mutant(
         "13", BlockedCommand._begin_round, "left_s <= 0 and not self._unseen", "left_s <= 0",
         FAULTS),
 }
 # fmt: on
-TABLE = Table(MUTANTS, _run, 60, Path(__file__).with_suffix(".json"))
+TABLE = Table(MUTANTS, _run, 150, Path(__file__).with_suffix(".json"))
 
 
 if __name__ == "__main__":

@@ -8,12 +8,12 @@ import sys
 from dataclasses import replace
 
 import pytest
-from sim.scenarios.queues.queue_mutants import MUTANTS, TABLE, settings
+from sim.scenarios.queues.queue_mutants import MUTANTS, TABLE, CutOff, settings
 from support.scale import seeds
 
 from ringleader.errors import InvariantViolation
 from ringleader.runtime.groups.replica import BUSY
-from ringleader.sim.runner import Report, Settings, Total, run
+from ringleader.sim.runner import Report, Settings, Subject, Total, run
 from ringleader.sim.scenarios.queues.calls import Kind
 from ringleader.sim.scenarios.queues.scenario import QueueScenario
 
@@ -32,8 +32,8 @@ MUST_HAPPEN = (
 )
 
 
-def sound(chosen: Settings) -> Report:
-    report = run(chosen, scenario=QueueScenario)
+def sound(chosen: Settings, scenario: Subject = QueueScenario) -> Report:
+    report = run(chosen, scenario=scenario)
     if failure := report.failure:
         pytest.fail("\n".join((*failure.story, failure.text, f"{chosen.command} --machine queues")))
     return report
@@ -51,6 +51,12 @@ def test_the_invariants_hold_and_everything_happens() -> None:
 def test_the_invariants_hold_under_all_faults(seed: int) -> None:
     chosen = settings(seed, "all,failovers,pieces,rollback,databases")
     assert sound(replace(chosen, profile="wan-3dc")).coverage["operations checked"]
+
+
+def test_an_element_is_pushed_back_after_a_long_outage() -> None:
+    coverage = sound(settings(TABLE.seeds()["refused-push-back-not-repeated"]), CutOff).coverage
+    assert coverage["cut off"]
+    assert coverage["elements pushed back"]
 
 
 @pytest.mark.parametrize("name", MUTANTS)
