@@ -133,7 +133,7 @@ class MemoryGuard:
         """
         if self._watched:
             for replica in self._watched:
-                if replica.driver.on_wake is None:  # it is not quiesced
+                if not replica.is_quiesced:
                     self._sizes[replica.number] = replica.machine.size
             if self._measure():
                 self._tell_router()
