@@ -1,0 +1,87 @@
+"""The limits of the log, the consensus cores, storage and the simulator."""
+
+from __future__ import annotations
+
+TYPE_CHECKING = False  # `typing` is slow to import
+if TYPE_CHECKING:
+    from typing import Final
+
+# --- the replicated log ---------------------------------------------------------------------
+#: The sum of two terms or indices fits in 64 bits. In a column of terms, bit 63 marks a control
+#: entry (csrc/log.h has the same numbers).
+TERM_MAX: Final = 2**62 - 1
+INDEX_MAX: Final = 2**62 - 1
+PAYLOAD_BYTES_MAX: Final = 2**28
+#: Entries and bytes of one block, header included.
+BLOCK_ENTRIES_MAX: Final = 2**20
+BLOCK_BYTES_MAX: Final = 2**30
+
+# --- consensus ------------------------------------------------------------------------------
+#: Voters of one configuration. Quorums are computed in buffers of fixed size.
+VOTERS_MAX: Final = 127
+#: Quorums enumerated to prove that the quorums of two different systems always intersect.
+QUORUMS_CHECKED_MAX: Final = 2**16
+MEMBERS_MAX: Final = 1024
+NODE_ID_BYTES_MAX: Final = 255
+#: Reads and forwarded proposals that wait for an answer on one node.
+DRIVER_PENDING_MAX: Final = 2**16
+GROUPS_MAX: Final = 2**24
+#: Highest number of a group. A group has the same number on all nodes.
+GROUP_ID_MAX: Final = 2**32 - 1
+#: Rows of each table in an envelope between two nodes. Each group takes a few rows.
+ENVELOPE_ROWS_MAX: Final = 2**26
+#: Process starts of one node.
+INCARNATION_MAX: Final = 2**62 - 1
+#: Highest possible feature level (`runtime.datadir.level`).
+LEVEL_MAX: Final = 2**31 - 1
+#: Longest timer, in ticks.
+TIMER_TICKS_MAX: Final = 2**15 - 1
+#: Log kept for a member that catches up, or twice the snapshot if that is more. Beyond that, a
+#: newer snapshot is the shorter way.
+CATCH_UP_BYTES: Final = 2**26
+
+# --- storage --------------------------------------------------------------------------------
+#: Payload of a record: an 8-byte number and a block.
+RECORD_BYTES_MAX: Final = BLOCK_BYTES_MAX + 8
+#: When a segment of the record log is longer than this, the next segment begins.
+SEGMENT_BYTES: Final = 2**26
+#: The same for a node's log. Its segments are filled with zeros before they are used.
+WAL_SEGMENT_BYTES: Final = 2**24
+#: Size of a segment's file. The batch that fills a segment may exceed WAL_SEGMENT_BYTES by 1 MiB.
+WAL_FILE_BYTES: Final = WAL_SEGMENT_BYTES + 2**20
+#: If a group's entries are in a segment older than the last N, the group must take a snapshot.
+WAL_SEGMENTS_MAX: Final = 8
+#: Obsolete segments that are kept for reuse.
+WAL_RECYCLED_MAX: Final = 8
+#: Segments are kept for reuse only while the file system has free space for this many more.
+WAL_RECYCLE_FREE_SEGMENTS: Final = 64
+#: Highest number of a group in a node's log. A record has 24 bits for it.
+WAL_GROUP_MAX: Final = 2**24 - 1
+#: Snapshots that a node takes and writes to one disk at a time. Further ones wait.
+SNAPSHOTS_SAVED_MAX: Final = 2
+#: A snapshot is written and synced in pieces of this size, so that the disk's queue stays short.
+SNAPSHOT_PIECE_BYTES: Final = 2**22
+#: A deleted file of this size is closed by another thread, because that frees all its blocks.
+FILE_LARGE_BYTES: Final = 2**22
+#: The records of a batch are joined into one buffer only up to this size.
+WAL_JOIN_BYTES_MAX: Final = 2**20
+#: Time in each turn for all replicas to apply entries, and to send and restore snapshots.
+REPLICAS_TURN_S: Final = 0.005
+#: The least time that deferred work of replicas gets in a turn that has little else to do.
+REPLICAS_WAITING_S_MIN: Final = 0.0003
+#: One slice of a backlog of committed entries. A single entry may be larger.
+APPLY_SLICE_BYTES: Final = 2**16
+APPLY_SLICE_ENTRIES: Final = 16
+#: Beyond this backlog a replica applies as much as it takes in, even if the turn has no time left.
+APPLY_BACKLOG_BYTES_MAX: Final = 2**26
+#: A snapshot file has one checksum per page of this size.
+SNAPSHOT_PAGE_BYTES: Final = 2**16
+CLUSTER_NAME_BYTES_MAX: Final = 255
+#: Hash of a cluster's name and layout, which peers compare when they connect.
+CLUSTER_ID_BYTES: Final = 16
+DISK_ID_BYTES: Final = 16
+LAYOUT_BYTES_MAX: Final = 4096
+
+# --- simulation -----------------------------------------------------------------------------
+#: Steps of the linearizability checker on one key. Then it gives up.
+LINEARIZABILITY_STEPS_MAX: Final = 2**21

@@ -1,0 +1,119 @@
+"""The limits of replicated objects, their members and their clients."""
+
+from __future__ import annotations
+
+TYPE_CHECKING = False  # `typing` is slow to import
+if TYPE_CHECKING:
+    from typing import Final
+
+# --- the machine of replicated objects ------------------------------------------------------
+# Replicas with other values of the first four would disagree: these are part of the format.
+OBJECT_NAME_BYTES_MAX: Final = 1024
+#: The encoded result of one call.
+OBJECT_RESULT_BYTES_MAX: Final = 2**23
+#: Calls that one routed command carries, and that are applied in one step.
+OBJECT_RUN_CALLS_MAX: Final = 512
+#: A longer list or dict in a field is encoded in pieces of this many items.
+OBJECT_PIECE_ITEMS: Final = 512
+#: The encoded arguments of one call.
+OBJECT_ARGUMENTS_BYTES_MAX: Final = 2**22
+#: A run ends with the call at which its arguments reach this size.
+OBJECT_RUN_BYTES: Final = 2**18
+#: The longest that a thread's command waits to share a log entry with the next commands of other
+#: threads. It is a little longer than a commit and the waking of 32 threads take on a fast disk.
+OBJECT_GATHER_S: Final = 0.004
+#: The results in the reply to one run. The caller asks again for the others.
+OBJECT_REPLY_BYTES_MAX: Final = OBJECT_RESULT_BYTES_MAX
+#: The description of a class's fields, defaults and commands.
+OBJECT_DESCRIPTION_BYTES_MAX: Final = 2**20
+#: The message and the traceback of an exception are cut to these lengths.
+OBJECT_ERROR_CHARACTERS_MAX: Final = 4096
+OBJECT_TRACEBACK_FRAMES_MAX: Final = 8
+#: Encoded state that one step of a snapshot, a restore or a checkpoint handles.
+OBJECT_SLICE_BYTES: Final = 2**15
+#: The leader logs a checkpoint this often, if anything has changed.
+OBJECT_CHECKPOINT_S: Final = 60.0
+#: A caller's pause after a failed request, and how often it doubles while failures continue.
+OBJECT_RETRY_S: Final = 0.005
+OBJECT_RETRY_DOUBLINGS_MAX: Final = 4
+
+# --- calls of replicated objects, and their hosting ---------------------------------------------
+
+#: A call waits this long for a majority, unless its handle has another timeout.
+OBJECT_CALL_TIMEOUT_S: Final = 10.0
+#: A longer timeout is cut to this, which is about three years.
+OBJECT_TIMEOUT_S_MAX: Final = 1e8
+#: A caller gives up this long after its timeout, if the member's thread hangs.
+OBJECT_CALL_GRACE_S: Final = 0.5
+#: The pending calls of one event loop. Further tasks wait in line.
+OBJECT_PENDING_CALLS_MAX: Final = 4096
+#: After a member's start, calls without a timeout wait this long for its first majority.
+OBJECT_START_WAIT_S: Final = 600.0
+#: That wait is logged once it has lasted this long, and then once a period.
+OBJECT_WAITING_QUIET_S: Final = 2.0
+OBJECT_WAITING_LOG_PERIOD_S: Final = 30.0
+#: A member has this long for its first calls, and for its last ones when it stops.
+OBJECT_FIRST_CALLS_S: Final = 0.5
+#: At the end of its `with` block, a member waits at most this long for the first calls of peers.
+OBJECT_LINGER_S_MAX: Final = 5.0
+#: Members repeat the information about themselves, and a checksum without a verdict, this often.
+OBJECT_INFO_PERIOD_S: Final = 1.0
+OBJECT_REPORT_PERIOD_S: Final = 0.5
+#: One such message.
+OBJECT_MESSAGE_BYTES_MAX: Final = 4096
+#: A command that has run for this long is reported as hanging.
+OBJECT_HANG_S: Final = 5.0
+#: A leader's task that has raised starts again after this pause.
+OBJECT_TASK_RESTART_S: Final = 1.0
+#: Each step of `upgrade` and `accept` waits this long for a shard.
+OBJECT_OPERATION_TIMEOUT_S: Final = 60.0
+#: A piece of a backup between members. It is small, because heartbeats share its connection.
+OBJECT_BACKUP_PIECE_BYTES: Final = 2**18
+#: How long a backup retries a shard, and how much longer than a replica it waits for a leader.
+OBJECT_BACKUP_TIMEOUT_S: Final = 30.0
+OBJECT_BACKUP_SLACK_S: Final = 5.0
+
+# --- the client port of replicated objects ------------------------------------------------------
+#: Connections to one member, and its unfinished TLS handshakes.
+OBJECT_CLIENTS_MAX: Final = 4096
+OBJECT_HANDSHAKES_MAX: Final = 256
+#: A client's first message, its later ones, and a member's messages.
+OBJECT_HELLO_BYTES_MAX: Final = 256
+OBJECT_REQUEST_FRAME_BYTES_MAX: Final = OBJECT_ARGUMENTS_BYTES_MAX + 2**20
+OBJECT_REPLY_FRAME_BYTES_MAX: Final = OBJECT_REPLY_BYTES_MAX + OBJECT_RESULT_BYTES_MAX + 2**20
+#: The unanswered requests of one connection. Further ones wait.
+OBJECT_CLIENT_UNANSWERED_MAX: Final = 256
+#: The bytes of those requests, and again the unsent replies, beyond which results are left out.
+OBJECT_CLIENT_BYTES_MAX: Final = 2**24
+#: The input, requests and output of all connections. Beyond it, the largest one is closed.
+OBJECT_CLIENTS_BYTES_MAX: Final = 2**28
+#: The objects that one connection watches. A client polls further ones.
+OBJECT_CLIENT_WATCHES_MAX: Final = 4096
+#: The output that a member passes to a connection's transport at once.
+OBJECT_WRITE_BYTES: Final = 2**16
+#: A client may take this long to send one frame, or leave its replies unread for this long.
+OBJECT_CLIENT_STALLED_S: Final = 30.0
+#: A client pings a member that has been quiet for this long, while calls wait and otherwise.
+OBJECT_PING_S: Final = 0.3
+OBJECT_IDLE_PING_S: Final = 5.0
+#: Without an answer it turns to other members, and later closes the connection.
+OBJECT_SILENT_S: Final = 1.0
+OBJECT_DEAD_S: Final = 10.0
+#: One attempt to connect, and the first and the longest pause before the next one.
+OBJECT_CONNECT_S: Final = 5.0
+OBJECT_RECONNECT_S: Final = 0.05
+OBJECT_RECONNECT_S_MAX: Final = 1.0
+#: Closing a client waits this long for its connections to end.
+OBJECT_CLIENT_CLOSE_S: Final = 1.0
+
+# --- members inside a program -------------------------------------------------------------------
+
+#: The default election timeout of a member, which shares the GIL with its application.
+MEMBER_ELECTION_MS: Final = 500
+#: By default, each initial member holds a replica, up to this many.
+MEMBER_REPLICAS_MAX: Final = 5
+#: By default, members that join raise the number of replicas up to this many.
+MEMBER_JOINED_REPLICAS_MAX: Final = 3
+#: The secrets that are valid at a time: one, and another one during a rotation.
+SECRETS_MAX: Final = 2
+REFETCH_LABEL_CHARACTERS_MAX: Final = 200

@@ -1,0 +1,233 @@
+"""The limits of a node's peers, replicas, client sessions, configuration and monitoring."""
+
+from __future__ import annotations
+
+from ringleader.limits.consensus import PAYLOAD_BYTES_MAX
+
+TYPE_CHECKING = False  # `typing` is slow to import
+if TYPE_CHECKING:
+    from typing import Final
+
+# --- between nodes --------------------------------------------------------------------------
+#: Bytes of one frame: a block with the largest payload, and 16 MiB for everything else.
+PEER_FRAME_BYTES_MAX: Final = PAYLOAD_BYTES_MAX + 2**24
+#: A frame of this size is closed. Later messages go into the next frame.
+PEER_FRAME_BYTES: Final = 2**22
+#: A larger frame holds one large command, and delays the heartbeats behind it. For
+#: PEER_BULK_SECONDS, election timeouts are extended by the time that the frame takes at
+#: PEER_BULK_BYTES_PER_MS.
+PEER_BULK_BYTES: Final = PEER_FRAME_BYTES + 2**19
+PEER_BULK_BYTES_PER_MS: Final = 2**14
+PEER_BULK_SECONDS: Final = 2.0
+#: Bytes of a HELLO frame, and of any frame from a peer that has not sent its HELLO.
+PEER_HELLO_BYTES_MAX: Final = 4096
+#: Bytes of the control part of a frame of consensus messages. It is decoded integer by integer.
+PEER_CONTROL_BYTES_MAX: Final = 2**22
+#: Receive buffer of a connection. A longer frame gets its own buffer.
+PEER_READ_BYTES: Final = 2**18
+#: Requests or responses in one frame.
+PEER_REQUESTS_MAX: Final = 2**16
+#: Writes in one forwarded pipeline.
+PEER_PIPELINE_COMMANDS_MAX: Final = 2**8
+REQUEST_ARGS_MAX: Final = 2**20
+#: Requests to one peer that wait for a response.
+PEER_CALLS_MAX: Final = 2**16
+#: Bytes queued for one peer. If there are more, messages are dropped.
+PEER_QUEUE_BYTES_MAX: Final = 2**26
+#: Bytes of responses queued for one peer. If there are more, its requests are refused before they
+#: are executed. Otherwise a peer that reads slowly would fill the memory of both nodes.
+PEER_RESPONSE_BYTES_MAX: Final = 2**24
+#: If more bytes of responses are queued, responses longer than PEER_LONG_REPLY_BYTES are dropped.
+#: Their outcome is then unknown.
+PEER_UNREAD_BYTES_MAX: Final = 2**26
+PEER_LONG_REPLY_BYTES: Final = 2**12
+#: Requests executed between two checks of PEER_RESPONSE_BYTES_MAX.
+PEER_STEP_REQUESTS: Final = 16
+#: Accepted connections that have not yet sent their HELLO.
+PEER_UNAUTHENTICATED_MAX: Final = 64
+#: Secrets that a node offers to authenticate with: the admin key and two passwords.
+PEER_SECRETS_MAX: Final = 3
+#: A connection that sends no HELLO within this time is closed.
+PEER_HANDSHAKE_SECONDS: Final = 5.0
+#: A caller must answer at its node's address within this time. It is below `PEER_SILENT_SECONDS`,
+#: so that the caller still reads why it is refused.
+PEER_DIAL_BACK_SECONDS: Final = 2.5
+#: How long an RPC client that has proved its key may stay, and the bytes of a request or reply.
+PEER_RPC_SECONDS: Final = 30.0
+PEER_RPC_BYTES_MAX: Final = 2**25
+#: Bytes of snapshots that a node sends in one turn of the event loop to move replicas.
+MOVE_BURST_BYTES: Final = 2**20
+#: When commands are slow, the snapshot throttle lowers the rate to no less than this, in bytes per
+#: second.
+MOVE_RATE_MIN: Final = 10**6
+PEER_PING_SECONDS: Final = 0.25
+#: How long the announcement of a commit waits for another frame to the same peer. The timers of
+#: uvloop count whole milliseconds, so they may fire up to one millisecond early.
+PEER_PIGGYBACK_SECONDS: Final = 0.002
+#: How long entries are collected for a follower that was not needed for the last commit.
+PEER_LAGGING_SECONDS: Final = 0.01
+#: Messages that are not urgent stop waiting once this many bytes are queued for their peer.
+PEER_WAITING_BYTES_MAX: Final = 2**17
+#: After this many pings without any data back, a peer counts as silent.
+PEER_QUIET_TICKS: Final = 3
+#: A connection that receives nothing for this time is closed.
+PEER_SILENT_SECONDS: Final = 3.0
+#: Time between two attempts to connect to a peer: at first, at most, and after either side refused
+#: the other.
+PEER_RETRY_SECONDS_MIN: Final = 0.01
+PEER_RETRY_SECONDS_MAX: Final = 1.0
+PEER_REFUSED_SECONDS: Final = 5.0
+#: If the clocks of two nodes differ by more, the node logs a warning. A clock that differs by
+#: more from the median of all is not used.
+CLOCK_SKEW_MS_MAX: Final = 500
+#: How long a reading of a peer's clock counts, and how long a node that starts waits for more.
+CLOCK_READING_S: Final = 3.0
+CLOCK_WAIT_S: Final = 2.0
+
+# --- a node's shards ------------------------------------------------------------------------
+#: Commands of one batch. Fewer if they exceed `BATCH_BYTES`.
+SHARD_BATCH_COMMANDS_MAX: Final = 4096
+#: Undecided slots of a shard's Multi-Paxos. A membership change takes effect this many slots later.
+#: Never change this number: all nodes, of all versions, must agree on it.
+PAXOS_WINDOW: Final = 1024
+#: Bytes sent to one replica and not acknowledged. A replica that catches up gets this much in a
+#: single turn. Between datacenters, the window must also fill a long round trip.
+SHARD_INFLIGHT_BYTES_MAX: Final = 2**21
+SHARD_WAN_INFLIGHT_BYTES_MAX: Final = 2**23
+#: Proposed batches of a shard that are not yet applied.
+SHARD_BATCHES_MAX: Final = 256
+#: While a batch is pending, the next batch gathers commands for at most this time.
+SHARD_GATHER_S: Final = 0.003
+#: Commands that wait for a batch. Further commands are refused.
+SHARD_QUEUE_COMMANDS_MAX: Final = 2**17
+#: A shard takes a snapshot when its log has at least this many bytes, and at least 1/DIVISOR of the
+#: store's bytes. So snapshots write about DIVISOR times the bytes of the log.
+SHARD_SNAPSHOT_BYTES_MIN: Final = 2**22
+SHARD_SNAPSHOT_DIVISOR: Final = 4
+#: Time after a shard has moved during which Redis Cluster clients are redirected.
+MOVED_SECONDS: Final = 600.0
+#: Backups that a node serves at a time, and how long it keeps one that is not read.
+BACKUPS_MAX: Final = 4
+BACKUP_IDLE_S: Final = 60.0
+BACKUP_PIECE_BYTES: Final = 2**20
+BACKUP_MANIFEST_BYTES_MAX: Final = 2**24
+#: How far the token of a restore may be behind the clock, and ahead of it.
+RESTORE_AGE_S_MAX: Final = 86_400
+RESTORE_SKEW_S_MAX: Final = 60
+#: Entries (batches) that stay in the log after a snapshot, so that replicas that lag by less need
+#: no snapshot. Fewer if they exceed SHARD_KEEP_BYTES.
+SHARD_KEEP_ENTRIES: Final = 1024
+SHARD_KEEP_BYTES: Final = 2**21
+#: Period in which a shard looks for expired keys, and a node announces the shards that it leads.
+POLL_PERIOD_S: Final = 0.1
+#: A node that has had no work for IDLE_AFTER_S does most periodic work only this often.
+IDLE_POLL_PERIOD_S: Final = 0.5
+IDLE_AFTER_S: Final = 1.0
+CLAIM_PERIOD_S: Final = 0.25
+#: A group quiesces after this many election timeouts without a write. At each heartbeat, a node
+#: checks at most QUIESCE_CHECKS_MAX groups for that.
+QUIESCE_TIMEOUTS: Final = 4
+QUIESCE_CHECKS_MAX: Final = 256
+#: If the disk finishes nothing for this time and for an election timeout, the node reports that the
+#: disk hangs, and transfers its leaderships.
+DISK_SILENT_S: Final = 1.0
+#: A disk that gets more than this in `DISK_SILENT_S` is busy: it may be silent that much longer.
+DISK_BUSY_BYTES: Final = 2**20
+#: Period in which a node adapts its election timeouts to the measured round trips.
+ROUND_TRIP_PERIOD_S: Final = 2.0
+#: A node's clock corrects its difference from the system's clock by at most this fraction of the
+#: elapsed time. If the difference is at least CLOCK_JUMP_MS, it reports a jump.
+CLOCK_SLEW: Final = 0.05
+CLOCK_JUMP_MS: Final = 500.0
+#: Time in which a stopping node tries to transfer its leaderships.
+DRAIN_SECONDS_MAX: Final = 3.0
+#: Time for a shard's reads in each turn, even if the replicas have used up REPLICAS_TURN_S.
+SHARD_READS_TURN_S: Final = 0.0005
+#: Reading one string of at most this size is never timed.
+SHARD_QUICK_READ_BYTES: Final = 2**14
+#: If a replica asks the leader how far it lags and gets no answer within this time, it asks again.
+SHARD_PROBE_S: Final = 0.25
+#: `runtime.groups.freshness` and `runtime.groups.nearest` use these limits of READONLY reads.
+READONLY_READERS_S: Final = 600.0  # a follower stays fresh for this long after a read
+READONLY_REFRESH_PERIOD_S: Final = 0.5  # its node checks its age this often
+READONLY_REFRESH_AGE_S: Final = 1.0  # and asks the leader at this age, at the latest
+READONLY_REFRESH_SHARDS_MAX: Final = 256  # one such request names at most this many shards
+READONLY_CHOICE_S: Final = 0.25  # the nearest replica is chosen again after this time
+READONLY_FALLBACK_S: Final = 0.5  # after it has failed a read, the leader is asked for this long
+#: Commands of a node's clients that wait for a leader. Further commands are refused.
+PENDING_COMMANDS_MAX: Final = 2**17
+#: Writes that share one request id, and their bytes. Held commands that leave in one turn.
+REQUEST_SHARED_COMMANDS_MAX: Final = 2**8
+REQUEST_SHARED_BYTES_MAX: Final = 2**18
+REQUESTS_TURN_COMMANDS: Final = 2**10
+#: Time for all of a node's long jobs in one turn, and the keys or values in one of their steps.
+SCHEDULER_TURN_SECONDS: Final = 0.004
+SCHEDULER_STEP_ITEMS: Final = 2**11
+#: Jobs in one serial queue of the scheduler, such as frames of requests or of responses.
+SCHEDULER_LANE_JOBS_MAX: Final = 2**8
+#: Arguments of one long command that are sent to shards before it waits for their replies.
+FAN_OUT_ARGS_MAX: Final = 2**13
+#: A long reply travels in pieces of about this size.
+STREAM_PIECE_BYTES: Final = 2**17
+#: Pieces that a node asks of one peer in advance, and the steps or time until each is answered.
+STREAM_PULLS_AHEAD: Final = 16
+STREAM_PULL_STEPS: Final = 2**7
+STREAM_PULL_SECONDS: Final = 1
+#: Long replies that a node keeps for other nodes to read, and how long it keeps an unread one.
+STREAMS_SERVED_MAX: Final = 2**14
+STREAM_IDLE_SECONDS: Final = 10
+#: A longer value goes to another node as a stream, as long as the values kept for streams total
+#: less than STREAM_VALUES_BYTES_MAX.
+STREAM_VALUE_BYTES: Final = 2**20
+STREAM_VALUES_BYTES_MAX: Final = 2**26
+#: An array with more items than this, at all depths, travels to another node as a stream.
+STREAM_ARRAY_ITEMS: Final = 2**13
+#: A batch that may remove this many expired keys runs alone. One shard gets at most
+#: EXPIRY_BATCHES_IN_A_ROW such batches before the next shard gets any.
+EXPIRY_KEYS_MANY: Final = 2**7
+EXPIRY_BATCHES_IN_A_ROW: Final = 2**6
+#: SLOWLOG has the defaults of Redis.
+SLOWLOG_SECONDS: Final = 0.01
+SLOWLOG_ENTRIES: Final = 128
+SLOWLOG_ARGUMENTS: Final = 32
+SLOWLOG_ARGUMENT_BYTES: Final = 128
+#: Period in which WAITs are checked even if no replica has advanced: their client may have gone.
+WAITS_PERIOD_S: Final = 1.0
+
+# --- a cluster's file and layout ---------------------------------------------------------------
+CLUSTER_NODES_MAX: Final = 127
+#: An encoded cluster map, or a change of it.
+MAP_BYTES_MAX: Final = 2**24
+CLUSTER_FILE_BYTES_MAX: Final = 2**20
+#: Errors of one file that are reported at a time.
+CLUSTER_FILE_ERRORS_MAX: Final = 20
+PASSWORD_BYTES_MAX: Final = 1024
+
+# --- watching a node ------------------------------------------------------------------------
+#: Connections to the port of metrics and health. Further ones are closed immediately.
+HTTP_CONNECTIONS_MAX: Final = 64
+HTTP_REQUEST_BYTES_MAX: Final = 2**13
+#: Time for a request to arrive and its response to be read.
+HTTP_SECONDS_MAX: Final = 5.0
+#: Metrics are rendered at most once in this time. Sooner requests get the same text again.
+METRICS_SECONDS_MIN: Final = 0.5
+#: Bytes of a response that `ringleader status` reads from a node.
+STATUS_BYTES_MAX: Final = 2**24
+#: Distinct reasons in the metric of refused input. Further ones count as "other".
+REASONS_MAX: Final = 64
+#: Characters of one value in a log message.
+LOG_VALUE_CHARACTERS_MAX: Final = 2_000
+
+# --- client sessions ------------------------------------------------------------------------
+# Replicas with other values would disagree: these are part of the format.
+#: A session expires when it was not used for this long, in log time.
+SESSION_IDLE_MS: Final = 3_600_000
+#: Sessions of one shard. Opening another one ends the least recently used.
+SESSIONS_MAX: Final = 2**16
+#: Stored results of one session, and so its commands in flight.
+SESSION_RESULTS_MAX: Final = 4096
+#: Sessions of one shard of the store. Each start of a node opens one.
+STORE_SESSIONS_MAX: Final = 2**10
+#: The store records a reply with more bytes or items only as done.
+REPLY_RECORD_BYTES_MAX: Final = 2**20
+REPLY_RECORD_ITEMS_MAX: Final = 2**15

@@ -1,0 +1,243 @@
+"""The limits of the store: its clients, commands, pub/sub and scripts."""
+
+from __future__ import annotations
+
+TYPE_CHECKING = False  # `typing` is slow to import
+if TYPE_CHECKING:
+    from typing import Final
+
+# --- clients --------------------------------------------------------------------------------
+#: Client connections of a node, unless its configuration sets another limit.
+CLIENTS_MAX: Final = 10_000
+#: Bytes buffered for all clients, unless the configuration sets another limit. Checked after every
+#: 1/16 of it that was sent or received, and every CLIENTS_OVER_LIMIT_CHECK_SECONDS while it is
+#: exceeded.
+CLIENTS_BYTES_MAX: Final = 2**30
+CLIENTS_OVER_LIMIT_CHECK_SECONDS: Final = 0.05
+#: Clients checked in one turn of the event loop, to find those that must be closed.
+CLIENTS_CHECKED_PER_TURN: Final = 2**8
+#: Arguments of one command, including its name. The same as in Redis.
+CLIENT_ARGUMENTS_MAX: Final = 2**20
+CLIENT_BULK_BYTES_MAX: Final = 2**25
+#: A whole command: its arguments and the protocol's bytes between them.
+CLIENT_COMMAND_BYTES_MAX: Final = 2**26
+#: A command above these limits is skipped. A count or a size above this one is a protocol error.
+CLIENT_LENGTH_MAX: Final = 2**31 - 1
+#: A line: an inline command, or the head of an array or a bulk string.
+CLIENT_INLINE_BYTES_MAX: Final = 2**16
+#: Limits of a client that has not authenticated, as in Redis.
+CLIENT_PREAUTH_ARGUMENTS_MAX: Final = 10
+CLIENT_PREAUTH_BULK_BYTES_MAX: Final = 2**14
+#: Bytes read at a time from a client that has not authenticated.
+CLIENT_PREAUTH_READ_BYTES: Final = 2**12
+#: Clients that have not authenticated. For a new one, the oldest is closed.
+CLIENT_UNAUTHENTICATED_MAX: Final = 2**10
+#: If this many commands or bytes are unanswered, the node stops reading from the connection.
+CLIENT_UNANSWERED_MAX: Final = 2**13
+CLIENT_UNANSWERED_BYTES_MAX: Final = 2**25
+#: Pending reads of one connection: at first, at most, at least. The limit grows by one with each
+#: short reply.
+CLIENT_READS_FIRST: Final = 2**8
+CLIENT_READS_MAX: Final = 2**11
+CLIENT_READS_MIN: Final = 2**3
+#: The limit of pending reads shrinks so that the replies to all of them stay below this size.
+CLIENT_READS_BYTES_TARGET: Final = 2**23
+#: Commands of one connection that are parsed and started at a time. Then other clients may get
+#: their turn.
+CLIENT_STEP_COMMANDS: Final = 2**6
+#: Time of all clients together in one turn of the event loop, and of each client. A client that has
+#: not authenticated gets a shorter slice, and a turn has only 10 of these.
+CLIENTS_TURN_SECONDS: Final = 0.008
+CLIENT_SLICE_SECONDS: Final = 0.001
+CLIENT_PREAUTH_SLICE_SECONDS: Final = 0.0001
+CLIENT_PREAUTH_TURN_SLICES: Final = 10
+#: Bytes of all clients together that are processed in one turn.
+CLIENTS_TURN_BYTES: Final = 2**20
+#: Clients with at most this many buffered bytes continue before others.
+CLIENT_SHORT_BYTES: Final = 2**12
+#: Part of a turn that is reserved for new commands. Clients that continue from the last turn cannot
+#: use it.
+CLIENTS_FRESH_SECONDS: Final = 0.002
+#: If clients send at most this much in a turn, the turn is not timed.
+CLIENTS_UNTIMED_BYTES: Final = 2**14
+#: Bytes of replies that are encoded before they are written to the socket.
+CLIENT_OUTPUT_TURN_BYTES: Final = 2**20
+#: If this many bytes of replies wait for the socket, the connection's commands wait.
+CLIENT_OUTPUT_PAUSE_BYTES: Final = 2**20
+#: Bytes of one reply, unless the configuration sets another limit. A reply that is larger by more
+#: than CLIENT_OUTPUT_PAUSE_BYTES is replaced by an error.
+CLIENT_OUTPUT_BYTES_MAX: Final = 2**28
+#: From this part of a memory limit on, pushes to lists are refused.
+MEMORY_PUSHES_PART: Final = 0.9
+#: Within this many bytes of that part, a node measures its data in every turn of the event loop.
+MEMORY_NEAR_BYTES: Final = 2**26
+#: The keys of one blocking command, and their bytes.
+BLOCKING_KEYS_MAX: Final = 2**10
+BLOCKING_KEYS_BYTES_MAX: Final = 2**18
+#: The longest time for which a leader holds a wait for keys, or reserves an element.
+BLOCKING_WAIT_SECONDS: Final = 1.0
+#: A wait that no leader has answered is repeated after this time.
+BLOCKING_RETRY_SECONDS: Final = 0.05
+#: The memory of all waits at one node. A wait and each of its keys have this overhead.
+BLOCKING_WAITS_BYTES_MAX: Final = 2**27
+BLOCKING_KEY_OVERHEAD_BYTES: Final = 2**9
+#: Wake-ups, timeouts and keys of new waits that are handled without a pause.
+BLOCKING_STEP_ITEMS: Final = 2**8
+#: A blocked connection is read until it has sent this much more, so that its end is noticed.
+BLOCKING_INPUT_BYTES_MAX: Final = 2**16
+#: Commands and bytes that a transaction may queue.
+TRANSACTION_COMMANDS_MAX: Final = 2**16
+TRANSACTION_BYTES_MAX: Final = 2**25
+#: A transaction with more commands that touch no data, such as INFO, runs them in steps.
+TRANSACTION_LOCAL_COMMANDS: Final = 4
+#: Keys that one connection may watch.
+CLIENT_WATCHED_KEYS_MAX: Final = 2**12
+CLIENT_NAME_BYTES_MAX: Final = 2**10
+#: Time from the first to the last byte of a command, and time to authenticate.
+CLIENT_PARTIAL_SECONDS: Final = 30
+CLIENT_HANDSHAKE_SECONDS: Final = 10
+#: A client that reads none of its waiting replies for this time is closed.
+CLIENT_STALLED_SECONDS: Final = 60
+#: A command that arrives at this rate or faster gets more time.
+CLIENT_PARTIAL_BYTES_PER_SECOND: Final = 2**16
+#: Period in which the node looks for clients that have run out of time.
+CLIENT_SWEEP_SECONDS: Final = 1.0
+#: Connections that wait to be accepted.
+CLIENT_BACKLOG_MAX: Final = 1024
+#: TCP probes a client that is silent for this time, up to three times.
+CLIENT_KEEPALIVE_SECONDS: Final = 300
+#: Shortest time between two warnings that a client was closed for the same reason.
+CLIENT_WARNING_SECONDS: Final = 60
+#: Time that a client has for a TLS handshake.
+CLIENT_TLS_SECONDS: Final = 10
+#: TLS handshakes that begin in one turn of the event loop (each takes 1 ms or more), and handshakes
+#: that are unfinished. For a new one, those that have taken longer than TLS_HANDSHAKE_GRACE_SECONDS
+#: are closed.
+TLS_HANDSHAKES_TURN: Final = 2
+TLS_HANDSHAKES_MAX: Final = 64
+TLS_HANDSHAKE_GRACE_SECONDS: Final = 1.0
+#: If only a part of a client's TLS hello has arrived, the node tries again after this time.
+TLS_HELLO_RETRY_SECONDS: Final = 0.01
+#: If accepting a connection fails (no file descriptors left), the node tries again after this time.
+ACCEPT_RETRY_SECONDS: Final = 0.1
+#: A stopping node waits at most this time for its pending commands.
+CLIENT_DRAIN_SECONDS: Final = 10
+
+# --- shards and commands --------------------------------------------------------------------
+#: Shards of a cluster: each is a range of Redis' 16384 slots, and a consensus group.
+SHARDS_MAX: Final = 4096
+#: The number of Redis databases. Each but database 0 is one consensus group.
+DATABASES: Final = 16
+#: The highest memory limit that a database may be given.
+DATABASE_MEMORY_BYTES_MAX: Final = 2**60
+#: Time for which a command waits until the database that it is the first to use is open.
+DATABASE_OPEN_SECONDS: Final = 15.0
+#: Bytes of a key.
+STORE_KEY_BYTES_MAX: Final = 2**16
+#: Bytes of a value or of a field of a hash, also after APPEND or SETRANGE. Redis allows 512 MiB;
+#: here a value must fit in one log entry.
+STORE_VALUE_BYTES_MAX: Final = 2**26
+#: Bytes of all arguments of one command, or of all commands of one transaction.
+COMMAND_BYTES_MAX: Final = 2**27
+COMMAND_ARGS_MAX: Final = 2**20
+#: Commands of one batch. A batch is one log entry.
+BATCH_COMMANDS_MAX: Final = 2**16
+#: A batch of this size takes no more commands.
+BATCH_BYTES: Final = 2**22
+#: Nesting depth of a reply.
+REPLY_DEPTH_MAX: Final = 16
+#: Keys watched at a time in one shard, and how long after their last WATCH.
+WATCHED_KEYS_MAX: Final = 2**17
+WATCH_MS: Final = 60_000
+#: Latest time of a leader's clock, in milliseconds since 1970: the year 10889.
+CLOCK_MS_MAX: Final = 2**48 - 1
+#: Expired keys that one batch removes. All replicas must agree on it.
+EXPIRED_KEYS_MAX: Final = 5000
+#: Cached spellings of command names.
+COMMAND_SPELLINGS_MAX: Final = 4096
+#: Bytes of a pattern of KEYS or SCAN, and compiled patterns that are cached.
+PATTERN_BYTES_MAX: Final = 4096
+PATTERNS_CACHED_MAX: Final = 256
+#: Keys that one SCAN examines, even if COUNT is higher.
+SCAN_COUNT_MAX: Final = 2**12
+#: One step of a long read, or of freeing memory.
+STORE_STEP_ITEMS: Final = 2**10
+STORE_STEP_BYTES: Final = 2**18
+STORE_STEP_PAGES: Final = 16
+#: A command with more arguments than this is applied in steps.
+STORE_FEW_ARGS: Final = 16
+#: The keys that SUNION, PFCOUNT, XREAD and similar commands read, and the fields of one XADD.
+STORE_COMBINED_KEYS_MAX: Final = 2**12
+STORE_ENTRY_FIELDS_MAX: Final = 2**12
+#: Once the replies of one entry have this many items, further lists of more than
+#: STORE_PACKED_ITEMS_MIN strings are kept as one object each.
+STORE_UNPACKED_ITEMS_MAX: Final = 2**15
+STORE_PACKED_ITEMS_MIN: Final = 2**6
+#: A command costs as much as this many items, besides its arguments.
+STORE_COMMAND_ITEMS: Final = 4
+#: A piece of a store's snapshot as it is written, and what one step restores.
+STORE_PIECE_BYTES: Final = 2**21
+STORE_RESTORE_BYTES: Final = 2**14
+#: Due keys that COUNTKEYSINSLOT examines. Further ones count until they are removed.
+SLOT_DUE_KEYS_MAX: Final = 2**15
+
+# --- pub/sub --------------------------------------------------------------------------------
+#: A channel's name and a pattern. Matching takes time in proportion to their product.
+PUBSUB_CHANNEL_BYTES_MAX: Final = 2**10
+PUBSUB_PATTERN_BYTES_MAX: Final = 2**8
+#: The different patterns on one node. Each message is matched against all of them.
+PUBSUB_PATTERNS_MAX: Final = 2**10
+#: The subscriptions of one connection. A command with more names than a step's runs in steps.
+PUBSUB_SUBSCRIPTIONS_MAX: Final = 2**16
+PUBSUB_STEP_NAMES: Final = 8
+#: A subscriber with more unread messages than this is closed at the next one.
+PUBSUB_UNREAD_BYTES_MAX: Final = 2**24
+#: Messages that wait for their turn on a node. With more, its subscribers are closed.
+PUBSUB_BACKLOG_BYTES_MAX: Final = 2**26
+#: While this much waits to be sent to a node, messages for it are dropped.
+PUBSUB_PEER_BYTES_MAX: Final = 2**24
+#: Deliveries in one turn. The first one to each subscriber counts more, for its write.
+PUBSUB_TURN_WORK: Final = 2**12
+PUBSUB_WAKE_WORK: Final = 2**4
+
+# --- Lua scripts ----------------------------------------------------------------------------
+#: The text of a script, which is compiled in one turn, and all texts that stay compiled.
+LUA_TEXT_BYTES_MAX: Final = 2**16
+LUA_COMPILED_BYTES_MAX: Final = 2**21
+#: What a script may use between two calls of Redis, where it cannot be paused.
+LUA_STRETCH_INSTRUCTIONS_MAX: Final = 10**6
+LUA_STRETCH_SECONDS_MAX: Final = 0.01
+LUA_STRETCH_BYTES_MAX: Final = 2**24
+#: What a script may use in all. Each call counts as LUA_CALL_SECONDS more than Lua needed.
+LUA_SECONDS_MAX: Final = 1.0
+LUA_CALL_SECONDS: Final = 2e-6
+LUA_MEMORY_BYTES_MAX: Final = 2**26
+#: A script offers its caller a pause after this time.
+LUA_PAUSE_SECONDS: Final = 0.002
+#: A pattern, and a string that a function of the string library goes through byte by byte.
+LUA_PATTERN_BYTES_MAX: Final = 256
+LUA_STRING_BYTES_MAX: Final = 2**20
+#: A search whose worst case has more steps runs in Lua, where it can be stopped.
+LUA_MATCH_STEPS_MAX: Final = 2**18
+#: A script's reply, and one status or error in it.
+LUA_REPLY_ITEMS_MAX: Final = 2**20
+LUA_REPLY_BYTES_MAX: Final = 2**25
+LUA_LINE_BYTES_MAX: Final = 2**12
+#: Values that pass between Python and Lua at once.
+LUA_PIECE_ITEMS: Final = 2**10
+#: Named parameters of a function that also takes `...`. With more, Lua 5.1 overruns its stack.
+LUA_VARARG_PARAMETERS_MAX: Final = 4
+#: A script is stopped when the other writes of its shard have waited for this long.
+SCRIPT_SECONDS_MAX: Final = 2.0
+#: The messages that a script publishes, which are all sent in one turn.
+SCRIPT_MESSAGES_MAX: Final = 2**12
+#: A batch whose scripts have run for this long takes no more commands.
+SCRIPT_BATCH_SECONDS: Final = 0.01
+#: A leader renews its trial copy after this time. It copies this many watches, and shares more.
+TRIAL_COPY_SECONDS: Final = 1.0
+TRIAL_COPIED_WATCHES_MAX: Final = 2**8
+#: The scripts that a node keeps for its own clients, and again for other nodes.
+ATTACHMENTS_MAX: Final = 2**12
+ATTACHMENTS_BYTES_MAX: Final = 2**25
+#: Lines that scripts may write to a node's log in one second.
+LUA_LOG_LINES_MAX: Final = 10
