@@ -7,7 +7,9 @@ from typing import Any
 import pytest
 from support.node_group import NAMES, Answer, NodeGroup
 
+from ringleader.consensus.ready import BytesSource
 from ringleader.limits import SESSION_IDLE_MS, SESSION_RESULTS_MAX
+from ringleader.runtime.groups import requests
 from ringleader.runtime.groups.pending import UNCERTAIN
 from ringleader.runtime.groups.requests import SKIPPED
 from ringleader.runtime.groups.router import FULL
@@ -168,7 +170,7 @@ def test_more_requests_than_a_session_has_records_wait_their_turn() -> None:
     assert got == [[None]] + [[b"v"]] * (count - 1)
     group["a"].ask("DEL", "1k")
     group.tick(2)
-    assert store(group).records.size < 2000
+    assert len(store(group).snapshot()) < 200
 
 
 @pytest.mark.parametrize("was_executed", [False, True])
@@ -197,3 +199,48 @@ def test_a_repeat_asks_the_shard_that_was_split_first(was_executed: bool) -> Non
     group.tick(10)
     assert popped == [b"x"]
     assert child.machine.read([b"LRANGE", b"foo", b"0", b"-1"]) == [b"y"]
+
+
+def test_many_requests_that_waited_for_a_session_are_all_refused_at_once() -> None:
+    group = cluster()
+    group["a"].router.is_full = True
+    got = [group["a"].ask("GETSET", "1k", "v", origin=Origin(0.0)) for _ in range(1000)]
+    group.tick(5)
+    assert got == [[FULL]] * 1000
+
+
+def test_an_overdue_pop_keeps_no_other_request_from_timing_out(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(requests, "SESSION_RESULTS_MAX", 2)
+    group, answer = cluster(), Answer()
+    done(group, "RPUSH", "1q", "x", "y")
+    group.mute.add("a")
+    pop = [b"LPOP", b"1q"]
+    group["c"].router.execute_until_known(Origin(0.0), find(b"LPOP"), pop, 1, answer, lambda: None)
+    group.settle()
+    group.mute.clear()
+    group.cut("c")
+    for _ in range(2):
+        got = [group["c"].ask("GETSET", "1k", "v", origin=Origin(0.0)) for _ in range(3)]
+        group.tick(130)
+        assert [it[0].text.split()[0] for it in got if it] == ["CLUSTERDOWN"] * 3
+    group.cuts.clear()
+    group.tick(60)
+    assert (answer.got, done(group, "GETSET", "1k", "w")) == ([b"x"], [None])
+
+
+@both
+def test_restored_shards_begin_a_chain_and_sessions_of_their_own(consensus: str) -> None:
+    """The new log uses the same terms and indexes again, and the old records have the numbers of
+    the new requests."""
+    old = cluster(consensus)
+    assert done(old, "INCR", "1n") + done(old, "INCR", "1n") == [1, 2]
+    group = NodeGroup((NAMES, NAMES), consensus, level=5)
+    for node in group.nodes.values():
+        node.shards[1].machine.restore(BytesSource(store(old).snapshot()))
+        node.router.use_map(group.hosts, [0] * 16384, [0, 0], {1: 1})
+    group.lead("a", 1)
+    assert [done(group, "INCR", "1n") for _ in range(5)] == [[3], [4], [5], [6], [7]]
+    group.tick(10)
+    assert len({node.shards[1].machine.snapshot() for node in group.nodes.values()}) == 1

@@ -73,14 +73,25 @@ class _Session:
         number: the shard's number for the session, or None until it is open.
         unsettled: the numbers of the requests in flight, in rising order.
         waiting: the requests that wait until the session is open, or has room for their records.
+        is_sending: True while those are sent. A request that is refused at once must not send the
+            next one itself, because the calls would nest too deeply.
     """
 
-    __slots__ = ("is_opening", "last", "nonce", "number", "unsettled", "used_s", "waiting")
+    __slots__ = (
+        "is_opening",
+        "is_sending",
+        "last",
+        "nonce",
+        "number",
+        "unsettled",
+        "used_s",
+        "waiting",
+    )
 
     def __init__(self, now_s: float) -> None:
         self.number: int | None = None
         self.nonce = os.urandom(NONCE.size)
-        self.is_opening = False
+        self.is_opening = self.is_sending = False
         self.last = 0
         self.unsettled: dict[int, None] = {}
         self.waiting: deque[_Request] = deque()
@@ -341,11 +352,25 @@ class Requests:
                 opened = _Callback(partial(self._opened, session))
                 router.submit(self._pending(Origin(0.0), args, first, opened))
             return
-        while waiting and session.last + 1 < session.watermark + SESSION_RESULTS_MAX:
-            request = waiting.popleft()
-            session.last = request.number = session.last + 1
-            session.unsettled[request.number] = None
-            router.submit(self._attempt(request))
+        if session.is_sending:
+            return
+        session.is_sending = True
+        try:
+            while waiting and session.last + 1 < session.watermark + SESSION_RESULTS_MAX:
+                request = waiting.popleft()
+                session.last = request.number = session.last + 1
+                session.unsettled[request.number] = None
+                router.submit(self._attempt(request))
+        finally:
+            session.is_sending = False
+
+    def _retire(self, session: _Session, shard: int) -> None:
+        """Give a shard's later requests another session, because an overdue request holds this
+        one's watermark. They could otherwise wait for room for as long as the shard is down."""
+        if self._sessions.get(shard) is session:
+            del self._sessions[shard]
+        while session.waiting:
+            self._enter_session(session.waiting.popleft())
 
     def _opened(self, session: _Session, reply: Reply) -> None:
         """Send the requests that waited for a session. If it was not opened, try again for those
@@ -435,6 +460,7 @@ class Requests:
         elif is_overdue:
             on_overdue, request.on_overdue, request.since_s = request.on_overdue, _ignore, now_s
             on_overdue()
+            self._retire(request.session, request.shard)
         self.repeats += 1
         router.park(self._attempt(request))
         return True
