@@ -253,6 +253,12 @@ class Replica(GroupMember):
         return self.generation != self.machine.generation
 
     @property
+    def _is_chained(self) -> bool:
+        """Return whether batches are linked. Only a node at the chain's feature level sends an
+        attachment, and it may have seen the level rise before this one."""
+        return self.machine.is_chained or self._last_attached > 0
+
+    @property
     def is_quiesced(self) -> bool:
         """Return whether the idle group has stopped ticking, and has no reads to count or answer.
 
@@ -430,7 +436,7 @@ class Replica(GroupMember):
             return bool(self._commands)
         now_s = self.clock.now_s()
         while self._commands and not self._has_refused_batch:
-            is_chained = self.machine.is_chained
+            is_chained = self._is_chained
             if self.generation != self.machine.generation or (is_chained and not self.leads):
                 if not self.inflight:
                     self._refuse_batches([])
@@ -519,7 +525,7 @@ class Replica(GroupMember):
     def propose_expiry(self, done: Callable[[Outcome], None]) -> None:
         """Propose an empty batch, whose timestamp makes the state machine expire keys."""
         chain = self.chain
-        if not self.machine.is_chained:
+        if not self._is_chained:
             super().propose_expiry(done)
         elif self.leads and chain.is_ready() and chain.rewriting is None:
             self.machine.drop_trial()

@@ -29,8 +29,9 @@ ENDLESS = scripts.run_args(b"endless", TEXT, [b"n"], [])
 class Group(NodeGroup):
     """Nodes whose scripts add 1 to a key by GET and SET. `runs` names the node of each run."""
 
-    def __init__(self, consensus: str = "raft") -> None:
+    def __init__(self, consensus: str = "raft", leaders_level: int = 5) -> None:
         super().__init__(consensus=consensus, level=5)
+        self.level = leaders_level  # only the stores read it again
         self.runs: list[str] = []
         self.stores: list[Any] = [node.shards[0].machine for node in self.nodes.values()]
         for node, machine in zip(self.nodes.values(), self.stores, strict=True):
@@ -102,6 +103,17 @@ def test_a_script_whose_leader_was_cut_off_runs_again_on_the_new_state(consensus
     group.cuts.clear()
     group.tick(60)
     assert (answer, group.values(), len(group.runs)) == ([11], {b"11"}, 2)
+
+
+@both
+def test_a_leader_runs_scripts_before_it_has_learnt_of_the_new_level(consensus: str) -> None:
+    group = Group(consensus, leaders_level=4)
+    answers = []
+    for args in ([b"INCR", b"n"], INCR, [b"INCR", b"n"], INCR):
+        answers.append(ask(group, "a", args))
+        group["a"].time.pass_s(0.004)
+        group["a"].turn()
+    assert (group.values(), answers) == ({b"4"}, [[1], [2], [3], [4]])
 
 
 def test_reads_go_on_while_a_script_takes_several_turns() -> None:

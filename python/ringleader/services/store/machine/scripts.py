@@ -109,7 +109,7 @@ def done(store: Keys, args: list[bytes]) -> Generator[None, None, Reply]:
 
 
 def not_run(store: Keys, args: list[bytes]) -> Reply:
-    """Refuse a script that was logged as it is, by a leader that was still at an older level."""
+    """Refuse a script that was logged as it is, by a leader that has no trial copy."""
     raise CommandError(NOT_RUN)
 
 
