@@ -94,14 +94,14 @@ def test_no_local_setting_affects_a_record(
     assert run(restored, request) == (first if is_recorded else ids.EXECUTED)
 
 
-def test_one_popped_element_is_recorded_whole_and_counts_as_memory() -> None:
+def test_one_popped_element_is_recorded_whole_but_fills_no_memory_limit() -> None:
     store, pop = Store(), [ids.ONCE, id_of(1), b"LPOP", b"k"]
     assert run(store, OPEN, [b"RPUSH", b"k", BIG], pop) == [BIG]
     copy = store.records.copy()
     assert run(store, pop) == [BIG]
-    assert store.size > len(BIG)
+    assert store.size == 0 < len(BIG) < len(store.snapshot())
     run(store, [ids.ONCE, id_of(2, 2), b"DEL", b"k"])
-    assert store.size < 1000
+    assert len(store.snapshot()) < 1000
     assert copy.begin(id_of(1), 1, 0) == [BIG]
 
 

@@ -181,7 +181,8 @@ def keys(store: Keys, args: list[bytes]) -> Reply:
 def randomkey(store: Keys, args: list[bytes]) -> Reply:
     """Run RANDOMKEY: return a random key of this shard, or None if it has none.
 
-    Only one node answers a read, so the randomness cannot make replicas diverge.
+    Only one node answers a read, so the randomness cannot make the keys of replicas diverge. Their
+    records of a transaction may name different keys, and each is a right reply to its repeat.
     """
     data = store.data
     due = data.due_count(store.hide_ms)

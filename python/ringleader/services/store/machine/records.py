@@ -55,8 +55,6 @@ DONE: Final = b""
 _SETTING: Final = "limits.client_output_bytes_max"
 #: The items in the replies to a pop of one element: the reply, a key, the element and a score.
 _POP_ITEMS: Final = 4
-#: The approximate memory of a session, and of a record beside its bytes.
-_SESSION_BYTES, _RECORD_BYTES = 400, 100
 _BAD_ID: Final = ReplyError("ERR invalid request id")
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -71,7 +69,7 @@ class Records:
             index, which a leader's trial copy does not know.
     """
 
-    __slots__ = ("_size", "_table", "opened")
+    __slots__ = ("_table", "opened")
 
     def __init__(self, opened: int = 0, rows: list[SessionRow[bytes]] | None = None) -> None:
         self.opened = opened
@@ -79,17 +77,6 @@ class Records:
             ordered=False, sessions_max=STORE_SESSIONS_MAX
         )
         self._table.restore(rows or ())
-        self._size: int | None = None
-
-    @property
-    def size(self) -> int:
-        """Return the approximate memory of the sessions and records, in bytes."""
-        if self._size is None:
-            self._size = sum(
-                _SESSION_BYTES + _RECORD_BYTES * len(records) + sum(map(len, records.values()))
-                for _, _, _, records in self._table.rows()
-            )
-        return self._size
 
     def open(self, nonce: bytes, now_ms: int) -> int:
         """Open a session, and return its number.
@@ -99,7 +86,6 @@ class Records:
         """
         if len(nonce) != NONCE.size:
             raise CommandError(_BAD_ID.text)
-        self._size = None
         self._table.expire(now_ms)
         self.opened += 1
         self._table.open(self.opened, NONCE.unpack(nonce)[0], now_ms)
@@ -111,7 +97,6 @@ class Records:
         if len(id) != REQUEST_ID.size:
             return _BAD_ID
         opened, nonce, number, watermark, routed_by, _ = REQUEST_ID.unpack(id)
-        self._size = None
         self._table.expire(now_ms)
         session = self._table.find((opened, nonce), now_ms)
         if session is None:
@@ -133,7 +118,6 @@ class Records:
         session = self._table.find((opened, nonce), now_ms)
         assert session is not None
         session.results[number] = record
-        self._size = None
 
     def copy(self) -> Records:
         """Return an independent copy. It shares the records, of which there are about as many as

@@ -433,11 +433,6 @@ class Store(Keys, ReplicaMachine):
         self.extra_commands += len(replies) - 1
         return replies
 
-    @property
-    def size(self) -> int:
-        """Return the approximate memory of all keys, values and records, in bytes."""
-        return super().size + self.records.size
-
     # --- reading -------------------------------------------------------------------------------
 
     def read(self, args: list[bytes], *, hide_due_ms: int | None = None) -> Reply:
