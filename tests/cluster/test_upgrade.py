@@ -6,19 +6,26 @@ import os
 import re
 import subprocess
 import sys
+import threading
+from collections.abc import Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 
 import hiredis
 import pytest
+import redis
 from click.testing import CliRunner
 from cluster.directories import SHARDS, contents, unpack
 from cluster.history import Load
 from cluster.pages import status
-from cluster.processes import Cluster, wait_until
+from cluster.processes import Cluster, Node, wait_until
 from cluster.releases import FIRST, FOURTH, THIRD, release
 
 from ringleader.cli.app import app
 from ringleader.runtime.datadir.level import MAPPED, NEWEST
+
+PUSH = "return redis.call('LPUSH', KEYS[1], ARGV[1])"
 
 
 def upgrade(cluster: Cluster, *options: str) -> tuple[int, str]:
@@ -30,6 +37,49 @@ def upgrade(cluster: Cluster, *options: str) -> tuple[int, str]:
 
 def levels(cluster: Cluster) -> set[int]:
     return {cluster.call(name, "CLUSTER", "LEVEL") for name in cluster.nodes}
+
+
+@contextmanager
+def counting(cluster: Cluster) -> Iterator[None]:
+    """Count through every node by pipelines, transactions and redis-py's lock, whose scripts become
+    Lua at level 5. No command may fail, and each must count once, in its connection's order."""
+    stopping = threading.Event()
+
+    def count(node: Node, rounds: list[None]) -> None:
+        with redis.Redis(node.host, node.port, socket_timeout=30) as client:
+            key, lock = f"count:{node.name}", client.lock(f"lock:{node.name}", timeout=60)
+            while not stopping.is_set():
+                assert lock.acquire(blocking=False)
+                for at, is_transaction in enumerate((False, True)):
+                    pipeline, first = client.pipeline(is_transaction), 6 * len(rounds) + 3 * at + 1
+                    counts = pipeline.incr(key).incr(key).incr(key).execute()
+                    assert counts == [first, first + 1, first + 2]
+                lock.release()
+                rounds.append(None)
+
+    def wait_for_progress() -> None:
+        goals = [len(rounds) + 10 for rounds in clients.values()]
+        wait_until(
+            lambda: all(
+                client.done() or len(rounds) >= goal
+                for (client, rounds), goal in zip(clients.items(), goals, strict=True)
+            ),
+            "all clients count",
+        )
+
+    with ThreadPoolExecutor(len(cluster.nodes)) as pool:
+        clients: dict[Future[None], list[None]] = {}
+        for node in cluster.nodes.values():
+            done: list[None] = []
+            clients[pool.submit(count, node, done)] = done
+        try:
+            wait_for_progress()
+            yield
+            wait_for_progress()
+        finally:
+            stopping.set()
+    for client in clients:
+        client.result()
 
 
 def grow(cluster: Cluster) -> None:
@@ -104,9 +154,12 @@ def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, le
 
 
 @pytest.mark.soak
-def test_the_second_release_gets_its_first_database(tmp_path: Path, consensus: str) -> None:
+def test_the_second_release_gets_databases_lists_and_scripts(
+    tmp_path: Path, consensus: str
+) -> None:
     old = release(FOURTH, tmp_path / "old")
-    with Cluster(tmp_path / "c", settings={"consensus": consensus, "shards": 2}) as cluster:
+    settings = {"consensus": consensus, "shards": 2, "timing": {"election_ms": 1500}}
+    with Cluster(tmp_path / "c", settings=settings) as cluster:
         for node in cluster.nodes.values():
             node.release = old
         cluster.start()
@@ -119,18 +172,29 @@ def test_the_second_release_gets_its_first_database(tmp_path: Path, consensus: s
                 cluster.start(name)
                 with pytest.raises(hiredis.ReplyError, match="cluster upgrade --finish"):
                     cluster.call(name, "SET", "early", "v", db=1)
+                for early in (("LPUSH", "early", "v"), ("EVAL", PUSH, 1, "early", "v")):
+                    with pytest.raises(hiredis.ReplyError, match=r"level 5.*cluster upgrade"):
+                        cluster.call(name, *early)
             command = ["cluster", "set", "--db", "1", "leaders", "eu", "--dir", str(node.directory)]
             refused = CliRunner().invoke(app, command)
             assert refused.exit_code == 2, refused.output
             assert "upgrade --finish" in refused.output
 
-            wait_until(lambda: upgrade(cluster, "--finish")[0] == 0, "the upgrade is finished")
+            wait_until(lambda: levels(cluster) == {MAPPED}, "all nodes serve")
+            with counting(cluster):
+                wait_until(lambda: upgrade(cluster, "--finish")[0] == 0, "the upgrade is finished")
             assert cluster.call("eu-2", "SET", "first", "v", db=1, seconds=20) == b"OK"
+            for db in (0, 1):
+                assert cluster.call("eu-1", "LPUSH", "jobs", "a", db=db) == 1
+                assert cluster.call("eu-2", "EVAL", PUSH, 1, "jobs", "b", db=db) == 2
             with Load(cluster, 2, clients=3, think_seconds=0.02, db=1) as second:
                 second.wait_for_progress()
                 cluster.kill("eu-1")
                 cluster.start("eu-1")
                 second.wait_for_progress()
+            for db in (0, 1):
+                assert cluster.call("eu-1", "BRPOP", "jobs", 5, db=db) == [b"jobs", b"a"]
+                assert cluster.call("eu-3", "LRANGE", "jobs", 0, -1, db=db) == [b"b"]
         load.verify()
         second.verify()
         assert cluster.call("eu-3", "MGET", "early", "first", db=1) == [None, b"v"]
