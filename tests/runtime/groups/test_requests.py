@@ -127,6 +127,18 @@ def test_without_an_answer_the_commands_behind_a_request_are_not_executed() -> N
     assert (answer.got, done(group, "GET", "1n"), router.uncertain) == ([b"x"], [b"1"], 1)
 
 
+def test_a_lost_shard_of_database_0_fails_no_command_for_another() -> None:
+    group, answer = NodeGroup((("a",), ("b", "c")), level=5), Answer()
+    group.lead("b", 1)
+    group["a"].up = False
+    client = group["c"]
+    client.router.execute(client.origin, find(b"EXEC"), exec_args([], []), 0, answer)
+    later = [client.ask("INCR", key) for key in ("n", "1n")]
+    group.tick(130)
+    assert answer.got[0].text.startswith("CLUSTERDOWN")
+    assert later == [[SKIPPED], [1]]
+
+
 @pytest.mark.parametrize("is_noticed", [False, True])
 def test_the_first_write_after_the_session_has_expired_works(is_noticed: bool) -> None:
     group = cluster()

@@ -49,6 +49,7 @@ class RequestRouter(PendingRouter, Protocol):
 
     local_replicas: list[Replica | None]
     shard_count: int
+    shard_of_database: dict[int, int]
 
     def generation_of(self, number: int) -> int:
         """Return the generation by which a shard's commands are routed."""
@@ -490,11 +491,17 @@ class Requests:
             self._flush_soon()
 
     def _fail(self, request: _Request, error: ReplyError) -> None:
-        """Answer the commands of a request with an error, and refuse those held behind it."""
+        """Answer the commands of a request with an error, and refuse those held behind it. In
+        database 0, the connection stays open, and its commands for other shards go on."""
+        closes = request.shard in self._router.shard_of_database.values()
         for origin, _ in request.members:
             held, origin.held = origin.held or [], []
-            for command, _, _, waiter, _ in held:
-                request.waiters += waiter if command is None else [waiter]
+            for each in held:
+                command, _, number, waiter, _ = each
+                if closes or number == request.shard:
+                    request.waiters += waiter if command is None else [waiter]
+                else:
+                    origin.held.append(each)
         count = sum(
             len(args) if command is None else 1
             for _, held in request.members
