@@ -228,3 +228,12 @@ def test_a_script_publishes_a_limited_number_of_messages(talk: Talk) -> None:
     text = "for _ = 1, ARGV[1] do redis.call('publish', 'c', '') end return 1"
     assert talk.ask("EVAL", text, 0, 4096) == 1
     assert talk.ask("EVAL", text, 0, 4097).startswith(STOPPED)
+
+
+def test_the_script_that_releases_a_lock_need_not_be_loaded(talk: Talk) -> None:
+    """Behind a load balancer, SCRIPT LOAD and EVALSHA may reach different nodes."""
+    release = "EVALSHA", "c3f8721cbb97f72bc19e972846bd7aaf91901658", 1, "lock", "token"
+    talk.line("SET lock token")
+    assert (talk.ask(*release), talk.ask(*release)) == (1, 0)
+    commands = ("SET", "lock", "token"), release, ("EVAL", INCR, 1, "lock")
+    assert in_multi(talk, *commands) == [b"OK", 1, 1]

@@ -16,8 +16,8 @@
     HSCAN key cursor ...
     ONCE, ONCE.ALL, ONCE.OPEN       commands with a request id (`runtime.groups.request_ids`)
 
-The LOCK commands and INCRBY.EXISTING are sent only below feature level 5. `scripts.py` has the
-commands that take their place.
+The LOCK commands and INCRBY.EXISTING stand for known scripts (`known_scripts.py`). `scripts.py` has
+the commands for all others.
 
 An optimistic transaction survives a leader change, because watched keys are replicated. When a
 watched key or its expiry is modified, the key gets a new version. EXEC fails if a key's version is

@@ -2,6 +2,9 @@
 
 Until then, a node of an older release may lead a shard, and it has no Lua. So these scripts are
 recognised by their SHA1, and mapped to commands of the store. They need not be loaded first.
+
+Clients behind a load balancer rely on that, so at any level an EVALSHA of one of them is mapped
+if this node lacks its text.
 """
 
 from __future__ import annotations

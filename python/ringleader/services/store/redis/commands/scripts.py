@@ -33,6 +33,13 @@ EVALS: Final = {
 }
 
 
+def needs_lua(session: RedisSession, args: list[bytes]) -> bool:
+    """Return whether one of `EVALS` runs as Lua, and not as a command of `known_scripts.py`."""
+    sha = args[1].lower() if args[0].upper() == b"EVALSHA" else b""
+    is_built_in = sha in known_scripts.SCRIPTS and session.state.scripts.texts.get(sha) is None
+    return has_lua(session) and not is_built_in
+
+
 def has_lua(session: RedisSession) -> bool:
     """Return whether the cluster's feature level allows any script."""
     return session.state.cluster.level.active >= _RUN.level
@@ -93,7 +100,7 @@ def all_delivered(session: RedisSession, reply: Reply) -> Reply:
 
 def eval_(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run one of `EVALS` on the shard of its keys. Without keys, that is the first shard."""
-    if not has_lua(session):
+    if not needs_lua(session, args):
         return known_scripts.eval_(session, args, waiter)
     keys, shards = _keys(args), session.shards
     run = _run_args(session, args, keys)

@@ -202,7 +202,7 @@ class Transaction:
         Raises:
             CommandError: the arguments are wrong.
         """
-        if local.name in scripts.EVALS and scripts.has_lua(self._session):
+        if local.name in scripts.EVALS and scripts.needs_lua(self._session, args):
             self._has_scripts = True
             return scripts.queued(self._session, args)
         if local.name == b"SCRIPT" and args[1].upper() == b"LOAD":
