@@ -82,9 +82,8 @@ def test_without_a_majority_no_database_is_created_or_called_empty(tmp_path: Pat
             # This takes longer than the coordinator's lease.
             with pytest.raises(ConnectionError):
                 cluster.call("eu-1", "SET", "a", 2, db=3, seconds=30)
-            assert (
-                "client closed: its command got no answer" in cluster.nodes["eu-1"].log.read_text()
-            )
+            log = cluster.nodes["eu-1"].log.read_text("utf-8")
+            assert "client closed: its command got no answer" in log
             with cluster.connect("eu-1") as reader, cluster.connect("eu-1") as writer:
                 reader.send(("SELECT", 1), ("GET", "a"))
                 writer.send(("SELECT", 2), ("SET", "a", 1))
