@@ -95,7 +95,8 @@ class Connection:
         clients, commands = self.clients, []
         for kind in kinds:
             name, now_us = b"e%d" % len(clients.calls), clients.site.clock.now_us
-            call = QueueCall(name, kind, self.queue, self.node.id, now_us, *self.calls[-1:])
+            after = self.calls[-1] if self.calls else None
+            call = QueueCall(name, kind, self.queue, self.node.id, now_us, after)
             call.is_alone = len(kinds) == 1 and not self._waiting
             clients.calls.append(call)
             self.calls.append(call)

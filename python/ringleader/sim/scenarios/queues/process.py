@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from ringleader.consensus.driver import Driver, StateMachine
 from ringleader.runtime.base.replies import INT64_MAX, Reply, ReplyError
 from ringleader.runtime.groups import request_ids
+from ringleader.services.store.lua.sandbox import Sandbox
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.redis.commands.table import TABLE
@@ -53,7 +54,7 @@ class _ObservedStore(Store):  # type: ignore[misc]
         """Run a request, and count it if its session answers or refuses it."""
         reply = super().run_request(args)
         if type(reply) is list or type(reply) is ReplyError:
-            what = "answered from their record" if type(reply) is list else _REFUSALS[reply]
+            what = _REFUSALS[reply] if type(reply) is ReplyError else "answered from their record"
             self._process.histories.count(f"requests {what}", self._shard, self.applied)
         return reply
 
@@ -82,8 +83,8 @@ class QueueProcess(Process):
         self.state: ServerState[RedisSession] = ServerState(
             self.router, cluster, TABLE, clock_s=lambda: self.wall_ms() / 1000
         )
-        self._scripts: Any = PythonScripts()
-        self.state.scripts.sandbox = self._scripts
+        self._scripts = PythonScripts()
+        self.state.scripts.sandbox = cast("Sandbox", self._scripts)
         self.awake: dict[Callable[[], None], None] = {}
         self.deaf_until_us = 0
         self._starting = 0
