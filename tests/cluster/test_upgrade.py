@@ -48,6 +48,7 @@ def counting(cluster: Cluster) -> Iterator[None]:
     def count(node: Node, rounds: list[None]) -> None:
         with redis.Redis(node.host, node.port, socket_timeout=30) as client:
             key, lock = f"count:{node.name}", client.lock(f"lock:{node.name}", timeout=60)
+            client.script_load(lock.LUA_RELEASE_SCRIPT)  # or it would stay a built-in command
             while not stopping.is_set():
                 assert lock.acquire(blocking=False)
                 for at, is_transaction in enumerate((False, True)):
