@@ -10,7 +10,7 @@ import pytest
 from support.node_group import NodeGroup
 from support.scale import seeds
 
-from ringleader.runtime.base.replies import NULL_ARRAY, ReplyError
+from ringleader.runtime.base.replies import NULL_ARRAY, CommandError, ReplyError
 from ringleader.runtime.groups import attachments
 from ringleader.runtime.groups.routing import Origin
 from ringleader.services.store.machine import scripts, store
@@ -23,6 +23,7 @@ from ringleader.services.store.machine.trial import Trial
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 TEXT = b"the text of a script"
 INCR = scripts.run_args(b"incr", TEXT, [b"n"], [])
+STOPPED = scripts.run_args(b"stopped", TEXT, [b"n"], [])
 ENDLESS = scripts.run_args(b"endless", TEXT, [b"n"], [])
 
 
@@ -50,6 +51,8 @@ class Group(NodeGroup):
             number = int((yield [b"GET", keys[0]]) or 0) + 1
             yield None
             yield [b"SET", keys[0], b"%d" % number]
+            if sha == b"stopped":
+                raise CommandError("ERR stopped")
             while sha == b"endless":
                 self[name].time.pass_s(0.5)
                 yield [b"PING"]
@@ -77,6 +80,16 @@ def test_a_script_reads_batches_in_flight_and_is_answered_after_them(consensus: 
     assert (group["a"].shards[0].inflight, group.runs, answers) == (5, ["a"] * 3, [[]] * 5)
     assert (group.values(), answers) == ({b"5"}, [[1], [2], [3], [4], [5]])
     assert group.runs == ["a"] * 3
+
+
+def test_a_stopped_script_keeps_the_writes_before_it_in_its_batch() -> None:
+    group, plain = Group(), [b"INCR", b"n"]
+    batch = INCR, INCR, STOPPED, STOPPED, INCR, plain, INCR, STOPPED, INCR
+    answers = [ask(group, "a", args) for args in batch]
+    group["a"].turn()
+    assert (group["a"].shards[0].inflight, group.values()) == (1, {b"6"})
+    error = [ReplyError("ERR stopped")]
+    assert answers == [[1], [2], error, error, [3], [4], [5], error, [6]]
 
 
 @both

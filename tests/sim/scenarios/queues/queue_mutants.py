@@ -123,7 +123,7 @@ MUTANTS = {
         "13 14 16", Trial._request, "copy.generation) is not None:",
         "copy.generation).__class__ is ReplyError:", FAULTS),
     "stopped-script-stays-on-the-copy": Mutant(
-        "13 16", Trial._script, "before.roll_back()", "pass", FAULTS),
+        "13 16", Trial._script, "yield from before.rolling_back()", "pass", FAULTS),
     "element-not-pushed-back": Mutant(
         "17", BlockedCommand.abandon, "if unsent.__class__ is list and", "if False and", FAULTS),
     "pop-of-a-closed-client-not-repeated": Mutant(

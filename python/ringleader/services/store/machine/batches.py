@@ -22,7 +22,8 @@ _encode = msgspec.msgpack.Encoder().encode
 decode_unwrapped = msgspec.msgpack.Decoder(tuple[Now, Commands]).decode
 #: Decodes only the time of a batch, and leaves its commands encoded for `decoding_commands`.
 decode_time = msgspec.msgpack.Decoder(tuple[Now, msgspec.Raw]).decode
-_commands = msgspec.msgpack.Decoder(Commands).decode
+#: Decodes a short list of commands at once, and raises `BAD_BATCH` if it is invalid.
+decode_commands = msgspec.msgpack.Decoder(Commands).decode
 _args = msgspec.msgpack.Decoder(Args).decode
 _Raws: TypeAlias = Annotated[list[msgspec.Raw], msgspec.Meta(max_length=BATCH_COMMANDS_MAX)]
 _raws = msgspec.msgpack.Decoder(_Raws).decode
@@ -60,7 +61,7 @@ def decoding_commands(data: bytes | msgspec.Raw) -> Generator[None, None, Iterat
     in fresh memory and in one long run of the garbage collector. Invalid data raises `BAD_BATCH`.
     """
     if len(data) <= STORE_STEP_BYTES:
-        return iter(_commands(data))
+        return iter(decode_commands(data))
     raws = _raws(data)
     long: dict[int, list[bytes]] = {}
     size = 0

@@ -150,6 +150,10 @@ class Keys(ABC):
         """Run more commands of the current log entry in steps. `Store` implements this."""
 
     @abstractmethod
+    def run_quick(self, writes: list[list[bytes]]) -> list[list[bytes]]:
+        """Run the first writes that need no pause, and return the rest. `Store` implements this."""
+
+    @abstractmethod
     def internal_error(self, error: Exception) -> Reply:
         """Return the error reply for a command that raised because of a bug."""
 

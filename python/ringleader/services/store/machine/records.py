@@ -69,7 +69,7 @@ class Records:
             index, which a leader's trial copy does not know.
     """
 
-    __slots__ = ("_table", "opened")
+    __slots__ = ("_expired_ms", "_table", "opened")
 
     def __init__(self, opened: int = 0, rows: list[SessionRow[bytes]] | None = None) -> None:
         self.opened = opened
@@ -77,6 +77,8 @@ class Records:
             ordered=False, sessions_max=STORE_SESSIONS_MAX
         )
         self._table.restore(rows or ())
+        #: The time for which idle sessions were last ended. Doing that again would end none.
+        self._expired_ms = -1
 
     def open(self, nonce: bytes, now_ms: int) -> int:
         """Open a session, and return its number.
@@ -97,7 +99,9 @@ class Records:
         if len(id) != REQUEST_ID.size:
             return _BAD_ID
         opened, nonce, number, watermark, routed_by, _ = REQUEST_ID.unpack(id)
-        self._table.expire(now_ms)
+        if now_ms != self._expired_ms:
+            self._expired_ms = now_ms
+            self._table.expire(now_ms)
         session = self._table.find((opened, nonce), now_ms)
         if session is None:
             return NO_SESSION
@@ -114,7 +118,7 @@ class Records:
 
     def keep(self, id: bytes, now_ms: int, record: bytes) -> None:
         """Store the record of the request for which `begin` has just returned None."""
-        opened, nonce, number, *_ = REQUEST_ID.unpack(id)
+        opened, nonce, number, _, _, _ = REQUEST_ID.unpack(id)
         session = self._table.find((opened, nonce), now_ms)
         assert session is not None
         session.results[number] = record

@@ -22,7 +22,7 @@ from ringleader.limits import STORE_STEP_BYTES
 from ringleader.runtime.base.replies import CommandError, Reply, pack, unpack
 from ringleader.runtime.base.streams import is_long, portions
 from ringleader.runtime.groups.attachments import ATTACHED
-from ringleader.services.store.machine.batches import decoding_commands
+from ringleader.services.store.machine.batches import decode_commands, decoding_commands
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.keys import Keys
 
@@ -94,8 +94,17 @@ def _parts(array: list[Reply], depth: int) -> Iterator[bytes]:
             yield bytes([depth]) + pack(items)
 
 
-def done(store: Keys, args: list[bytes]) -> Generator[None, None, Reply]:
-    """Run SCRIPT.DONE in steps: apply a script's writes, and return its reply."""
+def done(store: Keys, args: list[bytes]) -> Reply:
+    """Run SCRIPT.DONE: apply a script's writes, and return its reply or the remaining steps."""
+    if len(args) > 3 or len(args[1]) > STORE_STEP_BYTES:
+        return _long_done(store, args)
+    reply = unpack(args[2])
+    writes = store.run_quick(decode_commands(args[1]))
+    return _finishing(store, writes, True, reply) if writes else reply
+
+
+def _long_done(store: Keys, args: list[bytes]) -> Generator[None, None, Reply]:
+    """Run a SCRIPT.DONE whose writes or reply must be decoded in steps."""
     reply = unpack(args[2])
     for part in args[3:]:
         array = reply
@@ -104,7 +113,14 @@ def done(store: Keys, args: list[bytes]) -> Generator[None, None, Reply]:
         array.extend(unpack(part[1:]))
         yield
     writes = yield from decoding_commands(args[1])
-    yield from store.running(writes, len(args[1]) <= STORE_STEP_BYTES)
+    return (yield from _finishing(store, writes, len(args[1]) <= STORE_STEP_BYTES, reply))
+
+
+def _finishing(
+    store: Keys, writes: Iterable[list[bytes]], is_short: bool, reply: Reply
+) -> Generator[None, None, Reply]:
+    """Apply the remaining writes of a script in steps, and return its reply."""
+    yield from store.running(writes, is_short)
     return reply
 
 

@@ -98,6 +98,27 @@ DIRECT: Final = _direct(skips_reads=False)
 DIRECT_WRITES: Final = _direct(skips_reads=True)
 
 
+def run_quick(store: Keys, writes: list[list[bytes]]) -> list[list[bytes]]:
+    """Run the first of some short writes whose replies nobody needs, and return the rest.
+
+    It stops where an `EntryRunner` would look at the clock, and costs less for a few writes.
+    """
+    if store.hide_ms != HIDE_NONE or len(writes) > STORE_FEW_ARGS:
+        return writes
+    for at, args in enumerate(writes):
+        found = DIRECT_WRITES.get((args[0], len(args)))
+        if found is None or not found[1]:
+            return writes[at:]
+        try:
+            if type(found[0](store, args)) is bytes:
+                return writes[at + 1 :]
+        except CommandError:
+            return writes[at + 1 :]
+        except BUG_ERRORS as error:
+            store.internal_error(error)
+    return []
+
+
 @final
 class EntryRunner:
     """Runs the commands of one log entry, and yields whenever a step has done enough work.

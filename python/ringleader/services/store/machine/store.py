@@ -42,7 +42,7 @@ from ringleader.runtime.base.streams import ListingStream
 from ringleader.runtime.groups.chain import ID_BYTES
 from ringleader.runtime.groups.machine import NO_BATCH, ReplicaMachine
 from ringleader.runtime.groups.request_ids import ONCE, OPEN
-from ringleader.services.store.machine import long_reads, split_entries, stepwise
+from ringleader.services.store.machine import long_reads, scripts, split_entries, stepwise
 from ringleader.services.store.machine.batches import (
     BAD_BATCH,
     decode_batch,
@@ -81,6 +81,7 @@ if TYPE_CHECKING:
 __all__ = ["SNAPSHOT_MAGIC", "SNAPSHOT_VERSION", "Store", "decode_batch", "encode_batch"]
 
 _WRONG_TYPE_REPLY: Final = ReplyError(WRONG_TYPE)
+_DONE: Final = KNOWN[scripts.DONE]
 _SET: Final = (b"SET", b"set")
 _MAY_BE_LONG: Final = {
     KNOWN[name]
@@ -392,7 +393,7 @@ class Store(Keys, ReplicaMachine):
                 return self._running_request(args)
         else:
             command = _known(args[2]) or find(args[2])
-            if command is None or not (command.is_write and command.first_key):
+            if command is None or not ((command.is_write and command.first_key) or command is _DONE):
                 return self._running_request(args)
             if len(args) > STORE_FEW_ARGS:
                 return self._running_request(args, "pop" in command.flags)
@@ -598,6 +599,8 @@ class Store(Keys, ReplicaMachine):
         direct = stepwise.DIRECT_WRITES if is_short and self.hide_ms == HIDE_NONE else {}
         runner = stepwise.EntryRunner(self, direct, self.has_time, self.reply_bytes_max)
         return runner.all(commands, self._run_one)
+
+    run_quick = stepwise.run_quick
 
     #: A trial copy begins its batches, and the calls of its scripts, as a log entry does.
     begin_batch = _begin_batch

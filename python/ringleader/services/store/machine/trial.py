@@ -48,20 +48,32 @@ _SKIPPED: Final = scripts.done_args([], ReplyError(scripts.NOT_RUN))
 
 @final
 class _Savepoint:
-    """Holds all that a script or a transaction can change in a store, to undo its changes."""
+    """Holds all that a script or a transaction can change in a store, to undo its changes once.
 
-    __slots__ = ("_data", "_store", "_watches")
+    The first write to a key after a savepoint copies a path of its trees. So consecutive scripts
+    share one savepoint, and undoing one of them repeats the writes of those before it.
+
+    Attributes:
+        kept: the logged commands of the scripts and transactions since then, which stay.
+        is_used: whether the store has gone back to the savepoint.
+    """
+
+    __slots__ = ("_data", "_store", "_watches", "is_used", "kept")
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self._data = store.data.copy()
         self._watches = store.watch_version, store.watched.copy(), store.watched_until.copy()
+        self.kept: list[list[bytes]] = []
+        self.is_used = False
 
-    def roll_back(self) -> int:
+    def rolling_back(self) -> Generator[None, None, int]:
         """Undo the changes, and return by how many bytes they had made the store larger."""
         store, size = self._store, self._store.size
         store.data, store.expires = self._data, Expiries(self._data)
         store.watch_version, store.watched, store.watched_until = self._watches
+        self.is_used = True
+        yield from _running(store, self.kept)
         return size - store.size
 
 
@@ -106,13 +118,17 @@ class Trial:
         ends_s = self._clock_s() + SCRIPT_BATCH_SECONDS
         logged: list[list[bytes]] = []
         size = tried_count = 0
+        before: _Savepoint | None = None
         for args in commands:
             if args[-1] is not ATTACHED:
                 logged.append(args)
                 continue
             if len(logged) > tried_count:
+                before = None
                 yield from _running(copy, logged[tried_count:])
-            logged.append((yield from self._request(copy, args)))
+            if before is None or before.is_used:
+                before = _Savepoint(copy)
+            logged.append((yield from self._request(copy, args, before)))
             tried_count = len(logged)
             size += sum(map(len, logged[-1]))
             if size > BATCH_BYTES or self._clock_s() > ends_s:
@@ -158,32 +174,33 @@ class Trial:
                         copy.last_batch = b""
                         return
 
-    def _request(self, copy: Store, args: list[bytes]) -> _Tried:
+    def _request(self, copy: Store, args: list[bytes], before: _Savepoint) -> _Tried:
         """Run a script or a transaction unless its request has a record, and return what to log."""
         if args[0] != ONCE:
-            return (yield from self._within_memory(copy, args))
+            return (yield from self._within_memory(copy, args, before))
         if copy.records.begin(args[1], copy.now, copy.generation) is not None:
             return [*args[:2], *_SKIPPED]
-        done = yield from self._within_memory(copy, args[2:])
+        done = yield from self._within_memory(copy, args[2:], before)
         copy.records.keep(args[1], copy.now, b"")  # on the copy, only its presence matters
         return [*args[:2], *done]
 
-    def _within_memory(self, copy: Store, args: list[bytes]) -> _Tried:
+    def _within_memory(self, copy: Store, args: list[bytes], before: _Savepoint) -> _Tried:
         """Run a script or a transaction, and undo it if it adds data for which there is no room."""
-        before, self._refusal = _Savepoint(copy), None
+        self._refusal = None
         try:
             if args[0] == scripts.RUN:
                 tried = yield from self._script(copy, args, args[-2], before, TRANSACTION_BYTES_MAX)
             else:
                 tried = yield from self._transaction(copy, args)
         except BUG_ERRORS as error:
-            before.roll_back()
+            yield from before.rolling_back()
             return _failed(self._store.internal_error(error))
         if self._refusal is not None:
             after = _Savepoint(copy)
-            if before.roll_back() > 0:
+            if (yield from before.rolling_back()) > 0:
                 return _failed(self._refusal)
-            after.roll_back()
+            yield from after.rolling_back()
+        before.kept.append(tried)
         return tried
 
     def _script(
@@ -197,7 +214,7 @@ class Trial:
             if sum(map(len, done)) > room:
                 raise stopped(TOO_LARGE)
         except CommandError as error:
-            before.roll_back()
+            yield from before.rolling_back()
             return _failed(error.reply)
         self._refusal = self._refusal or calls.refusal
         return done
