@@ -98,6 +98,17 @@ void rl_tree_warm(const rl_node *root, const uint64_t *ranks, size_t count) {
     }
 }
 
+void rl_tree_fetch_leaf(const rl_node *node, uint64_t rank) {
+    if (rl_tree_count(node) < 1 << 12) return; /* it is in the cache */
+    for (int height = node->height; height > 0; height--) {
+        range in = {node->items[0].rank, node->items[node->count - 1].rank};
+        int at = count_up_to(node, rank, share_of(in, rank));
+        node = node->items[at - (at > 0)].to;
+    }
+    /* An insertion moves all later items. */
+    for (size_t at = 0; at < FAN * sizeof(rl_item); at += 64) rl_prefetch((const uint8_t *)node + at);
+}
+
 /* Entries below the first `count` items. */
 static size_t total_of(const rl_node *node, int count) {
     if (node->height == 0) return (size_t)count;

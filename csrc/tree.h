@@ -59,6 +59,9 @@ rl_entry *rl_tree_seek(rl_node *root, uint64_t rank, const uint8_t *key, size_t 
 /* Fetches what seeking these ranks will read, so that the cache misses overlap. */
 void rl_tree_warm(const rl_node *root, const uint64_t *ranks, size_t count);
 
+/* Begins to fetch the leaf in which this rank belongs, and does not wait for it. */
+void rl_tree_fetch_leaf(const rl_node *root, uint64_t rank);
+
 /* The number of entries with a lower rank. */
 size_t rl_tree_below(rl_node *root, uint64_t rank);
 

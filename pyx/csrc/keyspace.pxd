@@ -25,6 +25,7 @@ cdef extern from "tree.h":
         pass
     rl_item *rl_path_item(const rl_path *path) noexcept
     size_t rl_tree_count(const rl_node *root) noexcept
+    void rl_tree_fetch_leaf(const rl_node *root, uint64_t rank) noexcept
     void rl_tree_warm(const rl_node *root, const uint64_t *ranks, size_t count) noexcept
     size_t rl_tree_below(rl_node *root, uint64_t rank) noexcept
     rl_entry *rl_tree_at(rl_node *root, size_t position, rl_path *path) noexcept

@@ -22,8 +22,6 @@ _DOUBLE: Final = re.compile(
     rb"|(\d+(?:\.\d*)?|\.\d+)(?:e[+-]?\d+)?|inf|infinity)",
     re.IGNORECASE,
 )
-#: A number with fewer digits than this, and no exponent, is in the range of a double.
-_PLAIN_BYTES: Final = 300
 
 
 def _double(text: bytes) -> tuple[float, bool] | None:
@@ -41,8 +39,8 @@ def _double(text: bytes) -> tuple[float, bool] | None:
 
 def parse_score(text: bytes) -> float:
     """Parse a score, or raise `CommandError`. It may be infinite, and is never NaN or -0.0."""
-    if len(text) < _PLAIN_BYTES and text.replace(b".", b"", 1).isdigit():
-        return float(text)
+    if (plain := keyspace.plain_score(text)) is not None:
+        return plain
     found = _double(text)
     if found is None or found[1]:
         raise CommandError(NOT_FLOAT)

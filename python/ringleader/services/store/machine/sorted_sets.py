@@ -38,8 +38,8 @@ _RANGE_KINDS: Final[dict[bytes, _Parse]] = {b"BYSCORE": by_score, b"BYLEX": by_m
 
 def zadd(store: Keys, args: list[bytes]) -> Reply:
     """Run `ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member ...`."""
-    if len(args) == 4 and (score := args[2]).replace(b".", b"", 1).isdigit() and len(score) < 32:
-        return 1 if store.set_score(args[1], args[3], float(score)) is None else 0
+    if len(args) == 4 and (score := keyspace.plain_score(args[2])) is not None:
+        return 1 if store.set_score(args[1], args[3], score) is None else 0
     return _add(store, args, set())
 
 
