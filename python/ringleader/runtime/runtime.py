@@ -386,9 +386,11 @@ class Runtime:
 
     def _send_requests(self) -> None:
         """Send the writes that the router has gathered, and have a turn follow for any it holds."""
-        self.router.requests.flush()
-        if self.router.requests.is_due:
-            self.loop.call_soon(self.wake)
+        requests = self.router.requests
+        if requests.is_due:
+            requests.flush()
+            if requests.is_due:
+                self.loop.call_soon(self.wake)
 
     def wake(self) -> None:
         """Have the event loop soon propose the queued commands and send the queued messages."""

@@ -43,6 +43,7 @@ class Chain:
         "_core",
         "_driver",
         "_entries",
+        "_has_rewritten",
         "_last",
         "_machine",
         "_next",
@@ -62,6 +63,8 @@ class Chain:
         self._next = NO_BATCH
         #: The proposed entries without an outcome, by id, oldest first.
         self._entries: dict[bytes, bytes] = {}
+        #: Whether the machine may have a trial copy, because it has rewritten a batch.
+        self._has_rewritten = False
         self.rewriting: Rewriting | None = None
         self.time_ms = 0
 
@@ -89,12 +92,13 @@ class Chain:
         chain if that is needed and possible."""
         core, machine = self._core, self._machine
         now = core.term, machine.generation
-        if self._begun != now and self._begun is not None:
-            self.end()
-        if self._entries or (self._begun is not None and self._last == machine.last_batch):
-            return self._begun is not None
+        # The last comparison finds an empty batch that was void, which its result does not show.
+        if self._begun == now and (self._entries or self._last == machine.last_batch):
+            return True
         if self._begun is not None:
-            self.end()  # an empty batch was void, which its result does not show
+            self.end()
+        if self._entries:
+            return False
         if core.last_applied < max(core.log.last, core.term_start) or self._driver.restoring:
             return False
         self._begun, self._last = now, machine.last_batch
@@ -115,6 +119,7 @@ class Chain:
     def rewritten(self, has_time: Callable[[], bool]) -> list[list[bytes]] | None:
         """Continue `rewriting`. Return the commands to propose, or None if the turn ends first."""
         assert self.rewriting is not None
+        self._has_rewritten = True
         try:
             next(self.rewriting)
             while has_time():
@@ -130,7 +135,8 @@ class Chain:
 
     def encode(self, time_ms: int, commands: list[list[bytes]]) -> bytes:
         """Return the log entry of the next batch. Call `is_ready` first."""
-        self._next = self.next_id
+        core = self._core
+        self._next = _ID.pack(core.term, core.log.last + 1)  # `next_id`, without its call
         return self._machine.encode_linked(self._last + self._next, time_ms, commands)
 
     def propose(self, entry: bytes, done: Callable[[Outcome], None]) -> None:
@@ -143,6 +149,7 @@ class Chain:
         del self._entries[id]
         if outcome.kind != "applied":
             self.end()
-        elif not self._entries and self.rewriting is None:
+        elif self._has_rewritten and not self._entries and self.rewriting is None:
+            self._has_rewritten = False
             self._machine.drop_trial()
         done(outcome)

@@ -37,6 +37,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
+from ringleader.consensus.constants import LEADER
 from ringleader.consensus.driver import Driver, Outcome
 from ringleader.errors import MisuseError
 from ringleader.limits import (
@@ -149,7 +150,7 @@ class _Batch:
             replica.on_unknown(replica, self.commands, self.waiters)
         if refused_batches:
             replica._refuse_batches(refused_batches)
-        if replica.queued:
+        if replica._commands:
             replica.on_dirty(replica)
 
 
@@ -317,17 +318,23 @@ class Replica(GroupMember):
     ) -> int:
         """Queue all of one caller's commands or, if the queue has no room for them all, none.
 
+        No command may have an attachment.
+
         Returns:
             The sequence number of the last command, or 0 if none was queued.
         """
-        waiting_count = self.projected_sequence - self.sequence  # they may go first
-        if len(self._commands) + waiting_count + len(commands) > SHARD_QUEUE_COMMANDS_MAX:
+        count = len(commands)
+        waiting_count = self.projected_sequence - self.sequence if self._waiting else 0
+        if len(self._commands) + waiting_count + count > SHARD_QUEUE_COMMANDS_MAX:
             return 0
-        self.enqueue(commands[0], waiters[0], origin)
-        self._commands += commands[1:]
-        self._waiters += waiters[1:]
-        self._origins += [origin] * (len(commands) - 1)
-        self.sequence += len(commands) - 1
+        if self._waiting:
+            self._order_reads()
+        if not self._commands:
+            self.on_dirty(self)
+        self._commands += commands
+        self._waiters += waiters
+        self._origins += [origin] * count
+        self.sequence += count
         return self.sequence
 
     def _order_reads(self) -> None:
@@ -437,7 +444,9 @@ class Replica(GroupMember):
         now_s = self.clock.now_s()
         while self._commands and not self._has_refused_batch:
             is_chained = self._is_chained
-            if self.generation != self.machine.generation or (is_chained and not self.leads):
+            if self.generation != self.machine.generation or (
+                is_chained and self.core.role_number != LEADER
+            ):
                 if not self.inflight:
                     self._refuse_batches([])
                 break
@@ -475,8 +484,8 @@ class Replica(GroupMember):
         self, encode: Callable[[int, list[Args]], bytes], time_ms: int
     ) -> tuple[int, bytes]:
         """Return how many of the queued commands form the next batch, and its log entry."""
-        count = min(len(self._commands), SHARD_BATCH_COMMANDS_MAX)
-        payload = encode(time_ms, self._commands[:count])
+        commands = self._commands[:SHARD_BATCH_COMMANDS_MAX]
+        count, payload = len(commands), encode(time_ms, commands)
         while len(payload) > BATCH_BYTES and count > 1:
             count //= 2  # large values made the entry too long
             payload = encode(time_ms, self._commands[:count])

@@ -14,9 +14,10 @@ docs/design/queues.md gives the reasons, and `request_ids.py` the commands that 
 from __future__ import annotations
 
 import os
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
 from functools import partial
+from operator import attrgetter
 from typing import Any, Final, Protocol, TypeAlias, final
 
 from ringleader.limits import (
@@ -206,10 +207,9 @@ class Requests:
         if len(self._due) == 1:
             self._flush_soon()
 
-    @property
-    def is_due(self) -> bool:
-        """Return whether commands wait only for the next `flush`."""
-        return bool(self._due)
+    #: Is true if commands wait only for the next `flush`. Every turn asks, so the property runs no
+    #: Python code.
+    is_due: Any = property(attrgetter("_due"))
 
     def _flush_soon(self) -> None:
         if self.wake is not None:
@@ -228,7 +228,7 @@ class Requests:
             return
         due, self._due = self._due, []
         shard_count, may_share = self._router.shard_count, self._rules.may_share
-        shared: dict[int, list[_Member]] = {}
+        shared: dict[int, list[_Member]] = defaultdict(list)
         left = REQUESTS_TURN_COMMANDS
         for origin in due:
             held = origin.held
@@ -242,7 +242,7 @@ class Requests:
             else:
                 is_shared = is_request = self._is_run(held)
             if is_shared and self._is_idle(origin, number := held[0][2]):
-                shared.setdefault(number, []).append((origin, held))
+                shared[number].append((origin, held))
             elif is_request:
                 self._begin([(origin, held)])
             else:
@@ -270,8 +270,10 @@ class Requests:
         """Return whether a connection has no earlier command that a request could overtake."""
         if origin.parked_count or number in origin.remote:
             return False
-        after, replica = origin.pending.get(number), self._router.local_replicas[number]
-        return not after or replica is None or not replica.has_unanswered(after)
+        if not (after := origin.pending.get(number)):
+            return True
+        replica = self._router.local_replicas[number]
+        return replica is None or not replica.has_unanswered(after)
 
     def _send_plain(self, origin: Origin, held: list[HeldCommand]) -> None:
         """Send a connection's commands without an id, in order, and release the connection."""

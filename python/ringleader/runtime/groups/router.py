@@ -486,12 +486,13 @@ class Router(LeaderCache):
         or None if the command must wait."""
         replica = self.local_replicas[number]
         in_flight, last_peer, epoch = origin.remote.get(number, _NONE_IN_FLIGHT)
+        after = origin.pending.get(number)
         leader = self.leader_of(number)
         if (
             leader is None
             or leader == self.name
             or (in_flight and (last_peer, epoch) != (leader, self._epochs.get((leader, number), 0)))
-            or (replica is not None and replica.has_unanswered(origin.pending.get(number, 0)))
+            or (after and replica is not None and replica.has_unanswered(after))
             or not self.peers.connected(leader)
         ):
             return None

@@ -188,7 +188,9 @@ class StoreService(Service):
 
     def before_turn(self) -> None:
         """Wake the clients that wait for modified keys, so that their pops leave in this turn."""
-        self.server.state.blocking.flush()
+        blocking = self.server.state.blocking
+        if blocking.waits.changed:  # this spares most turns a call
+            blocking.flush()
 
     def after_turn(self) -> None:
         """Send the Redis clients the replies of this event-loop turn, with one write for each

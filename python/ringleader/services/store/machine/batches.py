@@ -39,7 +39,9 @@ def encode_batch(now_ms: int, commands: Sequence[Sequence[bytes]]) -> bytes:
         now_ms: the leader's clock, in ms since 1970; clamped to 0 ... `CLOCK_MS_MAX`.
         commands: each with its name and arguments. An empty batch only advances the time.
     """
-    return _encode((max(0, min(now_ms, CLOCK_MS_MAX)), commands))
+    if not 0 <= now_ms <= CLOCK_MS_MAX:
+        now_ms = 0 if now_ms < 0 else CLOCK_MS_MAX
+    return _encode((now_ms, commands))
 
 
 def decode_batch(payload: bytes) -> tuple[int, list[list[bytes]]]:

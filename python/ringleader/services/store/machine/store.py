@@ -23,7 +23,7 @@ from __future__ import annotations
 import struct
 from itertools import islice, takewhile
 from types import GeneratorType
-from typing import TYPE_CHECKING, Any, Final, Protocol, cast, final
+from typing import TYPE_CHECKING, Any, Final, Protocol, final
 
 from ringleader.kernels import keyspace
 from ringleader.limits import (
@@ -233,16 +233,15 @@ class Store(Keys, ReplicaMachine):
         if (start := self._enter(payload)) is None:
             yield from self._splitting(payload)
             return None
-        if start:
-            payload = cast("bytes", memoryview(payload)[start:])
-        replies = None if self.watched else self._set_batch(payload)
+        batch: Any = memoryview(payload)[start:] if start else payload
+        replies = None if self.watched else self._set_batch(batch)
         if replies is None:
             commands: Iterable[list[bytes]]
             try:
-                if is_short := len(payload) <= STORE_STEP_BYTES:
-                    now, commands = decode_unwrapped(payload)
+                if is_short := len(batch) <= STORE_STEP_BYTES:
+                    now, commands = decode_unwrapped(batch)
                 else:
-                    now, packed = decode_time(payload)
+                    now, packed = decode_time(batch)
                     commands = yield from decoding_commands(packed)
             except BAD_BATCH:
                 return self._bad_batch()
@@ -305,7 +304,9 @@ class Store(Keys, ReplicaMachine):
     def _begin_batch(self, now: int) -> None:
         """Advance the store's time to `now`, the time in a log entry, and remove expired keys and
         WATCH registrations."""
-        self._advance(now)
+        if now > self.now:
+            self.now = now
+        self.clock = self.now
         due = self.data.next_due
         if due is not None and due <= self.now:
             self._expire()
@@ -326,13 +327,10 @@ class Store(Keys, ReplicaMachine):
         if done is None:
             return None
         now, count = done
-        self._advance(now)
-        return [OK] * count
-
-    def _advance(self, now: int) -> None:
         if now > self.now:
             self.now = now
         self.clock = self.now
+        return [OK] * count
 
     def _run_one(self, args: list[bytes]) -> Reply:
         return set_plain(self, args) if len(args) == 3 and args[0] in _SET else self._begin(args)
@@ -393,7 +391,9 @@ class Store(Keys, ReplicaMachine):
                 return self._running_request(args)
         else:
             command = _known(args[2]) or find(args[2])
-            if command is None or not ((command.is_write and command.first_key) or command is _DONE):
+            if command is None or not (
+                (command.is_write and command.first_key) or command is _DONE
+            ):
                 return self._running_request(args)
             if len(args) > STORE_FEW_ARGS:
                 return self._running_request(args, "pop" in command.flags)
