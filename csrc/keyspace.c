@@ -368,6 +368,14 @@ int rl_change_put(rl_change *change, rl_key name, const void *value, uint32_t si
     return put(&change->items, name, value, size, first, later);
 }
 
+int rl_change_score(rl_change *change, rl_key name, double score, uint64_t *old) {
+    /* The cache misses in the tree of scores overlap with those in the tree of members. */
+    rl_tree_fetch_leaf(change->items.table.by_number, rl_number_of_score(score));
+    const rl_entry *entry = rl_table_find(&change->items.table, name);
+    if (entry != NULL) *old = entry->number;
+    return rl_change_put(change, name, "", 0, score);
+}
+
 /* Adds an item at a position of `by_hash`.  Its rank and key fit there. */
 static int insert(rl_change *change, size_t position, rl_key key, const void *value, uint32_t size) {
     rl_path path;

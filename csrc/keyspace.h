@@ -123,6 +123,9 @@ void rl_change_close(rl_change *change);
  * is new. */
 int rl_change_put(rl_change *change, rl_key name, const void *value, uint32_t size, double score);
 
+/* Does the same for a sorted set.  If the member is not new, `old` gets the number of its score. */
+int rl_change_score(rl_change *change, rl_key name, double score, uint64_t *old);
+
 /* Adds an element to a list, before a position that is at most its length. */
 int rl_change_insert(rl_change *change, size_t position, const void *value, uint32_t size);
 

@@ -34,6 +34,15 @@ RL_INLINE int count_up_to(const rl_node *node, uint64_t rank, float share) {
     return at;
 }
 
+/* The same by bisection, for scores and other numbers, which need not spread evenly. */
+RL_INLINE int bisect(const rl_node *node, uint64_t rank) {
+    int at = 0;
+    for (int left = node->count; left > 1; left -= left / 2) {
+        at += node->items[at + left / 2].rank <= rank ? left / 2 : 0;
+    }
+    return at + (node->items[at].rank <= rank);
+}
+
 RL_INLINE range narrowed(range in, const rl_node *node, int at) {
     return (range){node->items[at].rank, at + 1 < node->count ? node->items[at + 1].rank : in.high};
 }
@@ -54,7 +63,8 @@ rl_entry *rl_tree_seek(rl_node *node, uint64_t rank, const uint8_t *key, size_t 
         if (in.high == UINT64_MAX) in = (range){node->items[0].rank, node->items[node->count - 1].rank};
         float share = share_of(in, rank);
         if (height + 2 < path->depth) fetch(node, share);
-        int end = count_up_to(node, rank, share), low = end, found = 0;
+        int end = node->owns || height == 0 ? count_up_to(node, rank, share) : bisect(node, rank);
+        int low = end, found = 0;
         if (end > 1 && node->items[end - 2].rank == rank && node->items[0].rank == rank) low = 0;
         while (low > 0 && node->items[low - 1].rank == rank) low--;
         /* The last one first: a snapshot lists equal ranks in ascending order. */
@@ -101,8 +111,7 @@ void rl_tree_warm(const rl_node *root, const uint64_t *ranks, size_t count) {
 void rl_tree_fetch_leaf(const rl_node *node, uint64_t rank) {
     if (rl_tree_count(node) < 1 << 12) return; /* it is in the cache */
     for (int height = node->height; height > 0; height--) {
-        range in = {node->items[0].rank, node->items[node->count - 1].rank};
-        int at = count_up_to(node, rank, share_of(in, rank));
+        int at = bisect(node, rank);
         node = node->items[at - (at > 0)].to;
     }
     /* An insertion moves all later items. */

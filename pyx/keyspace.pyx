@@ -141,29 +141,6 @@ cdef rl_key _key_in(c.rl_node *root, list texts, Py_ssize_t at, Py_ssize_t step)
     return _key(texts[at])
 
 
-def plain_score(bytes text not None):
-    """The number that 1 to 31 digits and at most one point spell.  None for any other text."""
-    cdef const uint8_t *data = _data(text)
-    cdef Py_ssize_t at, size = PyBytes_GET_SIZE(text)
-    cdef double digits = 0, scale = 0
-    if size > 31:
-        return None
-    for at in range(size):
-        if c'0' <= data[at] <= c'9':
-            digits = 10 * digits + (data[at] - c'0')
-            scale *= 10
-        elif data[at] == c'.' and scale == 0:
-            scale = 1
-        else:
-            return None
-    if size == (scale != 0):
-        return None
-    if digits >= 9e15 or scale > 1e21:
-        return float(text)
-    # Both numbers are exact, so their quotient is rounded correctly (Clinger 1990).
-    return digits / scale if scale else digits
-
-
 def sweep(size_t work):
     """Free about `work` small entries that no keyspace holds.  Returns whether more are left."""
     return c.rl_keyspace_sweep(work)
@@ -616,11 +593,8 @@ cdef class Keyspace(Table):
         _number(score)
         cdef rl_key name = _key(member)
         self._open(&change, key, c.RL_SORTED_SET)
-        # The cache misses in the tree of scores overlap with those in the tree of members.
-        c.rl_tree_fetch_leaf(change.items.table.by_number, c.rl_number_of_score(score))
-        cdef rl_entry *entry = c.rl_table_find(&change.items.table, name)
-        cdef uint64_t old = 0 if entry == NULL else entry.number
-        cdef int result = c.rl_change_put(&change, name, _data(member), 0, score)
+        cdef uint64_t old = 0
+        cdef int result = c.rl_change_score(&change, name, score, &old)
         c.rl_change_close(&change)
         return None if _done(result) else c.rl_score_of_number(old)
 

@@ -243,3 +243,26 @@ def split(bytes line not None):
         if at < 0:
             return None
         words.append(PyBytes_FromStringAndSize(<const char *>out, size))
+
+
+def plain_score(bytes text not None):
+    """The number that 1 to 31 digits and at most one point spell.  None for any other text."""
+    cdef const char *data = text
+    cdef Py_ssize_t at, size = len(text)
+    cdef double digits = 0, scale = 0
+    if size > 31:
+        return None
+    for at in range(size):
+        if c'0' <= data[at] <= c'9':
+            digits = 10 * digits + (data[at] - c'0')
+            scale *= 10
+        elif data[at] == c'.' and scale == 0:
+            scale = 1
+        else:
+            return None
+    if size == (scale != 0):
+        return None
+    if digits >= 9e15 or scale > 1e21:
+        return float(text)
+    # Both numbers are exact, so their quotient is rounded correctly (Clinger 1990).
+    return digits / scale if scale else digits

@@ -25,7 +25,6 @@ cdef extern from "tree.h":
         pass
     rl_item *rl_path_item(const rl_path *path) noexcept
     size_t rl_tree_count(const rl_node *root) noexcept
-    void rl_tree_fetch_leaf(const rl_node *root, uint64_t rank) noexcept
     void rl_tree_warm(const rl_node *root, const uint64_t *ranks, size_t count) noexcept
     size_t rl_tree_below(rl_node *root, uint64_t rank) noexcept
     rl_entry *rl_tree_at(rl_node *root, size_t position, rl_path *path) noexcept
@@ -85,6 +84,7 @@ cdef extern from "keyspace.h":
     int rl_keyspace_rename(rl_keyspace *space, rl_key key, rl_key new_key) noexcept
     int rl_change_open(rl_change *change, rl_keyspace *space, rl_key key, rl_kind kind) noexcept
     void rl_change_close(rl_change *change) noexcept
+    int rl_change_score(rl_change *change, rl_key name, double score, uint64_t *old) noexcept
     int rl_change_put(
         rl_change *change, rl_key name, const void *value, uint32_t size, double score
     ) noexcept

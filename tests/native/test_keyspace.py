@@ -263,16 +263,6 @@ def test_counts_of_what_is_not_there(kernel: ModuleType, head: bytes) -> None:
     assert kernel.Keyspace().set_batch(b"\x92\x05\xdd\xff\xff\xff\xff", 2**32 - 1, LONG) is None
 
 
-def test_plain_scores_agree() -> None:
-    rng = random.Random(1)
-    texts = [b"", b".", b"1.", b".1", b"1..", b"-1", b"1e3", b"1_0", b" 1", b"9007199254740993"]
-    for _ in range(5000):
-        digits = (b"%d" % rng.randrange(10 ** rng.randint(1, 20))).zfill(rng.randint(1, 32))
-        at = rng.randint(0, len(digits))
-        texts += digits, digits[:at] + b"." + digits[at:]
-    assert [*map(native.plain_score, texts)] == [*map(reference.plain_score, texts)]
-
-
 def test_refusals_change_nothing(kernel: ModuleType) -> None:
     space = kernel.Keyspace()
     space.set_all([b"k", b"v"])

@@ -147,3 +147,13 @@ def test_it_reads_what_hiredis_reads() -> None:
         told = [args for args in told if args]
         assert told == found[: len(told)]
         assert len(told) == len(found) or b"\r\n\r\n" in data[:end]
+
+
+def test_plain_scores_agree() -> None:
+    rng = random.Random(1)
+    texts = [b"", b".", b"1.", b".1", b"1..", b"-1", b"1e3", b"1_0", b" 1", b"9007199254740993"]
+    for _ in range(5000):
+        digits = (b"%d" % rng.randrange(10 ** rng.randint(1, 20))).zfill(rng.randint(1, 32))
+        at = rng.randint(0, len(digits))
+        texts += digits, digits[:at] + b"." + digits[at:]
+    assert [*map(native.plain_score, texts)] == [*map(reference.plain_score, texts)]

@@ -22,10 +22,6 @@ class WrongTypeError(TypeError):
     pass
 
 
-def plain_score(text: bytes) -> float | None:
-    return float(text) if len(text) <= 31 and text.replace(b".", b"", 1).isdigit() else None
-
-
 def sweep(work: int) -> bool:
     return False
 

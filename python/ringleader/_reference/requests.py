@@ -104,3 +104,7 @@ def _quoted(text: bytes, word: bytearray) -> int:
         word += text[at : at + 1]
         at += 1
     return at + 1 if at + 1 == len(text) or text[at + 1 : at + 2].isspace() else -1
+
+
+def plain_score(text: bytes) -> float | None:
+    return float(text) if len(text) <= 31 and text.replace(b".", b"", 1).isdigit() else None

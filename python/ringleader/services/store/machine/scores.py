@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
-from ringleader.kernels import keyspace
+from ringleader.kernels import keyspace, requests
 from ringleader.runtime.base.replies import CommandError
 from ringleader.services.store.machine.arguments import index_range
 from ringleader.services.store.machine.numbers import FLOAT_TEXT_BYTES_MAX
@@ -39,7 +39,7 @@ def _double(text: bytes) -> tuple[float, bool] | None:
 
 def parse_score(text: bytes) -> float:
     """Parse a score, or raise `CommandError`. It may be infinite, and is never NaN or -0.0."""
-    if (plain := keyspace.plain_score(text)) is not None:
+    if (plain := requests.plain_score(text)) is not None:
         return plain
     found = _double(text)
     if found is None or found[1]:

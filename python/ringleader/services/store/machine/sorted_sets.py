@@ -10,7 +10,7 @@ import math
 from collections.abc import Callable, Generator, Iterator
 from typing import Final, TypeAlias
 
-from ringleader.kernels import keyspace
+from ringleader.kernels import keyspace, requests
 from ringleader.limits import STORE_FEW_ARGS, STORE_STEP_BYTES, STORE_STEP_ITEMS
 from ringleader.runtime.base.replies import CommandError, Pairs, Reply, format_double
 from ringleader.runtime.base.streams import VALUES, listing
@@ -38,7 +38,7 @@ _RANGE_KINDS: Final[dict[bytes, _Parse]] = {b"BYSCORE": by_score, b"BYLEX": by_m
 
 def zadd(store: Keys, args: list[bytes]) -> Reply:
     """Run `ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member ...`."""
-    if len(args) == 4 and (score := keyspace.plain_score(args[2])) is not None:
+    if len(args) == 4 and (score := requests.plain_score(args[2])) is not None:
         return 1 if store.set_score(args[1], args[3], score) is None else 0
     return _add(store, args, set())
 
