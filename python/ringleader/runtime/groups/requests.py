@@ -474,8 +474,7 @@ class Requests:
             del self._sessions[request.shard]
         if error == request_ids.SPLIT:  # the shard has no record, and refuses all further attempts
             for origin, held in request.members:
-                origin.held = held + (origin.held or [])
-                self._due.append(origin)
+                self._reroute(origin, held)
             self._flush_soon()
         elif error == request_ids.EXECUTED:
             self._finish(request, [error] * len(request.waiters))
@@ -491,6 +490,17 @@ class Requests:
         else:  # some of its commands may need no space
             self._begin_apart(request.members)
             self._flush_soon()
+
+    def _reroute(self, origin: Origin, held: list[HeldCommand]) -> None:
+        """Send a connection's commands again after a split. A lone write gets a new id, even if
+        later commands are held behind it by now."""
+        divide = self._router.divide
+        parts = [part for each in held for part in divide(each)]
+        if len(parts) == 1 and parts[0][0] is not None:
+            self._begin([(origin, parts)])
+        else:
+            origin.held = parts + [part for each in origin.held or () for part in divide(each)]
+            self._release(origin)
 
     def _fail(self, request: _Request, error: ReplyError) -> None:
         """Answer the commands of a request with an error, and refuse those held behind it. In

@@ -53,6 +53,18 @@ def test_the_invariants_hold_under_all_faults(seed: int) -> None:
     assert sound(replace(chosen, profile="wan-3dc")).coverage["operations checked"]
 
 
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(1073, id="a blocking pop timed out because a split had taken its key"),
+        pytest.param(1104, id="the same happened to a pop that waited behind others"),
+        pytest.param(1358, id="a script lost its request id in a split"),
+    ],
+)
+def test_a_seed_that_once_failed(seed: int) -> None:
+    assert sound(settings(seed)).coverage["splits"]
+
+
 def test_an_element_is_pushed_back_after_a_long_outage() -> None:
     coverage = sound(settings(TABLE.seeds()["refused-push-back-not-repeated"]), CutOff).coverage
     assert coverage["cut off"]

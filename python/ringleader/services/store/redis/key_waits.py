@@ -34,6 +34,7 @@ from ringleader.runtime.base.replies import OK, Reply, ReplyError
 from ringleader.runtime.base.timers import Timer, Timers
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.leader_calls import Answer
+from ringleader.runtime.groups.machine import ReplicaMachine
 from ringleader.runtime.groups.replica import Args, Replica
 from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.services.store.machine.keys import Keys
@@ -59,10 +60,22 @@ class _Wait:
     Attributes:
         ids: for each stream, the id after which an entry is wanted.
         answer: receives the reply. It is None once the wait is answered.
+        generation: the number of its shard's splits when the wait began.
         queues: the queues of its keys while it waits. Then the queue of its reserved element.
     """
 
-    __slots__ = ("answer", "ids", "keys", "kind", "name", "queues", "rank", "size", "timer")
+    __slots__ = (
+        "answer",
+        "generation",
+        "ids",
+        "keys",
+        "kind",
+        "name",
+        "queues",
+        "rank",
+        "size",
+        "timer",
+    )
 
     def __init__(self, number: int, args: Args, answer: Answer) -> None:
         self.name = number, args[0]
@@ -73,6 +86,7 @@ class _Wait:
         self.keys = keys[::2] if self.kind == STREAM else keys
         self.size = sum(map(len, args)) + BLOCKING_KEY_OVERHEAD_BYTES * (1 + len(keys))
         self.answer: Answer | None = answer
+        self.generation = 0
         self.queues: list[_Queue] = []
         self.timer: Timer | None = None
 
@@ -185,7 +199,7 @@ class KeyWaits:
                 queue = store.awaited[key] = _Queue(store, key, self.changed)
             insort(queue.waits.setdefault(wait.kind, []), wait, key=_rank)
             queues.append(queue)
-        wait.queues = queues
+        wait.queues, wait.generation = queues, replica.machine.generation
         for queue in queues:
             if queue.has_element_for(wait) and self._is_next(queue, wait):
                 self._wake(queue, wait)
@@ -258,6 +272,8 @@ class KeyWaits:
         """End a wait or a reservation whose time is over."""
         if wait.answer is None or not wait.queues:
             self._end(wait, None)
+        elif cast(ReplicaMachine, wait.queues[0].store).generation != wait.generation:
+            self._end(wait, None)  # the keys may be in the new shard, with their elements
         else:
             has_elements = any(queue.has_element_for(wait) for queue in wait.queues)
             self._end(wait, RESERVED if has_elements else EMPTY)
