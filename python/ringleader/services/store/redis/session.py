@@ -314,6 +314,7 @@ class RedisSession(ReplyQueue):
         self._chunks.clear()
         self._out.clear()
         self._held.clear()
+        self._long_rest = None  # or the leader would keep the rest of that reply
         self.state.pubsub.drop(self)
         self.transaction = None
         self.watched = {}
