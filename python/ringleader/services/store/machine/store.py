@@ -282,7 +282,7 @@ class Store(Keys, ReplicaMachine):
         """Apply a log entry that splits the shard, or that drops the state kept for the split-off
         shard. Ignore a void batch, and an entry that was made for another generation."""
         is_batch = entry[:2] in (split_entries.BATCH, split_entries.LINKED)
-        if is_batch or entry[:1] != split_entries.MARK:
+        if (is_batch and len(entry) >= split_entries.HEAD_BYTES) or entry[:1] != split_entries.MARK:
             return
         if split_entries.generation_of(entry) != self.generation:
             return
