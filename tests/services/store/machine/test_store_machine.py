@@ -21,7 +21,7 @@ from ringleader.errors import FormatError, VersionError
 from ringleader.kernels import hashing
 from ringleader.limits import BATCH_COMMANDS_MAX, EXPIRED_KEYS_MAX, WATCH_MS
 from ringleader.runtime.base.replies import NULL_ARRAY, ReplyError, pack
-from ringleader.services.store.machine import internal, split_entries
+from ringleader.services.store.machine import internal, scripts, split_entries
 from ringleader.services.store.machine import store as store_module
 from ringleader.services.store.machine.commands import COMMANDS, INTERNAL
 from ringleader.services.store.machine.store import (
@@ -40,7 +40,8 @@ short = st.one_of(keys, st.integers(-5, 300).map(lambda number: b"%d" % number),
 words = st.sampled_from(
     b"EX PX NX XX GET KEEPTTL IFEQ PERSIST GT LT COUNT MATCH EXAT PXAT 10 50 0 -1".split()
 )
-names = st.sampled_from(sorted({*COMMANDS, *INTERNAL} - {b"RANDOMKEY", b"EXEC"}))
+#: EXEC and SCRIPT.DONE take encoded commands, so they have their own strategies.
+names = st.sampled_from(sorted({*COMMANDS, *INTERNAL} - {b"RANDOMKEY", b"EXEC", scripts.DONE}))
 #: Often the right number of arguments.
 commands = st.one_of(
     st.tuples(names, st.lists(st.one_of(short, words), max_size=5)).map(lambda p: [p[0], *p[1]]),
@@ -52,8 +53,10 @@ commands = st.one_of(
 transactions = st.tuples(
     st.lists(st.tuples(keys, st.integers(0, 20)), max_size=2), st.lists(commands, max_size=4)
 ).map(lambda parts: internal.exec_args(*parts))
+script_results = st.builds(scripts.done_args, st.lists(commands, max_size=4), short)
 batches = st.tuples(
-    st.integers(-20, 60), st.lists(st.one_of(commands, commands, transactions), max_size=6)
+    st.integers(-20, 60),
+    st.lists(st.one_of(commands, transactions, script_results), max_size=6),
 )
 
 

@@ -15,6 +15,7 @@ from services.store.redis.test_long_requests import Client, cluster
 from support import node_group
 
 from ringleader.errors import FormatError
+from ringleader.limits import REPLY_RECORD_ITEMS_MAX
 from ringleader.runtime.base import replies, streams
 from ringleader.runtime.base.replies import NULL_ARRAY, ReplyError
 from ringleader.runtime.base.scheduler import Scheduler
@@ -251,15 +252,34 @@ def test_the_parts_of_a_long_array_keep_their_format_and_bad_ones_are_refused() 
         assert len(got) == 6
 
 
-def test_a_transaction_whose_long_reply_is_lost_is_uncertain() -> None:
+def after_a_lost_reply(reads: int) -> Any:
+    """Return the reply to a transaction, of which the leader loses the first long reply."""
     group = cluster(5)
     client = Client(group, "b")
     client.ask(["HSET", "h", *PAIRS])
     exporter = group["a"].router.relay
     pack = exporter.pack
-    exporter.pack = lambda reply: (pack(reply), exporter.exported.clear())[0]
-    got = client.ask(["MULTI"], *[["HKEYS", "h"]] * 30, ["EXEC"])
-    assert got[-1].startswith("UNCERTAIN the outcome of this command is not known")
+
+    def lose(reply: Any) -> bytes:
+        packed = pack(reply)
+        if exporter.exported:
+            exporter.exported.clear()
+            del exporter.pack
+        return packed
+
+    exporter.pack = lose
+    got = client.ask(["MULTI"], *[["HKEYS", "h"]] * reads, ["EXEC"])
+    assert exporter.pack is not lose
+    return got[-1]
+
+
+def test_a_transaction_whose_long_reply_is_lost_is_answered_from_its_record() -> None:
+    assert [len(fields) for fields in after_a_lost_reply(30)] == [len(PAIRS) // 2] * 30
+
+
+def test_a_transaction_whose_lost_reply_was_too_long_to_record_is_uncertain() -> None:
+    reads = REPLY_RECORD_ITEMS_MAX // (len(PAIRS) // 2) + 1
+    assert after_a_lost_reply(reads).startswith("UNCERTAIN")
 
 
 def test_many_commands_without_data_in_a_transaction_run_in_steps() -> None:
