@@ -78,7 +78,8 @@ def test_metrics_of_the_table_exist(page: str) -> None:
     status = {
         "shards": [{"id": 0, "role": "leader", "term": 1, "commit": 1, "applied": 1, "lag": {}}],
         "peers": {"b": {"connected": True, "rtt_ms": 1.0, "level": 1, "messages_dropped": 0}},
-        "clients": {"connected": 0, "failed": 0, "failed_authentications": 0, "refused": {"x": 1}},
+        "clients": dict.fromkeys(("connected", "failed", "failed_authentications", "unanswered"), 0)
+        | {"refused": {"x": 1}},
         "locks": {"leader": "b"},
         "name": "a",
         "databases": [
