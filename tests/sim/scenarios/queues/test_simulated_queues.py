@@ -65,6 +65,11 @@ def test_a_seed_that_once_failed(seed: int) -> None:
     assert sound(settings(seed)).coverage["splits"]
 
 
+def test_a_script_that_a_split_refused_is_repeated_after_a_change_of_leaders() -> None:
+    coverage = sound(replace(settings(632), consensus="raft")).coverage
+    assert coverage["requests refused: their shard was split"]
+
+
 def test_an_element_is_pushed_back_after_a_long_outage() -> None:
     coverage = sound(settings(TABLE.seeds()["refused-push-back-not-repeated"]), CutOff).coverage
     assert coverage["cut off"]
