@@ -251,7 +251,9 @@ class Runtime:
                 self.status,
                 self.raise_level,
             )
-            self.snapshot_sender = ThrottledSender(self.peers, self.metrics.write_counts)
+            self.snapshot_sender = ThrottledSender(
+                self.peers, self.metrics.write_counts, self.agent_host.agent.executor.is_voter
+            )
             #: The handler of each kind of peer data, by its first byte.
             self._receivers: dict[bytes, Callable[[str, bytes], None]] = {
                 quiescence.MARK: self._receive_heartbeat,

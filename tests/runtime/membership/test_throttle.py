@@ -42,6 +42,10 @@ def piece(number: int, to: str = "b#1", index: int = 1) -> InstallSnapshot:
     return InstallSnapshot("a", to, 1, index, 1, b"", 2**40, 0, number * len(PIECE), PIECE, 0)
 
 
+def never(group: int, member: object) -> bool:
+    return False
+
+
 class Blob:
     def __init__(self, data: bytes) -> None:
         self.data = data
@@ -60,7 +64,8 @@ class Copy:
     """A leader and a new learner, 50 ms apart."""
 
     def __init__(self, consensus: str) -> None:
-        self.throttle, self.ticks, self.sent_bytes, self.loses = SnapshotThrottle(), 0, 0, 0
+        self.throttle = SnapshotThrottle(never)
+        self.ticks = self.sent_bytes = self.loses = 0
         self.due: dict[int, list[Any]] = {}
         kind, config = (Raft, RaftConfig) if consensus == "raft" else (MultiPaxos, PaxosConfig)
         self.drivers = {}
@@ -125,7 +130,7 @@ def test_a_lost_piece_is_sent_again(consensus: str) -> None:
 
 
 def test_streams_take_turns_and_end_with_their_moves() -> None:
-    throttle = SnapshotThrottle()
+    throttle = SnapshotThrottle(never)
     throttle.use(moving(0, 1))
     assert not throttle.holds(0, piece(0, to="c#2"), 0)
     for group in (0, 1):
@@ -136,8 +141,20 @@ def test_streams_take_turns_and_end_with_their_moves() -> None:
     assert throttle.release(101) == [(1, piece(0, index=2))]
 
 
+def test_a_pause_does_not_hold_the_snapshot_of_a_target_that_votes() -> None:
+    voters: set[object] = set()
+    throttle = SnapshotThrottle(lambda *member: member in voters)
+    throttle.use(moving(0, 1, paused=True))
+    assert throttle.holds(0, piece(0), 0)
+    voters.add((0, "b#1"))
+    assert not throttle.holds(0, piece(0), 1)
+    assert throttle.holds(1, piece(0), 1)
+    throttle.use(moving(0, 1))
+    assert throttle.release(100) == [(1, piece(0))]
+
+
 def test_the_rate_follows_the_p99() -> None:
-    throttle, writes, clock = SnapshotThrottle(), Latencies(), iter(range(1, 99))
+    throttle, writes, clock = SnapshotThrottle(never), Latencies(), iter(range(1, 99))
 
     def second(slowest_s: float) -> float:
         writes.add(0.001, 980)

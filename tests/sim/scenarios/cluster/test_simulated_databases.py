@@ -57,3 +57,10 @@ def test_a_former_voter_stays_until_the_paxos_leader_has_stored_its_removal() ->
     coverage = sound(replace(with_databases(5322), consensus="paxos")).coverage
     assert coverage["jobs done: replace"]
     assert coverage["splits"]
+
+
+def test_a_pause_does_not_keep_a_snapshot_from_a_new_voter_of_the_map() -> None:
+    """The map group needs that voter to commit anything, including the end of the pause."""
+    coverage = sound(replace(with_databases(1866), consensus="paxos")).coverage
+    assert coverage["requests done: Pause"]
+    assert coverage["requests done: Resume"]

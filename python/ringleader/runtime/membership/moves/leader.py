@@ -164,6 +164,11 @@ class MoveExecutor:
 
         confirm(driver, confirmed)
 
+    def is_voter(self, number: int, name: NodeId) -> bool:
+        """Return whether a member votes in any membership that a group's local replica knows."""
+        driver: Any = self._drivers.get(number)
+        return driver is not None and any(it.is_voter(name) for _, it in driver.core.memberships)
+
     def write_off(self, number: int, replica: ReplicaDescriptor) -> None:
         """Let the local replica of a group form a quorum without a lost replica.
 
@@ -174,8 +179,7 @@ class MoveExecutor:
         if driver is None or driver.failed is not None:
             return
         core, name = driver.core, replica.member
-        is_voter = any(each.is_voter(name) for _, each in core.memberships)
-        if is_voter and name not in written_off(core.config):
+        if self.is_voter(number, name) and name not in written_off(core.config):
             driver.wake()
             core.write_off(name)
             self.host.log("wrote off a replica", group=self._title(number), replica=name)

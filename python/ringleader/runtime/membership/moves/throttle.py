@@ -4,7 +4,8 @@
 connects it to the event loop and the peers.
 
 Only chunks for the target of a move wait here. Heartbeats and entries overtake them, so waiting
-causes no election. A snapshot for a voter that has fallen behind is never slowed down or paused.
+causes no election. A snapshot for a voter that has fallen behind is never slowed down or paused,
+because its group may need that voter to commit. That includes a target that already votes.
 
 A consensus core resends its window of chunks when it sees no progress. A resent chunk replaces the
 one that is waiting, so each stream holds one window, and the network carries each chunk once.
@@ -12,10 +13,11 @@ one that is waiting, so each stream holds one window, and the network carries ea
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, TypeAlias
 
+from ringleader.consensus.membership import NodeId
 from ringleader.consensus.message import SnapshotChunk
 from ringleader.limits import MOVE_BURST_BYTES, MOVE_RATE_MIN
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
@@ -31,6 +33,9 @@ _UNDER_WAY_S = 0.5
 _SAMPLES_MIN = 100
 #: The factor by which the baseline of latencies decays at each observation.
 _MEMORY = 0.95
+
+#: Returns whether a member votes in a group. Only the group's log knows that, and not the map.
+IsVoter: TypeAlias = Callable[[int, NodeId], bool]
 
 
 @dataclass(slots=True)
@@ -50,7 +55,8 @@ class SnapshotThrottle:
     Concurrent snapshots are served round-robin.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, is_voter: IsVoter) -> None:
+        self._is_voter = is_voter
         #: The rate that the policy allows, and the current rate, which high latencies may lower.
         #: Both are in bytes per second.
         self._rate_max = self.rate = 0.0
@@ -85,6 +91,9 @@ class SnapshotThrottle:
         """
         stream = self._streams.get((group, chunk.to))
         if stream is None:
+            return False
+        if self._is_voter(group, chunk.to):
+            stream.waiting.clear()
             return False
         if stream.name != (name := (chunk.index, chunk.checksum)):
             stream = self._streams[group, chunk.to] = _Stream(name)
@@ -146,8 +155,8 @@ class ThrottledSender:
         write_counts: the histogram of this node's write latencies, which its owner keeps updating.
     """
 
-    def __init__(self, peers: Peers, write_counts: Sequence[int]) -> None:
-        self.throttle = SnapshotThrottle()
+    def __init__(self, peers: Peers, write_counts: Sequence[int], is_voter: IsVoter) -> None:
+        self.throttle = SnapshotThrottle(is_voter)
         self._peers = peers
         self._loop = peers.loop
         self._write_counts = write_counts

@@ -156,7 +156,7 @@ class Process:
         )
         self.wal.load()
         self.wire = Wire(computer)
-        self.throttle = SnapshotThrottle()
+        self.throttle = SnapshotThrottle(lambda *member: self.agent.executor.is_voter(*member))
         self.pacer = _Pacer(computer)
         #: The map in use. Until there is one, it is the map that the cluster file describes.
         self.map = site.draft
