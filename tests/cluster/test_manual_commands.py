@@ -32,6 +32,8 @@ NOT_RUN = {
     r"(sudo )?apt-get |pip |python3? -m (venv|pip) |export RINGLEADER_PURE": "it installs software",
     r"make |git clone |cd ringleader": "it makes or builds a clone",
     r"ringleader demo": "tests/cli/test_demo.py runs it",
+    r'python -c "import tasks': "it needs Celery, which frameworks/quickstarts/use_celery.py tests",
+    r"\.ci/frameworks --install|sudo \S+ -m bench": "it installs software, or needs root",
     r"ringleader up$": "the fixture runs it, once for all pages",
 }
 PAGES_NOT_RUN = {
