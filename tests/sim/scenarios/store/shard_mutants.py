@@ -158,7 +158,11 @@ MUTANTS = (
         {16},
         1,
         "a read that waits for a barrier sees writes that its caller gave after it",
-        (SHARD, "        if self._waiting:\n            self._order_reads()\n", ""),
+        (
+            SHARD,
+            "        if self._waiting:\n            self._order_reads()\n        commands = ",
+            "        commands = ",
+        ),
         setting=_NO_LEASE,
     ),
     _mutant(

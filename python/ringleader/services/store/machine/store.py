@@ -304,9 +304,7 @@ class Store(Keys, ReplicaMachine):
     def _begin_batch(self, now: int) -> None:
         """Advance the store's time to `now`, the time in a log entry, and remove expired keys and
         WATCH registrations."""
-        if now > self.now:
-            self.now = now
-        self.clock = self.now
+        self._advance(now)
         due = self.data.next_due
         if due is not None and due <= self.now:
             self._expire()
@@ -327,10 +325,13 @@ class Store(Keys, ReplicaMachine):
         if done is None:
             return None
         now, count = done
+        self._advance(now)
+        return [OK] * count
+
+    def _advance(self, now: int) -> None:
         if now > self.now:
             self.now = now
         self.clock = self.now
-        return [OK] * count
 
     def _run_one(self, args: list[bytes]) -> Reply:
         return set_plain(self, args) if len(args) == 3 and args[0] in _SET else self._begin(args)
