@@ -40,7 +40,9 @@ def cell(shared: CellCluster) -> Iterator[CellCluster]:
     yield shared
     shared.end_clients()
     for node in shared.nodes.values():
-        assert "Traceback" not in node.log.read_text("utf-8")
+        log = node.log.read_text("utf-8")
+        assert "Traceback" not in log
+        assert "a step of a turn failed" not in log
 
 
 @once

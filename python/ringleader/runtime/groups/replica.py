@@ -309,7 +309,7 @@ class Replica(GroupMember):
         self._waiters.append(waiter)
         self._origins.append(origin)
         self.sequence += 1
-        if args[-1] is ATTACHED:
+        if type(args) is list and args[-1] is ATTACHED:  # a reserved group may queue any object
             self._last_attached = self.sequence
         return self.sequence
 
