@@ -104,3 +104,16 @@ def test_keys_expire_through_the_chain() -> None:
     leader.poll()
     group.tick(10)
     assert [store.count for store in stores(group)] == [0] * 3
+
+
+def test_a_leader_that_has_failed_refuses_its_queue_at_once() -> None:
+    group = NodeGroup(level=5)
+    leader = group.lead("a")
+    group["a"].ask("INCR", "n")
+    group["a"].turn()
+    assert leader.inflight == 1
+    leader.driver._fail(OSError("the disk is gone"))
+    group["a"].ask("INCR", "n")
+    assert leader.queued == 1
+    assert not leader.flush()
+    assert leader.queued == 0

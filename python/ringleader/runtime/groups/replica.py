@@ -445,7 +445,7 @@ class Replica(GroupMember):
         while self._commands and not self._has_refused_batch:
             is_chained = self._is_chained
             if self.generation != self.machine.generation or (
-                is_chained and self.core.role_number != LEADER
+                is_chained and (self.core.role_number != LEADER or self.failed is not None)
             ):
                 if not self.inflight:
                     self._refuse_batches([])
