@@ -69,6 +69,8 @@ def commands() -> None:
                 client.sendall(b"SET k v\r\nGET k\r\n")
                 replies = client.makefile("rb")
                 assert [replies.readline() for _ in range(3)] == [b"+OK\r\n", b"$1\r\n", b"v\r\n"]
+                client.sendall(b'EVAL "return 6 * 7" 0\r\n')  # it needs the package's Lua files
+                assert replies.readline() == b":42\r\n"
         finally:
             process.send_signal(signal.SIGTERM)
             process.communicate(timeout=60)
