@@ -269,7 +269,8 @@ def test_profiles_and_faults_are_found_by_name() -> None:
         assert chosen.tick_us * chosen.election_ticks > 2 * chosen.rtt_max_us
     assert profile("wan-3dc").rtt_max_us >= 220_000
     parts = ["network", "crash", "disk", "clock", "membership", "groups", "loss"]
-    assert list(FAULTS) == ["none", *parts, "all", "pieces", "rollback", "pipelines", "databases"]
+    extras = ["pieces", "rollback", "pipelines", "databases", "failovers"]
+    assert list(FAULTS) == ["none", *parts, "all", *extras]
     assert list(FAULTS["all"].parts) == parts
     assert list(Faults().parts) == []
     both = faults("network, clock")
