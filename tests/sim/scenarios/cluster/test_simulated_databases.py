@@ -40,6 +40,7 @@ def test_the_invariants_hold_and_everything_happens() -> None:
     [
         pytest.param(0, id="a lost replica was rebuilt in an excluded datacenter"),
         pytest.param(29, id="a lost node cannot go before its database has another"),
+        pytest.param(9207, id="the rebuilds of two lost replicas undid each other"),
         pytest.param(59, id="a lost replica was rebuilt on a leaving node with a hung disk"),
     ],
 )

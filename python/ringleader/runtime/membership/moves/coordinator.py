@@ -302,6 +302,8 @@ class Coordinator:
         lost = {each for each in placed(group) if _is_lost(number, each, reports)}
         if len(group.replicas) == 2:
             lost.update(each for each in group.replicas if map.nodes[each.node].is_gone)
+        if target and move.source and target.node == move.source.node:
+            lost.add(move.source)  # a node stops reporting the loss once it runs the new replica
         if target in lost or (lost and move.source not in lost):
             return map.with_undo_requested(number)
         return map
