@@ -41,7 +41,10 @@ UNDER_RUNTIME = {
 ALL_RUNTIME = {*UNDER_RUNTIME, *RUNTIME, "runtime"}
 STORE = {"services.store", "services.store.lua", "services.store.machine", "services.store.redis"}
 LOCKS = {"services.locks", "services.locks.hosting"}
-SCENARIOS = {f"sim.scenarios.{name}" for name in ("store", "locks", "objects", "cluster", "queues")}
+SCENARIOS = {
+    f"sim.scenarios.{name}"
+    for name in ("store", "locks", "objects", "cluster", "queues", "transactions")
+}
 
 #: For each layer, the layers that it may import besides itself, `errors` and `limits`. A module
 #: belongs to the layer with the longest name that it begins with.
@@ -92,7 +95,11 @@ MAY_IMPORT: dict[str, set[str]] = {
     "sim.scenarios.locks": {"sim", "sim.scenarios.store", "locks", *ALL_RUNTIME, *LOCKS},
     "sim.scenarios.objects": {"sim", "consensus", "runtime.groups", "services.objects"},
     "sim.scenarios.cluster": {"sim", "sim.scenarios.store", *ALL_RUNTIME, *STORE},
-    "sim.scenarios.queues": {"sim", "sim.scenarios.cluster", *ALL_RUNTIME, *STORE},
+    "sim.scenarios.frontend": {"sim", "sim.scenarios.cluster", *ALL_RUNTIME, *STORE},
+    **{
+        name: {"sim", "sim.scenarios.cluster", "sim.scenarios.frontend", *ALL_RUNTIME, *STORE}
+        for name in ("sim.scenarios.queues", "sim.scenarios.transactions")
+    },
     "availability": {"placement"},
     "capi": {"kernels"},
     "numba": {"capi", "kernels", "placement"},

@@ -387,7 +387,7 @@ class Nemesis:
         """Do nothing, because only a whole cluster has policies to change."""
 
     def _failover(self, decision: Decision, random: Random) -> None:
-        """Do nothing, because only the scenario with task queues has these faults."""
+        """Do nothing, because only the scenarios with Redis clients have these faults."""
 
     _reset = _leap = _reshape = _failover
 

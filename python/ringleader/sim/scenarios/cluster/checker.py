@@ -48,6 +48,7 @@ INVARIANTS: Final = {
     16: "a script's writes are applied to the state that it read",
     17: "a popped element reaches one client or returns to its queue, unless the client's node or "
     "connection fails",
+    18: "transactions are strictly serializable, and each takes effect on all its shards or none",
 }
 #: The design allows a new voter to lack this many entries.
 BEHIND_MAX: Final = 16
@@ -147,12 +148,19 @@ class ClusterChecker:
         self.on_leader: Callable[[int, str], None] = lambda *_: None
         self.story: deque[tuple[int, tuple[object, ...]]] = deque(maxlen=STORY_EVENTS)
         self._maps = [EMPTY]
+        self._counted: set[tuple[str, int, int]] = set()
         #: For each proposed change of the map, the nodes that its plan could assume to be down.
         self._suspects: dict[bytes, set[str]] = {}
 
     def note(self, *words: object) -> None:
         """Add an event to the story that is printed if the run fails."""
         self.story.append((self.clock.now_us, words))
+
+    def count_once(self, what: str, shard: int, index: int) -> None:
+        """Count an event in a log entry for the coverage report, once for all replicas."""
+        if (what, shard, index) not in self._counted:
+            self._counted.add((what, shard, index))
+            self.coverage[what] += 1
 
     def violate(self, number: int, text: str) -> NoReturn:
         """Fail the run: raise InvariantViolation for this invariant, with the recent events."""

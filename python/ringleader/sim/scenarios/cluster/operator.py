@@ -42,12 +42,14 @@ class Operator:
 
     Attributes:
         fewest: the smallest number of replicas per shard that the operator asks for.
+        shards: the number of shards at the bootstrap.
         open: the requests that have been neither granted nor refused.
     """
 
     def __init__(self, site: Site, fewest: int) -> None:
         self.site = site
         self.fewest = fewest
+        self.shards = SHARDS_BESIDE_DATABASES if site.has_databases else SHARDS
         self.random = Random(f"{site.seed}:operator")
         self.open: dict[int, AdminRequest] = {}
         self._asked = self._named = self._tries = 0
@@ -65,12 +67,11 @@ class Operator:
             for dc in site.profile.nodes[:count]
         ]
         placed = [NodeConfig(it.name, it.dc, it.zone, it.name, 1, 2, 3).placed for it in nodes]
-        shards = SHARDS_BESIDE_DATABASES if site.has_databases else SHARDS
         groups = [
             GroupDescriptor(
                 it.number, tuple(map(ReplicaDescriptor, it.replicas)), it.slots.start, it.slots.stop
             )
-            for it in Layout.of_nodes(placed, shards, replicas).shards
+            for it in Layout.of_nodes(placed, self.shards, replicas).shards
         ]
         groups.append(GroupDescriptor(MAP_GROUP, groups[0].replicas))
         head = MapHeader("simulated", b"simulated", site.family.name, NEWEST)

@@ -13,8 +13,9 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Any, Final, NamedTuple
 
-from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
-from ringleader.runtime.groups.routing import PENDING
+from ringleader.runtime.base.replies import CommandError, Reply
+from ringleader.sim.scenarios.frontend.clients import Call
+from ringleader.sim.scenarios.frontend.process import PythonScripts
 
 #: Separates the name of a script's element from its checksum.
 MARK: Final = b"@"
@@ -51,44 +52,25 @@ ROTATIONS: Final = (Kind.TRANSACTION, Kind.SCRIPT, Kind.SCRIPT_IN_TRANSACTION)
 
 
 @dataclass(slots=True, eq=False)
-class QueueCall:
-    """One call of a simulated client, and its outcome.
+class QueueCall(Call):
+    """One call on a queue. The element that it pushes has the name of the call.
 
     Attributes:
-        name: the name of the call, and of the element that it pushes.
         after: the call that was sent before this one on the same connection, for the same queue.
-        returned_us: when the call got its reply, or its connection was closed.
-        reply: the reply to its last command, or `PENDING` if it never got one.
         is_alone: no other call of its connection was unanswered when it was sent.
         may_lose: the store may lose an element that this call has popped.
     """
 
-    name: bytes
     kind: Kind
     queue: Queue
-    node: str
-    invoked_us: int
     after: QueueCall | None = None
-    returned_us: int | None = None
-    reply: Any = PENDING
     is_alone: bool = False
     may_lose: bool = False
 
-    def __str__(self) -> str:
-        reply = "no reply" if self.reply is PENDING else repr(self.reply)
-        where = f"on {self.queue} through {self.node} at {self.invoked_us / 1e6:.6f} s"
-        return f"{self.name.decode()}, a {self.kind.value} {where} ({reply})"
-
     @property
-    def is_unknown(self) -> bool:
-        """Return whether the client cannot tell if the call took effect."""
-        reply = self.reply
-        return reply is PENDING or (type(reply) is ReplyError and reply.text[:9] == "UNCERTAIN")
-
-    @property
-    def is_ok(self) -> bool:
-        """Return whether the call has a reply that is not an error."""
-        return self.reply is not PENDING and type(self.reply) is not ReplyError
+    def title(self) -> str:
+        """Return what the call does."""
+        return f"a {self.kind.value} on {self.queue}"
 
     def commands(self, timeout_s: float) -> list[list[bytes]]:
         """Return the Redis commands of the call. A blocking pop waits for `timeout_s`."""
@@ -113,11 +95,8 @@ def checksum(elements: Iterable[bytes]) -> bytes:
     return b"%08x" % zlib.crc32(b" ".join(elements))
 
 
-class PythonScripts:
-    """Stands in for the Lua sandbox, whose limit on time would make runs differ."""
-
-    def check(self, text: bytes) -> None:
-        """Accept any text as a script."""
+class QueueScripts(PythonScripts):
+    """Runs the scripts of the queues' clients."""
 
     def run(
         self, sha: bytes, text: bytes, keys: list[bytes], argv: list[bytes]

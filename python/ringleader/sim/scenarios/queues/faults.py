@@ -1,113 +1,37 @@
-"""Injects the fault set `failovers`, which strikes while the batches of a queue are in flight."""
+"""Aims the fault set `failovers` at the queues."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
-from functools import partial
+from collections.abc import Sequence
 from random import Random
-from typing import Final
 
-from ringleader.limits import SESSION_IDLE_MS
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.membership.planner import requests
 from ringleader.sim.nemesis import Decision
-from ringleader.sim.scenarios.cluster.clients import AppendClients
-from ringleader.sim.scenarios.cluster.computer import Computer
-from ringleader.sim.scenarios.cluster.faults import ClusterNemesis
-from ringleader.sim.scenarios.cluster.operator import Operator
+from ringleader.sim.scenarios.frontend.faults import BURST_CLIENTS, SPLIT_US, BurstNemesis
 from ringleader.sim.scenarios.queues.calls import Queue
-from ringleader.sim.scenarios.queues.clients import QUEUES, QueueClients
-
-#: The number of clients in a burst, and how long the burst lasts at least.
-BURST_CLIENTS: Final = 6
-BURST_US: Final = 80_000
-#: A split takes about this long if nothing fails.
-SPLIT_US: Final = 300_000
+from ringleader.sim.scenarios.queues.clients import QUEUES
 
 
-class QueueNemesis(ClusterNemesis):
+class QueueNemesis(BurstNemesis):
     """Injects the faults of a whole cluster, and those that are aimed at its queues."""
 
-    def __init__(
-        self, operator: Operator, workers: QueueClients, decisions: Collection[Decision]
-    ) -> None:
-        super().__init__(operator, AppendClients(operator.site, 0), decisions)
-        self.workers = workers
-        self._burst_us = BURST_US + self.site.profile.rtt_max_us // 2
-
-    def _load(self, random: Random, queues: Sequence[Queue], within_us: int) -> int:
+    def _load_queue(self, random: Random, queues: Sequence[Queue], within_us: int) -> int:
         """Begin a burst of calls for one of these queues, and return that queue's shard."""
         queue, map = random.choice(queues), self.site.checker.map
-        self.workers.burst(queue, random, BURST_CLIENTS, within_us)
+        self.workers.burst(random, BURST_CLIENTS, within_us, queue)
         if queue.database:
             return map.databases[queue.database].number
         slot = slot_of(queue.key)
         return next(it.number for it in map.slot_shards if slot in it.slots)
 
-    def _burst(self, decision: Decision, random: Random) -> None:
-        """Begin a burst of calls without any fault."""
-        self._load(random, QUEUES, self._burst_us)
+    def _load(self, random: Random) -> None:
+        """Begin a burst of calls for a random queue."""
+        self._load_queue(random, QUEUES, self._burst_us)
 
-    def _failover(self, decision: Decision, random: Random) -> None:
-        """Lose some of a leader's messages during a burst, and then crash or isolate that leader.
-
-        Often it hears no follower meanwhile, so that all its batches stay in flight. Multi-Paxos
-        then often loses one batch and keeps the next.
-        """
-        site, number = self.site, self._load(random, (QUEUES[0], *QUEUES), self._burst_us)
-        leader = site.nodes.get(site.checker.leader(number))
-        if leader is None:
-            return
-        site.checker.coverage["failovers"] += 1
-        if leader.up and random.random() < 0.6:
-            leader.process.deaf_until_us = site.clock.now_us + self._burst_us
-        for _ in range(random.randint(1, 2)):
-            lasts_us = random.randrange(self._burst_us // 4)
-            site.clock.after(random.randrange(self._burst_us // 2), self._mute, (leader, lasts_us))
-
-        def fail(_: None) -> None:
-            if self._healed:
-                return
-            if random.random() < 0.3:
-                leader.power = random.random() < 0.5
-                leader.crash(decision.lasts_us)
-            else:
-                self.isolate(leader.id, decision.lasts_us)
-
-        site.clock.after(random.randrange(2 * self._burst_us // 3, self._burst_us), fail)
-
-    def _mute(self, fault: tuple[Computer, int]) -> None:
-        """Lose all that a node sends for a while."""
-        if not self._healed:
-            self.isolate(fault[0].id, fault[1], hears=True)
-
-    def _reset(self, decision: Decision, random: Random) -> None:
-        """Break connections between nodes during a burst, so that requests are repeated."""
-        self._load(random, QUEUES, self._burst_us)
-        self._break_connections(random, 3 * self._burst_us, decision.lasts_us)
-
-    def _break_connections(self, random: Random, lasts_us: int, late_us: int) -> None:
-        """For a while, break the connections of a node after about half of its requests. Those
-        requests still arrive, at once or up to `late_us` later."""
-        clock, until_us = self.site.clock, self.site.clock.now_us + lasts_us
-
-        def aim(node: Computer) -> None:
-            if clock.now_us < until_us and not self._healed and random.randrange(2):
-                node.later(0, node.process.wire.reset, random.choice((0, 0, late_us // 4, late_us)))
-
-        for node in self.site.running():
-            node.process.wire.on_call = partial(aim, node)
-
-    def _leap(self, decision: Decision, random: Random) -> None:
-        """Move all wall clocks so far ahead that all sessions expire, with requests in flight."""
-
-        def leap(_: None) -> None:
-            self.workers.has_expired_sessions = True
-            for node in self.site.nodes.values():
-                node.wall_offset_ms += 2 * SESSION_IDLE_MS
-
-        self._reset(decision, random)
-        self.site.clock.after(random.randrange(self._burst_us), leap)
+    def _load_leader(self, random: Random) -> int:
+        """Begin a burst of calls for a random queue, and return its shard."""
+        return self._load_queue(random, (QUEUES[0], *QUEUES), self._burst_us)
 
     def _reshape(self, decision: Decision, random: Random) -> None:
         """Split the shard of database 0 while its requests are repeated, or replace a node."""
@@ -115,13 +39,10 @@ class QueueNemesis(ClusterNemesis):
         if len(map.slot_shards) == 1 and random.random() < 0.7:
             self.operator.ask(requests.Split(2))
             for _ in range(2):
-                self._load(random, QUEUES[1:], SPLIT_US + self._burst_us)
+                self._load_queue(random, QUEUES[1:], SPLIT_US + self._burst_us)
             self._break_connections(random, 2 * (SPLIT_US + self._burst_us), SPLIT_US)
-        elif len(self.site.nodes) == len(map.nodes) and not self.operator.open:
-            self.operator.replace(random.choice(sorted(map.nodes)))
-
-    def _use(self, decision: Decision, random: Random) -> None:
-        """Do nothing, because the queues' database exists from the start."""
+        else:
+            self._replace(random)
 
     def _policy(self, decision: Decision, random: Random) -> None:
         """Change the replicas of the queues' database."""

@@ -172,13 +172,6 @@ class Histories:
         self.checker = checker
         self.by_key = {queue.key: QueueHistory(checker, queue) for queue in queues}
         self._changes: dict[Position, tuple[bytes, State]] = {}
-        self._counted: set[tuple[str, int, int]] = set()
-
-    def count(self, what: str, shard: int, index: int) -> None:
-        """Count an event in a log entry for the coverage report, once for all replicas."""
-        if (what, shard, index) not in self._counted:
-            self._counted.add((what, shard, index))
-            self.checker.coverage[what] += 1
 
     def observe(self, node: str, position: Position, key: bytes, state: State) -> None:
         """Record that a replica has changed a queue."""

@@ -1,42 +1,21 @@
-"""Adds the real Redis front end to a simulated node, and reports its stores' changes."""
+"""Lets the stores of a simulated node report each change of a queue."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import Any, Final, cast
-
-from ringleader.consensus.driver import Driver, StateMachine
-from ringleader.runtime.base.replies import INT64_MAX, Reply, ReplyError
-from ringleader.runtime.groups import request_ids
-from ringleader.services.store.lua.sandbox import Sandbox
-from ringleader.services.store.machine.store import Store
-from ringleader.services.store.machine.trial import Trial
-from ringleader.services.store.redis.commands.table import TABLE
-from ringleader.services.store.redis.session import RedisSession
-from ringleader.services.store.redis.state import ServerState
-from ringleader.services.store.split_log import SplitLog
+from ringleader.runtime.base.replies import INT64_MAX
 from ringleader.sim.scenarios.cluster.computer import Computer
-from ringleader.sim.scenarios.cluster.process import Process
-from ringleader.sim.scenarios.cluster.wire import Frame
-from ringleader.sim.scenarios.queues.calls import PythonScripts
+from ringleader.sim.scenarios.frontend.process import ObservedStore, RedisProcess
+from ringleader.sim.scenarios.queues.calls import QueueScripts
 from ringleader.sim.scenarios.queues.history import Histories
 
-_REFUSALS: Final = {
-    request_ids.NO_SESSION: "refused: their session has ended",
-    request_ids.SPLIT: "refused: their shard was split",
-    request_ids.GIVEN_UP: "refused: below the watermark",
-}
 
+class _QueueStore(ObservedStore):
+    """The store of a replica, which reports each change of a queue."""
 
-class _ObservedStore(Store):  # type: ignore[misc]
-    """The store of a replica, which reports each change of a queue, and counts void batches."""
-
-    __slots__ = ("_changes", "_process", "_shard")
+    __slots__ = ("_changes",)
 
     def __init__(self, process: QueueProcess, shard: int) -> None:
-        super().__init__(process.active_level, has_time=process.pacer.has_time)
-        self._process = process
-        self._shard = shard
+        super().__init__(process, shard)
         #: The index of the entry that made the last change, and the number of its changes.
         self._changes = 0, 0
 
@@ -50,104 +29,12 @@ class _ObservedStore(Store):  # type: ignore[misc]
         process = self._process
         process.histories.observe(process.name, (self._shard, index, count), key, state)
 
-    def run_request(self, args: list[bytes]) -> Reply:
-        """Run a request, and count it if its session answers or refuses it."""
-        reply = super().run_request(args)
-        if type(reply) is list or type(reply) is ReplyError:
-            what = _REFUSALS[reply] if type(reply) is ReplyError else "answered from their record"
-            self._process.histories.count(f"requests {what}", self._shard, self.applied)
-        return reply
 
-    def _is_next(self, link: bytes) -> bool:
-        """Check a batch's link, and count the batch if it is void."""
-        is_next = super()._is_next(link)
-        if not is_next:
-            self._process.histories.count("batches voided", self._shard, self.applied)
-        return is_next
+class QueueProcess(RedisProcess):
+    """One run of a simulated node that serves task queues."""
 
-
-class QueueProcess(Process):
-    """One run of a simulated node that serves Redis clients.
-
-    Attributes:
-        state: the state that the node's Redis sessions share.
-        awake: the functions that pass on the replies of a session at the end of this turn.
-        deaf_until_us: until then, the node gets commands from its peers, but no consensus messages.
-    """
+    store_type = _QueueStore
 
     def __init__(self, histories: Histories, computer: Computer) -> None:
-        super().__init__(computer)
+        super().__init__(computer, QueueScripts())
         self.histories = histories
-        cluster: Any = self  # the commands of the clients ask only for its name and level
-        self.level = self.router.relay.level
-        self.state: ServerState[RedisSession] = ServerState(
-            self.router, cluster, TABLE, clock_s=lambda: self.wall_ms() / 1000
-        )
-        self._scripts = PythonScripts()
-        self.state.scripts.sandbox = cast("Sandbox", self._scripts)
-        self.awake: dict[Callable[[], None], None] = {}
-        self.deaf_until_us = 0
-        self._starting = 0
-        self.router.requests.wake = lambda: None  # a turn follows every event
-
-    @property
-    def is_busy(self) -> bool:
-        """Return whether the node waits for the outcome of any command, even of a closed client."""
-        is_proposing = any(it.settled < it.sequence for it in self.shards.values())
-        return bool(is_proposing or self.router.needs_ticks or self.state.blocking.unsettled_count)
-
-    def tick(self, count: int) -> None:
-        """Do the node's periodic work, and end the waits of blocking pops that are over."""
-        super().tick(count)
-        self.state.blocking.tick()
-
-    def receive(self, frame: Frame) -> None:
-        """Take a peer's frame, unless a fault loses it."""
-        if self.site.clock.now_us >= self.deaf_until_us:
-            super().receive(frame)
-
-    def has_time(self) -> bool:
-        """Return whether a script may go on in this turn. With the faults `pieces`, it may not."""
-        return self.pacer.has_time()
-
-    def start_replica(
-        self,
-        group: int,
-        replica_id: int,
-        initial_members: Sequence[str],
-        machine: StateMachine | None,
-    ) -> Driver:
-        """Start a replica whose store reports its changes."""
-        self._starting = group
-        driver = super().start_replica(group, replica_id, initial_members, machine)
-        if isinstance(store := driver.machine, Store) and store.trial is None:
-            store.trial = Trial(store, self._scripts.run, clock_s=self.now_s)
-        return driver
-
-    def prepare_split(self, group: int) -> SplitLog:
-        """Create the initial log of a new shard, whose store reports its changes."""
-        self._starting = group
-        return super().prepare_split(group)
-
-    def _store(self) -> Store:
-        """Return an empty store for the shard that is starting."""
-        return _ObservedStore(self, self._starting)
-
-    def turn(self) -> None:
-        """End an event-loop turn, and then send the clients their replies."""
-        requests = self.router.requests
-        while True:
-            self.state.blocking.flush()
-            requests.flush()
-            super().turn()
-            if not self.computer.up:
-                return
-            awake, self.awake = self.awake, {}
-            for flush in awake:
-                flush()
-            is_due = requests.is_due or self.state.blocking.waits.changed
-            if not (is_due or self.awake or self._dirty or self.wire.frames):
-                break
-        if requests.repeats:
-            self.checker.coverage["requests repeated"] += requests.repeats
-            requests.repeats = 0
