@@ -241,3 +241,20 @@ ATTACHMENTS_MAX: Final = 2**12
 ATTACHMENTS_BYTES_MAX: Final = 2**25
 #: Lines that scripts may write to a node's log in one second.
 LUA_LOG_LINES_MAX: Final = 10
+
+# --- transactions across shards ----------------------------------------------------------------
+
+#: The prepared transactions of one shard, and their keys and bytes together. The largest MSET or
+#: MULTI fits. All replicas must agree on these limits, and on the following ones.
+PREPARED_MAX: Final = 2**12
+PREPARED_KEYS_MAX: Final = 2**23
+PREPARED_BYTES_MAX: Final = 2**28
+#: The transactions of one shard that other participants may still ask about.
+UNREPORTED_COMMITS_MAX: Final = 2**16
+#: The commits that one report frees.
+TRANSACTIONS_REPORTED_MAX: Final = 2**10
+#: A pause of new transactions ends after this much log time. A shard has at most so many at once.
+TRANSACTION_PAUSE_MS: Final = 5000
+TRANSACTION_PAUSES_MAX: Final = 64
+#: Bytes of a transaction's age, and of the id of a pause.
+TRANSACTION_NAME_BYTES_MAX: Final = 2**9

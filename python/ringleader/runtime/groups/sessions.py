@@ -122,6 +122,10 @@ class SessionTable(Generic[Result]):
             self._sessions.move_to_end(id)
         return session
 
+    def peek(self, id: SessionId) -> Session[Result] | None:
+        """Return a session like `find`, but note no use."""
+        return self._sessions.get(id)
+
     def close(self, id: SessionId) -> None:
         """End a session, if it exists."""
         self._sessions.pop(id, None)

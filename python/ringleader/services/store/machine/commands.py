@@ -294,6 +294,13 @@ INTERNAL: Final = _table(
     ("SLOT.COUNT", 2, "read internal", 0, 0, 0, internal.slot_count),
     ("SLOT.KEYS", 3, "read internal", 0, 0, 0, internal.slot_keys),
     ("STREAM.LAST", -2, "read internal level5", 1, -1, 1, blocking.stream_last),
+    ("TXN.ABORT", 2, "write internal level5", 0, 0, 0, internal.two_phase),
+    ("TXN.COMMIT", 3, "write internal level5", 0, 0, 0, internal.two_phase),
+    ("TXN.FORGET", 2, "write internal level5", 0, 0, 0, internal.two_phase),
+    ("TXN.PAUSE", 2, "write internal level5", 0, 0, 0, internal.two_phase),
+    ("TXN.PREPARE", -7, "write internal level5", 0, 0, 0, internal.two_phase),
+    ("TXN.QUERY", 2, "write internal level5", 0, 0, 0, internal.two_phase),
+    ("TXN.RESUME", 2, "write internal level5", 0, 0, 0, internal.two_phase),
     ("WATCH", -2, "write fast internal", 1, -1, 1, internal.watch),
     ("ZSET.UNPOP", 4, "write once fast internal level5", 1, 1, 1, blocking.zset_unpop),
 )
@@ -419,11 +426,17 @@ def is_push(command: DataCommand, args: list[bytes]) -> bool:
     return _has_flag("push", command, args)
 
 
+_SUMMARY_FLAGS: Final = {"denyoom": internal.GROWS, "push": internal.PUSHES}
+
+
 def _has_flag(flag: str, command: DataCommand, args: list[bytes]) -> bool:
     """Return whether a command has a flag, or any command inside a request or a transaction."""
     if command.name in (ONCE, ONCE_ALL):
         inside = [(find(each[0]), each) for each in commands_in(args)]
         return any(found is not None and _has_flag(flag, found, each) for found, each in inside)
+    if command.name == b"TXN.PREPARE":
+        is_new = has_arity(command, args) and not is_repeat(args[1])
+        return is_new and bool(int.from_bytes(args[4][:1]) & _SUMMARY_FLAGS[flag])
     if command.name != b"EXEC":
         return flag in command.flags
     try:
@@ -464,7 +477,7 @@ def divided(
         CommandError: the command must be atomic, but its keys are now in several shards.
     """
     name = command.name
-    if name.startswith(ONCE):
+    if name.startswith(ONCE) or name in internal.TWO_PHASE:
         numbers = [children[0]]  # its records stay with the shard that was split
     elif name == b"SCAN":
         numbers = [children[0]]  # the others follow it in the scan

@@ -15,6 +15,7 @@
     OBJECT subcommand key
     HSCAN key cursor ...
     ONCE, ONCE.ALL, ONCE.OPEN       commands with a request id (`runtime.groups.request_ids`)
+    TXN.PREPARE, TXN.COMMIT, ...    transactions across shards (`two_phase.py`)
 
 The LOCK commands and INCRBY.EXISTING stand for known scripts (`known_scripts.py`). `scripts.py` has
 the commands for all others.
@@ -28,6 +29,7 @@ client can keep others from watching.
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import Annotated, Final
@@ -52,6 +54,15 @@ _encode = msgspec.msgpack.Encoder().encode
 _Watches = Annotated[list[tuple[bytes, int]], msgspec.Meta(max_length=WATCHED_KEYS_MAX)]
 decode_watches = msgspec.msgpack.Decoder(_Watches).decode
 _decode_commands = msgspec.msgpack.Decoder(Commands).decode
+
+#: The commands of two-phase commit.
+TWO_PHASE: Final = tuple(
+    b"TXN." + name for name in b"PREPARE COMMIT ABORT QUERY FORGET PAUSE RESUME".split()
+)
+#: The summary of a prepare begins with flags and its number of keys, and continues with its slots.
+SUMMARY: Final = struct.Struct("<BI")
+#: The flags say that a command may make the store larger, and that one adds to a list.
+GROWS, PUSHES = 1, 2
 
 
 def exec_args(
@@ -126,6 +137,11 @@ def is_unchanged(store: Keys, watches: list[tuple[bytes, int]]) -> bool:
 def request(store: Keys, args: list[bytes]) -> Reply:
     """Run ONCE, ONCE.ALL or ONCE.OPEN."""
     return store.run_request(args)
+
+
+def two_phase(store: Keys, args: list[bytes]) -> Reply:
+    """Run a command of `TWO_PHASE`."""
+    return store.run_two_phase(args)
 
 
 # --- scripts -----------------------------------------------------------------------------------
@@ -204,7 +220,7 @@ def slot_keys(store: Keys, args: list[bytes]) -> Reply:
 
 
 #: The commands that a transaction cannot contain.
-NOT_IN_TRANSACTION: Final = frozenset((b"WATCH", b"EXEC", ONCE, ONCE_ALL, OPEN))
+NOT_IN_TRANSACTION: Final = frozenset((b"WATCH", b"EXEC", ONCE, ONCE_ALL, OPEN, *TWO_PHASE))
 
 
 def memory(store: Keys, args: list[bytes]) -> Reply:

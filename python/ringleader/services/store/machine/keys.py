@@ -144,6 +144,14 @@ class Keys(ABC):
         """Begin a command that opens a session, or has a request id. `Store` implements this."""
 
     @abstractmethod
+    def run_two_phase(self, args: list[bytes]) -> Reply:
+        """Begin a command of a transaction across shards. `Store` implements this."""
+
+    @abstractmethod
+    def meets_lock(self, args: list[bytes]) -> bool | Generator[None, None, bool]:
+        """Find out whether a command needs a locked slot. `Store` implements this."""
+
+    @abstractmethod
     def running(
         self, commands: Iterable[list[bytes]], is_short: bool
     ) -> Generator[None, None, Reply]:

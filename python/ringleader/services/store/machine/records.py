@@ -46,7 +46,7 @@ from ringleader.runtime.groups.request_ids import (
     REQUEST_ID,
     SPLIT,
 )
-from ringleader.runtime.groups.sessions import SessionRow, SessionTable
+from ringleader.runtime.groups.sessions import Session, SessionRow, SessionTable
 from ringleader.services.store.machine.snapshot_reader import ARRAY, MAP, NUMBER, Reader, invalid
 
 #: The record of a request whose replies were too large.
@@ -116,8 +116,25 @@ class Records:
             return GIVEN_UP
         return None if routed_by == generation else SPLIT
 
+    def _session_of(self, id: bytes) -> tuple[Session[bytes] | None, int]:
+        """Return the session of a request without noting a use, and the request's number."""
+        if len(id) != REQUEST_ID.size:
+            return None, 0
+        opened, nonce, number, _, _, _ = REQUEST_ID.unpack(id)
+        return self._table.peek((opened, nonce)), number
+
+    def has(self, id: bytes) -> bool:
+        """Return whether a request has a record."""
+        session, number = self._session_of(id)
+        return session is not None and number in session.results
+
+    def awaits(self, id: bytes) -> bool:
+        """Return whether a request's node may still send it, so that it needs a record."""
+        session, number = self._session_of(id)
+        return session is not None and session.may_apply(number)
+
     def keep(self, id: bytes, now_ms: int, record: bytes) -> None:
-        """Store the record of the request for which `begin` has just returned None."""
+        """Store the record of the request that `begin` or `awaits` has just let pass."""
         opened, nonce, number, _, _, _ = REQUEST_ID.unpack(id)
         session = self._table.find((opened, nonce), now_ms)
         assert session is not None

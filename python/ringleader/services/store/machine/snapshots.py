@@ -31,6 +31,7 @@ from ringleader.services.store.machine.snapshot_reader import (
     invalid,
     read_keys,
 )
+from ringleader.services.store.machine.transactions import read_transactions
 
 if TYPE_CHECKING:
     from ringleader.consensus.ready import SnapshotSource
@@ -79,10 +80,12 @@ def _read_last_batch(reader: Reader) -> Generator[None, None, LastBatch]:
 
 CHAIN_PART: Final = b"chain"
 RECORDS_PART: Final = b"records"
+TRANSACTIONS_PART: Final = b"transactions"
 #: For the name of each part, the function that reads what its `pieces` wrote.
 PART_READERS: Final[dict[bytes, Callable[[Reader], Generator[None, None, Part]]]] = {
     CHAIN_PART: _read_last_batch,
     RECORDS_PART: read_records,
+    TRANSACTIONS_PART: read_transactions,
 }
 
 

@@ -10,7 +10,7 @@ work, and returns the reply.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sized
 from functools import partial
 from types import GeneratorType
 from typing import Final, TypeAlias, final
@@ -36,6 +36,7 @@ from ringleader.services.store.machine.internal import (
 )
 from ringleader.services.store.machine.keys import HIDE_NONE, Keys
 from ringleader.services.store.machine.strings import set_plain
+from ringleader.services.store.machine.two_phase import LOCKED
 
 #: Begins one command, and returns its reply or its remaining steps. It also gets the invalid
 #: commands, and returns their errors.
@@ -142,10 +143,17 @@ class EntryRunner:
         #: The strings in all listings that this entry has returned.
         self._listed = 0
 
-    def all(self, commands: Iterable[list[bytes]], run: Run, is_transaction: bool = False) -> Steps:
+    def all(
+        self,
+        commands: Iterable[list[bytes]],
+        run: Run,
+        is_transaction: bool = False,
+        locked: Sized = (),
+    ) -> Steps:
         """Run a batch or the commands of a transaction, and return the list of their replies.
 
-        Once the reply of a transaction is too large, only its writes are still executed.
+        Once the reply of a transaction is too large, only its writes are still executed. `locked`
+        is the store's live table of locks, unless the commands have been checked against it.
         """
         store, direct, has_time = self._store, self._direct, self._has_time
         replies: list[Reply] = []
@@ -155,7 +163,14 @@ class EntryRunner:
             if work >= STORE_STEP_ITEMS:
                 work = 0
                 yield
-            if found := direct.get((args[0], len(args))):
+            if (
+                locked
+                and (meets := store.meets_lock(args))
+                and (meets is True or (yield from meets))
+            ):
+                reply: Reply = LOCKED
+                work += STORE_COMMAND_ITEMS + len(args)
+            elif found := direct.get((args[0], len(args))):
                 work += _DIRECT_ITEMS
                 function, is_quick = found
                 try:
@@ -222,7 +237,11 @@ class EntryRunner:
             return run(args)
         if not is_unchanged(self._store, watches):
             return NULL_ARRAY
-        return (yield from self.all(commands, partial(self._run_inside, run), is_transaction=True))
+        return (yield from self.transaction(commands, run))
+
+    def transaction(self, commands: Iterable[list[bytes]], run: Run) -> Steps:
+        """Run the commands of a transaction in steps, and return its reply."""
+        return self.all(commands, partial(self._run_inside, run), is_transaction=True)
 
     def _run_inside(self, run: Run, args: list[bytes]) -> Reply:
         is_refused = args[0].upper() in NOT_IN_TRANSACTION

@@ -16,6 +16,8 @@ Rules:
     S7  Neither does a batch that names another predecessor than `last_batch`, or that names none
         once the chain has begun (`runtime.groups.chain`).
     S8  A request with an id is executed at most once. A repeat gets its recorded reply (`records`).
+    S9  A command or a split that needs a slot which a transaction across shards has locked changes
+        nothing, and no key expires there (`participant`).
 """
 
 from __future__ import annotations
@@ -42,7 +44,13 @@ from ringleader.runtime.base.streams import ListingStream
 from ringleader.runtime.groups.chain import ID_BYTES
 from ringleader.runtime.groups.machine import NO_BATCH, ReplicaMachine
 from ringleader.runtime.groups.request_ids import ONCE, OPEN
-from ringleader.services.store.machine import long_reads, scripts, split_entries, stepwise
+from ringleader.services.store.machine import (
+    long_reads,
+    participant,
+    scripts,
+    split_entries,
+    stepwise,
+)
 from ringleader.services.store.machine.batches import (
     BAD_BATCH,
     decode_batch,
@@ -53,7 +61,7 @@ from ringleader.services.store.machine.batches import (
 )
 from ringleader.services.store.machine.commands import BUG_ERRORS, KNOWN, DataCommand, find, keys_of
 from ringleader.services.store.machine.internal import NOT_IN_TRANSACTION
-from ringleader.services.store.machine.keys import HIDE_NONE, WRONG_TYPE, Expiries, Keys, sweeping
+from ringleader.services.store.machine.keys import HIDE_NONE, WRONG_TYPE, Expiries, sweeping
 from ringleader.services.store.machine.overlay import Overlay
 from ringleader.services.store.machine.prepared_splits import PreparedSplit
 from ringleader.services.store.machine.records import Records, recording
@@ -63,6 +71,7 @@ from ringleader.services.store.machine.snapshots import (
     RECORDS_PART,
     SNAPSHOT_MAGIC,
     SNAPSHOT_VERSION,
+    TRANSACTIONS_PART,
     LastBatch,
     StoreCut,
     StoreState,
@@ -71,6 +80,8 @@ from ringleader.services.store.machine.snapshots import (
 )
 from ringleader.services.store.machine.split_entries import LINKED_HEAD_BYTES
 from ringleader.services.store.machine.strings import set_plain, wrong_arity
+from ringleader.services.store.machine.transactions import Transactions
+from ringleader.services.store.machine.two_phase import LOCKED
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -114,7 +125,7 @@ class Rewriter(Protocol):
 
 
 @final
-class Store(Keys, ReplicaMachine):
+class Store(participant.Participant, ReplicaMachine):
     """The key-value state machine of one shard, which applies log entries and serves reads.
 
     Attributes:
@@ -142,18 +153,14 @@ class Store(Keys, ReplicaMachine):
 
     __slots__ = (
         "_is_recording",
-        "answering",
         "applied",
         "child_state",
         "extra_commands",
-        "faults",
-        "generation",
         "has_time",
         "last_batch",
         "level",
         "on_split",
         "prepared_split",
-        "records",
         "released",
         "reply_bytes_max",
         "saved_as",
@@ -175,11 +182,8 @@ class Store(Keys, ReplicaMachine):
         self.level = level
         self.reply_bytes_max = reply_bytes_max
         self.applied = 0
-        self.answering = True
-        self.faults = self.extra_commands = 0
-        self.generation = 0
+        self.extra_commands = 0
         self.last_batch = NO_BATCH
-        self.records = Records()
         #: True while a request runs. Every replica then executes its reads too.
         self._is_recording = False
         self.slots = range(0)
@@ -208,7 +212,7 @@ class Store(Keys, ReplicaMachine):
                 pass
             return None
         payload = payload[start:]
-        if not self.watched:
+        if not self.watched and not self.locked:
             replies = self._set_batch(payload)
             if replies is not None:
                 return replies if self.answering else None
@@ -217,10 +221,7 @@ class Store(Keys, ReplicaMachine):
         except BAD_BATCH:
             return self._bad_batch()
         self._begin_batch(now)
-        replies = [
-            set_plain(self, args) if len(args) == 3 and args[0] in _SET else self._run(args)
-            for args in commands
-        ]
+        replies = list(map(self._run_unless_locked, commands))
         self.hide_ms = HIDE_NONE
         return replies if self.answering else None
 
@@ -234,7 +235,7 @@ class Store(Keys, ReplicaMachine):
             yield from self._splitting(payload)
             return None
         batch: Any = memoryview(payload)[start:] if start else payload
-        replies = None if self.watched else self._set_batch(batch)
+        replies = None if self.watched or self.locked else self._set_batch(batch)
         if replies is None:
             commands: Iterable[list[bytes]]
             try:
@@ -251,7 +252,7 @@ class Store(Keys, ReplicaMachine):
                 if not is_short or self.hide_ms != HIDE_NONE:
                     direct = {}  # arguments may be long, or keys may be due
                 runner = stepwise.EntryRunner(self, direct, self.has_time, self.reply_bytes_max)
-                replies = yield from runner.all(commands, self._run_one)
+                replies = yield from runner.all(commands, self._run_one, False, self.locked)
             finally:
                 self.hide_ms = HIDE_NONE
         return replies if self.answering else None
@@ -288,9 +289,12 @@ class Store(Keys, ReplicaMachine):
             return
         if entry[:2] == split_entries.RELEASE:
             self.child_state, self.released = None, self.applied
+        elif self.locked:
+            return
         elif state := (
             yield from split_entries.splitting(self, self.applied, entry, self.prepared_split)
         ):
+            self.transactions.pauses.clear()
             state.parts = self.state().parts
             self._set_state(state)
             self.on_split()
@@ -306,8 +310,8 @@ class Store(Keys, ReplicaMachine):
         WATCH registrations."""
         self._advance(now)
         due = self.data.next_due
-        if due is not None and due <= self.now:
-            self._expire()
+        if due is not None and due <= self.now and self.remove_due(EXPIRED_KEYS_MAX):
+            self.hide_ms = self.now
         if self.watched_until:
             self._end_watches()
 
@@ -335,6 +339,11 @@ class Store(Keys, ReplicaMachine):
 
     def _run_one(self, args: list[bytes]) -> Reply:
         return set_plain(self, args) if len(args) == 3 and args[0] in _SET else self._begin(args)
+
+    def _run_unless_locked(self, args: list[bytes]) -> Reply:
+        if self.locked and (meets := self.meets_lock(args)) and (meets is True or finish(meets)):
+            return LOCKED
+        return set_plain(self, args) if len(args) == 3 and args[0] in _SET else self._run(args)
 
     def _run(self, args: list[bytes]) -> Reply:
         """Run one command of a log entry to its end, without a pause."""
@@ -599,7 +608,7 @@ class Store(Keys, ReplicaMachine):
         together."""
         direct = stepwise.DIRECT_WRITES if is_short and self.hide_ms == HIDE_NONE else {}
         runner = stepwise.EntryRunner(self, direct, self.has_time, self.reply_bytes_max)
-        return runner.all(commands, self._run_one)
+        return runner.all(commands, self._run_one, False, self.locked)
 
     run_quick = stepwise.run_quick
 
@@ -607,15 +616,51 @@ class Store(Keys, ReplicaMachine):
     begin_batch = _begin_batch
     begin = _begin
 
+    # --- transactions across shards ------------------------------------------------------------
+
+    meets_lock = participant.meets_lock
+
+    def run_two_phase(self, args: list[bytes]) -> Reply:
+        """Begin a command of two-phase commit, and return its reply or its remaining steps."""
+        if self._is_recording:
+            raise CommandError("ERR a request cannot hold another")
+        return participant.run(self, args)
+
+    def view(self, data: keyspace.Keyspace, now: int, answering: bool) -> Store:
+        """Return a store that runs commands on `data` at the earlier time `now`, and has no locks.
+
+        Unless `data` is a copy, it shares this store's watches and blocked commands, and the caller
+        takes over its `watch_version`. It has only the attributes that commands on keys need.
+        """
+        view, due = Store.__new__(Store), data.next_due
+        view.data, view.expires, view.now, view.clock = data, Expiries(data), now, now
+        view.hide_ms = HIDE_NONE if due is None or due > now else now
+        view.watched, view.awaited = (self.watched, self.awaited) if data is self.data else ({}, {})
+        view.watch_version, view.locked, view.faults = self.watch_version, {}, 0
+        view.has_time, view.reply_bytes_max = self.has_time, self.reply_bytes_max
+        view.answering, view._is_recording = answering, False
+        return view
+
+    def running_transaction(
+        self, commands: Iterable[list[bytes]], is_short: bool
+    ) -> stepwise.Steps:
+        """Run the commands of a transaction in steps, and return its reply."""
+        direct = stepwise.DIRECT if self.answering else stepwise.DIRECT_WRITES
+        if not is_short or self.hide_ms != HIDE_NONE:
+            direct = {}
+        runner = stepwise.EntryRunner(self, direct, self.has_time, self.reply_bytes_max)
+        return runner.transaction(commands, self._run_one)
+
     # --- time ----------------------------------------------------------------------------------
 
-    def _expire(self) -> None:
-        """Remove up to `EXPIRED_KEYS_MAX` expired keys, earliest first. Hide the others."""
-        count = self.data.due_count(self.now)
-        _, expired = self.data.listed(0, min(count, EXPIRED_KEYS_MAX), INT64_MAX)
-        self.remove_all(expired)
-        if count > len(expired):
-            self.hide_ms = self.now
+    def remove_due(self, most: int) -> bool:
+        """Remove up to `most` expired keys, earliest first, and return whether others are left."""
+        data = self.data
+        if not (count := data.due_count(self.now)):
+            return False
+        _, due = data.listed(0, min(count, most), INT64_MAX)
+        self.remove_all(self.transactions.spare_locked(data, due) if self.locked else due)
+        return count > len(due)
 
     def _end_watches(self) -> None:
         """Forget the keys whose WATCH has timed out. They come first in `watched_until`."""
@@ -643,6 +688,8 @@ class Store(Keys, ReplicaMachine):
             state.parts[CHAIN_PART] = LastBatch(self.last_batch)
         if self.records.opened:
             state.parts[RECORDS_PART] = self.records
+        if self.transactions.prepared_count or self.transactions.pauses:
+            state.parts[TRANSACTIONS_PART] = self.transactions
         return state
 
     def adopt(self, child_state: StoreState) -> None:
@@ -709,5 +756,9 @@ class Store(Keys, ReplicaMachine):
         self.last_batch = last.id if isinstance(last, LastBatch) else NO_BATCH
         records = state.parts.get(RECORDS_PART)
         self.records = records if isinstance(records, Records) else Records()
+        found = state.parts.get(TRANSACTIONS_PART)
+        self.transactions = found if isinstance(found, Transactions) else Transactions()
+        self.locked = self.transactions.locked
         self._is_recording = False
         self.prepared_split = None
+        self.on_unlock()

@@ -22,7 +22,7 @@ from ringleader.limits import (
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
 from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.runtime.groups.request_ids import ONCE
-from ringleader.services.store.machine import scripts
+from ringleader.services.store.machine import participant, scripts, two_phase
 from ringleader.services.store.machine.batches import decoding_commands
 from ringleader.services.store.machine.commands import BUG_ERRORS, find
 from ringleader.services.store.machine.internal import decode_watches, exec_args, is_unchanged
@@ -126,9 +126,14 @@ class Trial:
             if len(logged) > tried_count:
                 before = None
                 yield from _running(copy, logged[tried_count:])
-            if before is None or before.is_used:
-                before = _Savepoint(copy)
-            logged.append((yield from self._request(copy, args, before)))
+            if args[0] == two_phase.PREPARE:
+                before = None
+                logged.append((yield from self._prepare(copy, args)))
+                yield from _running(copy, logged[-1:])
+            else:
+                if before is None or before.is_used:
+                    before = _Savepoint(copy)
+                logged.append((yield from self._request(copy, args, before)))
             tried_count = len(logged)
             size += sum(map(len, logged[-1]))
             if size > BATCH_BYTES or self._clock_s() > ends_s:
@@ -174,6 +179,20 @@ class Trial:
                         copy.last_batch = b""
                         return
 
+    def _prepare(self, copy: Store, args: list[bytes]) -> _Tried:
+        """Run the scripts of a prepare and undo them, and return the prepare with their writes."""
+        before, self._refusal = _Savepoint(copy), None
+        try:
+            if not participant.would_prepare(copy, args):
+                return [*args[:5], b"", b"", scripts.NOT_RUN.encode()]  # it meets the same reason
+            tried = yield from self._transaction(copy, [scripts.EXEC, *args[5:]])
+        except BUG_ERRORS as error:
+            yield from before.rolling_back()
+            return two_phase.refused(args, self._store.internal_error(error))
+        if (yield from before.rolling_back()) > 0 and self._refusal is not None:
+            return two_phase.refused(args, self._refusal)
+        return [*args[:5], *tried[1:]]
+
     def _request(self, copy: Store, args: list[bytes], before: _Savepoint) -> _Tried:
         """Run a script or a transaction unless its request has a record, and return what to log."""
         if args[0] != ONCE:
@@ -187,6 +206,12 @@ class Trial:
     def _within_memory(self, copy: Store, args: list[bytes], before: _Savepoint) -> _Tried:
         """Run a script or a transaction, and undo it if it adds data for which there is no room."""
         self._refusal = None
+        if (
+            copy.locked
+            and (meets := copy.meets_lock(args))
+            and (meets is True or (yield from meets))
+        ):
+            return _failed(two_phase.LOCKED)
         try:
             if args[0] == scripts.RUN:
                 tried = yield from self._script(copy, args, args[-2], before, TRANSACTION_BYTES_MAX)

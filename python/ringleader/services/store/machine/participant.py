@@ -1,0 +1,356 @@
+"""Runs the commands of two-phase commit (`two_phase.py`) on one shard's store.
+
+Rules, besides those of docs/design/transactions.md:
+
+    P1  From a prepare until its commit or abort, nothing changes a key in its slots. No command
+        runs there (`meets_lock`), and no key expires there (`Transactions.spare_locked`).
+    P2  A transaction's commands always run at the time of its prepare. With P1, the replies that a
+        prepare computes on a copy are those of the commit, on every replica and at any later time.
+    P3  A commit or an abort is recorded in the coordinator's session too, until its watermark
+        passes. So no prepare takes effect after it, even when the commit has been reported.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Callable, Generator, Iterable
+from typing import TYPE_CHECKING, Final
+
+from ringleader.limits import (
+    SESSION_RESULTS_MAX,
+    STORE_STEP_BYTES,
+    STORE_STEP_ITEMS,
+    TRANSACTION_NAME_BYTES_MAX,
+    TRANSACTION_PAUSE_MS,
+    TRANSACTION_PAUSES_MAX,
+    TRANSACTIONS_REPORTED_MAX,
+)
+from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError, pack
+from ringleader.runtime.base.scheduler import finish
+from ringleader.runtime.groups.request_ids import (
+    EXECUTED,
+    GIVEN_UP,
+    NO_SESSION,
+    ONCE,
+    ONCE_ALL,
+    REQUEST_ID,
+    SPLIT,
+)
+from ringleader.services.store.machine import scripts, two_phase
+from ringleader.services.store.machine.batches import BAD_BATCH, decoding_commands
+from ringleader.services.store.machine.footprints import WRITES_ALL, finding_slots, only_slot
+from ringleader.services.store.machine.internal import SUMMARY, decode_watches, is_unchanged
+from ringleader.services.store.machine.keys import HIDE_NONE, SLOTS, Keys
+from ringleader.services.store.machine.records import DONE, Records, recording
+from ringleader.services.store.machine.transactions import Committed, Prepared, Transactions
+from ringleader.services.store.machine.two_phase import (
+    ABANDONED,
+    ABORTED,
+    COMMITTED,
+    GONE,
+    KEY_BYTES,
+    LOCKED,
+    PAUSED,
+    PREPARE_ARGS,
+    PREPARED,
+    WATCH_FAILED,
+)
+
+if TYPE_CHECKING:
+    from ringleader.kernels import keyspace
+    from ringleader.services.store.machine.stepwise import Steps
+
+_MALFORMED: Final = ReplyError("ERR invalid transaction across shards")
+_ABANDONED_RECORD: Final = pack([ABORTED, ABANDONED])
+
+
+class Participant(Keys):
+    """The part of `Store` on which the commands of two-phase commit operate.
+
+    Attributes:
+        answering, faults, generation, records: see `Store`.
+        transactions: the transactions across shards, and the pauses.
+        locked: the prepared transaction that owns each locked slot. A restore replaces this table.
+        on_unlock: is called when locks may have been released, possibly in the middle of an entry.
+    """
+
+    __slots__ = (
+        "answering",
+        "faults",
+        "generation",
+        "locked",
+        "on_unlock",
+        "records",
+        "transactions",
+    )
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.answering = True
+        self.faults = self.generation = 0
+        self.records = Records()
+        self.transactions = Transactions()
+        self.locked = self.transactions.locked
+        self.on_unlock: Callable[[], None] = lambda: None
+
+    @abstractmethod
+    def view(self, data: keyspace.Keyspace, now: int, answering: bool) -> Participant:
+        """Return a store that runs commands on `data` at the time `now`, and has no locks."""
+
+    @abstractmethod
+    def running_transaction(self, commands: Iterable[list[bytes]], is_short: bool) -> Steps:
+        """Run the commands of a transaction in steps, and return its reply."""
+
+    @abstractmethod
+    def remove_due(self, most: int) -> bool:
+        """Remove up to `most` expired keys, and return whether others are left."""
+
+    @property
+    def size(self) -> int:
+        """Return the approximate memory of all keys, values and open transactions, in bytes."""
+        return super().size + self.transactions.size
+
+    @property
+    def snapshot_size(self) -> int:
+        """Return the approximate size of a snapshot, in bytes."""
+        return super().snapshot_size + self.transactions.size
+
+
+# --- locks -------------------------------------------------------------------------------------
+
+
+def meets_lock(store: Participant, args: list[bytes]) -> bool | Generator[None, None, bool]:
+    """Return whether a command needs a locked slot, or return the steps that find that out.
+
+    The commands of two-phase commit never do: a prepare checks the locks itself.
+    """
+    if (slot := only_slot(args)) is not None:
+        return slot in store.locked
+    return args[0] not in _COMMANDS and _meeting_lock(store, args)
+
+
+def _meeting_lock(store: Participant, args: list[bytes]) -> Generator[None, None, bool]:
+    if args[0].upper() in (ONCE, ONCE_ALL) and len(args) > 1 and store.records.has(args[1]):
+        return False
+    slots = yield from finding_slots(args)
+    return WRITES_ALL in slots or not store.locked.keys().isdisjoint(slots)
+
+
+# --- records -----------------------------------------------------------------------------------
+
+
+def _key(id: bytes) -> bytes:
+    """Return the name of the transaction with this request id.
+
+    Raises:
+        CommandError: the id is invalid. A session could have no room for its record.
+    """
+    if len(id) == REQUEST_ID.size:
+        _, _, number, watermark, _, _ = REQUEST_ID.unpack(id)
+        if number < watermark + SESSION_RESULTS_MAX:
+            return id[:KEY_BYTES]
+    raise CommandError("ERR invalid request id")
+
+
+def _outcome(store: Participant, id: bytes) -> Reply:
+    """Return [state, replies or why not] for a transaction that is not prepared here. If it is
+    unknown and a record can be made, return None, or SPLIT if it was routed by another table."""
+    answer = store.records.begin(id, store.now, store.generation)
+    if type(answer) is list:
+        return answer
+    if answer is EXECUTED or id[:KEY_BYTES] in store.transactions.committed:
+        return [COMMITTED, EXECUTED]
+    return [GONE, answer] if answer is NO_SESSION or answer is GIVEN_UP else answer
+
+
+def _query(store: Participant, args: list[bytes]) -> Reply:
+    """Run TXN.QUERY: return a transaction's state, and first record an abort if it is unknown."""
+    id = args[1]
+    key = _key(id)
+    if key in store.transactions.prepared:
+        return PREPARED
+    if key in store.transactions.committed:
+        return COMMITTED
+    if type(outcome := _outcome(store, id)) is list:
+        return outcome[0]
+    store.records.keep(id, store.now, _ABANDONED_RECORD)  # a late prepare must meet it
+    return ABORTED
+
+
+def _forget(store: Participant, args: list[bytes]) -> Reply:
+    """Run TXN.FORGET: delete the records of commits that no other participant can still need."""
+    keys = args[1]
+    if len(keys) % KEY_BYTES or len(keys) > KEY_BYTES * TRANSACTIONS_REPORTED_MAX:
+        raise CommandError(f"ERR a report names at most {TRANSACTIONS_REPORTED_MAX} transactions")
+    for at in range(0, len(keys), KEY_BYTES):
+        store.transactions.forget(keys[at : at + KEY_BYTES])
+    return OK
+
+
+# --- preparing ---------------------------------------------------------------------------------
+
+
+def _preparing(store: Participant, args: list[bytes]) -> Steps:
+    """Run TXN.PREPARE: lock a transaction's slots and return its replies, or record an abort."""
+    id, transactions = args[1], store.transactions
+    prepared = transactions.prepared.get(_key(id))
+    if prepared is None:
+        if type(outcome := _outcome(store, id)) is list:
+            return outcome
+        admitted = SPLIT if outcome is SPLIT else (yield from _admitting(store, args))
+        if isinstance(admitted, ReplyError):
+            store.records.keep(id, store.now, pack([ABORTED, admitted]))
+            return [ABORTED, admitted]
+        transactions.lock(prepared := admitted)
+        transactions.prepared_count += 1
+    if not store.answering:
+        return None
+    _, replies = yield from _running(store, prepared, store.data.copy(), True)
+    return [PREPARED, replies]
+
+
+def would_prepare(store: Participant, args: list[bytes]) -> bool:
+    """Return whether a prepare is new, and meets neither a pause nor a lock."""
+    transactions = store.transactions
+    return (
+        _key(args[1]) not in transactions.prepared
+        and _outcome(store, args[1]) is None
+        and not transactions.is_paused(store.now)
+        and transactions.locked.keys().isdisjoint(two_phase.slots_in(args))
+    )
+
+
+def _admitting(
+    store: Participant, args: list[bytes]
+) -> Generator[None, None, Prepared | ReplyError]:
+    """Check a new transaction, and return it or the reason for its abort."""
+    transactions = store.transactions
+    if not SUMMARY.size <= len(args[4]) <= SUMMARY.size + 2 * SLOTS:
+        return _MALFORMED
+    slots = two_phase.slots_in(args)
+    if transactions.pauses and transactions.is_paused(store.now):
+        return PAUSED
+    if not transactions.locked.keys().isdisjoint(slots):
+        return LOCKED
+    if len(args) > PREPARE_ARGS:
+        is_refused = len(args) == PREPARE_ARGS + 1
+        return ReplyError(args[-1].decode(errors="replace") if is_refused else scripts.NOT_RUN)
+    _, key_count = SUMMARY.unpack_from(args[4])
+    new = Prepared(args[1], store.now, args[3], args[2], slots, key_count, args[6])
+    if not new.is_valid:
+        return _MALFORMED
+    if error := transactions.bound_met_by(new):
+        return error
+    try:
+        watches = decode_watches(args[5])
+        yield from decoding_commands(new.commands)
+    except BAD_BATCH:
+        return _MALFORMED
+    return new if is_unchanged(store, watches) else WATCH_FAILED
+
+
+def _running(
+    store: Participant, prepared: Prepared, data: keyspace.Keyspace, answering: bool
+) -> Generator[None, None, tuple[Participant, Reply]]:
+    """Run a transaction's commands at the time of its prepare, on the store's keys or on a copy.
+    Return the view that has run them, and their replies."""
+    if store.transactions.suspended:
+        yield from store.transactions.restoring_expiries(data, prepared)
+    commands = yield from decoding_commands(prepared.commands)
+    view = store.view(data, prepared.since_ms, answering)
+    is_short = len(prepared.commands) <= STORE_STEP_BYTES
+    return view, (yield from view.running_transaction(commands, is_short))
+
+
+# --- committing and aborting -------------------------------------------------------------------
+
+
+def _commit(store: Participant, args: list[bytes]) -> Reply:
+    """Run TXN.COMMIT. It is a query unless the transaction is prepared."""
+    prepared = store.transactions.prepared.get(_key(args[1]))
+    if prepared is None:
+        return _query(store, args)
+    return _committing(store, prepared, args[2] == b"1")
+
+
+def _committing(store: Participant, prepared: Prepared, is_answered: bool) -> Steps:
+    is_awaited = store.records.awaits(prepared.id)
+    needs_replies = is_awaited and not is_answered
+    view, replies = yield from _running(store, prepared, store.data, needs_replies)
+    store.watch_version = view.watch_version
+    store.faults += view.faults
+    if is_awaited:
+        record = (yield from recording([COMMITTED, replies])) if needs_replies else DONE
+        store.records.keep(prepared.id, store.now, record)
+    store.transactions.remember(Committed(prepared.id, store.now, prepared.participants))
+    yield from _unlocking(store, prepared)
+    return COMMITTED
+
+
+def _abort(store: Participant, args: list[bytes]) -> Reply:
+    """Run TXN.ABORT. It is a query unless the transaction is prepared."""
+    prepared = store.transactions.prepared.get(_key(args[1]))
+    return _query(store, args) if prepared is None else _aborting(store, prepared)
+
+
+def _aborting(store: Participant, prepared: Prepared) -> Steps:
+    yield from store.transactions.restoring_expiries(store.data, prepared)
+    if store.records.awaits(prepared.id):
+        store.records.keep(prepared.id, store.now, _ABANDONED_RECORD)
+    yield from _unlocking(store, prepared)
+    return ABORTED
+
+
+def _unlocking(store: Participant, prepared: Prepared) -> Steps:
+    """Release a transaction's locks, and remove its keys that have expired since its prepare.
+
+    Unless expired keys are hidden, the later commands of the batch rely on there being none.
+    """
+    store.transactions.unlock(prepared)
+    while store.hide_ms == HIDE_NONE and store.remove_due(STORE_STEP_ITEMS):
+        yield
+    store.on_unlock()
+
+
+def settle(store: Participant, id: bytes, commits: bool) -> None:
+    """Commit or abort a prepared transaction at once, in a store that follows no log any more."""
+    prepared = store.transactions.prepared[id[:KEY_BYTES]]
+    finish(_committing(store, prepared, True) if commits else _aborting(store, prepared))
+
+
+# --- pauses ------------------------------------------------------------------------------------
+
+
+def _pause(store: Participant, args: list[bytes]) -> Reply:
+    """Run TXN.PAUSE: refuse new prepares for a while, and return the log time until which."""
+    if len(args[1]) > TRANSACTION_NAME_BYTES_MAX:
+        raise CommandError(f"ERR the id of a pause has at most {TRANSACTION_NAME_BYTES_MAX} bytes")
+    pauses = {pause: end for pause, end in store.transactions.pauses.items() if end > store.now}
+    if args[1] not in pauses and len(pauses) >= TRANSACTION_PAUSES_MAX:
+        raise CommandError(
+            f"TRYAGAIN at most {TRANSACTION_PAUSES_MAX} backups and splits can pause a shard"
+        )
+    store.transactions.pauses = pauses
+    return pauses.setdefault(args[1], store.now + TRANSACTION_PAUSE_MS)
+
+
+def _resume(store: Participant, args: list[bytes]) -> Reply:
+    """Run TXN.RESUME: end a pause. Return what its TXN.PAUSE did, or 0 if it has ended before."""
+    end_ms = store.transactions.pauses.pop(args[1], 0)
+    return end_ms if end_ms > store.now else 0
+
+
+_COMMANDS: Final[dict[bytes, Callable[[Participant, list[bytes]], Reply]]] = {
+    two_phase.PREPARE: _preparing,
+    two_phase.COMMIT: _commit,
+    two_phase.ABORT: _abort,
+    two_phase.QUERY: _query,
+    two_phase.FORGET: _forget,
+    two_phase.PAUSE: _pause,
+    two_phase.RESUME: _resume,
+}
+
+
+def run(store: Participant, args: list[bytes]) -> Reply:
+    """Begin a command of two-phase commit, and return its reply or its remaining steps."""
+    return _COMMANDS[args[0].upper()](store, args)

@@ -1,0 +1,177 @@
+"""Encodes the log commands of two-phase commit, by which several shards run one transaction.
+
+    TXN.PREPARE id age participants summary watches commands    [state, replies or why not]
+    TXN.COMMIT id is_answered                                   the state afterwards
+    TXN.ABORT id                                                the state afterwards
+    TXN.QUERY id                                                the state afterwards
+    TXN.FORGET keys                                             OK
+    TXN.PAUSE pause                                             the log time at which it ends
+    TXN.RESUME pause                                            that time, or 0 if it had ended
+
+A *participant* is a shard with the request id (`runtime.groups.request_ids`) that the transaction
+has there. `participant.py` runs the commands, and docs/formats/log.md describes their bytes.
+
+A prepare with scripts ends with an attachment, like SCRIPT.EXEC, until its leader has replaced the
+scripts by their writes. A prepare that its leader has `refused` ends with the error instead.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Generator, Iterable, Sequence
+from typing import Final
+
+from ringleader.kernels import hashing
+from ringleader.limits import STORE_COMMAND_ITEMS, STORE_STEP_ITEMS
+from ringleader.runtime.base.replies import CommandError, ReplyError
+from ringleader.runtime.base.scheduler import finish
+from ringleader.runtime.groups.request_ids import REQUEST_ID
+from ringleader.services.store.machine import scripts
+from ringleader.services.store.machine.commands import KNOWN, find, keys_of
+from ringleader.services.store.machine.internal import GROWS, PUSHES, SUMMARY, TWO_PHASE
+
+PREPARE, COMMIT, ABORT, QUERY, FORGET, PAUSE, RESUME = TWO_PHASE
+#: The commands that need no lock, and must not wait behind those that do.
+NEVER_HELD: Final = frozenset((COMMIT, ABORT, QUERY, FORGET, PAUSE, RESUME))
+
+#: The states of a transaction on one shard. `GONE` means that the shard has no record, and will
+#: never prepare it: either it never did, or no participant is still prepared.
+PREPARED, COMMITTED, ABORTED, GONE = 1, 2, 3, 4
+
+LOCKED: Final = ReplyError(
+    "TRYAGAIN a transaction across shards has locked a key: this command was not executed"
+)
+PAUSED: Final = ReplyError(
+    "TRYAGAIN a split or a backup has paused transactions across shards: this one was not executed"
+)
+ABANDONED: Final = ReplyError(
+    "TRYAGAIN the transaction was aborted before it reached all of its shards: it was not executed"
+)
+WATCH_FAILED: Final = ReplyError("ERR a watched key was modified")
+
+#: The bytes at the start of a request id that are the same in all attempts.
+KEY_BYTES: Final = 24
+#: The number of arguments of a prepare that has neither an attachment nor a refusal.
+PREPARE_ARGS: Final = 7
+PARTICIPANT: Final = struct.Struct(f"<I{REQUEST_ID.size}s")
+_AGE: Final = struct.Struct(">QQ")
+_NO_KEYS: Final = "ERR a command without keys cannot be part of a transaction across shards"
+
+
+def key_of(id: bytes) -> bytes:
+    """Return the part of a request id that names a transaction on its shard."""
+    return id[:KEY_BYTES]
+
+
+def age_of(time_ms: int, node: str, serial: int) -> bytes:
+    """Return the age of the `serial`-th transaction of a node. The lower of two is the older."""
+    return _AGE.pack(max(0, time_ms), serial) + node.encode()
+
+
+def pack_participants(participants: Iterable[tuple[int, bytes]]) -> bytes:
+    """Encode the number and the request id of each shard of a transaction."""
+    return b"".join([PARTICIPANT.pack(shard, id) for shard, id in participants])
+
+
+def unpack_participants(packed: bytes) -> list[tuple[int, bytes]]:
+    """Decode what `pack_participants` has returned."""
+    return list(PARTICIPANT.iter_unpack(packed))
+
+
+def encoding_part(
+    watches: Iterable[tuple[bytes, int]], commands: Sequence[list[bytes]]
+) -> Generator[None, None, list[bytes]]:
+    """Encode one shard's watches and commands for `prepare_args`, in short steps.
+
+    Raises:
+        CommandError: a command other than a script has no keys, so no lock could cover it.
+    """
+    watches = list(watches)
+    keys = [key for key, _ in watches]
+    flags = work = 0
+    for args in commands:
+        command = KNOWN.get(args[0]) or find(args[0])
+        if command is None or not command.first_key:
+            raise CommandError(_NO_KEYS)
+        keys += keys_of(command, args)
+        if command.denyoom:
+            flags |= GROWS | PUSHES * ("push" in command.flags)
+        if (work := work + STORE_COMMAND_ITEMS) > STORE_STEP_ITEMS:
+            work = 0
+            yield
+    slots: set[int] = set()
+    for at in range(0, len(keys), 8 * STORE_STEP_ITEMS):
+        if at:
+            yield
+        slots.update(map(hashing.redis_slot, keys[at : at + 8 * STORE_STEP_ITEMS]))
+    summary = SUMMARY.pack(flags, len(keys)) + struct.pack(f"<{len(slots)}H", *sorted(slots))
+    return [summary, *scripts.transaction_args(watches, commands)[1:]]
+
+
+def encode_part(
+    watches: Iterable[tuple[bytes, int]], commands: Sequence[list[bytes]]
+) -> list[bytes]:
+    """Do what `encoding_part` does, without a pause."""
+    part: list[bytes] = finish(encoding_part(watches, commands))
+    return part
+
+
+def prepare_args(id: bytes, age: bytes, participants: bytes, part: list[bytes]) -> list[bytes]:
+    """Return the command that locks the slots of a shard's part, and stores its commands."""
+    return [PREPARE, id, age, participants, *part]
+
+
+def refused(prepare: list[bytes], why: ReplyError) -> list[bytes]:
+    """Return a prepare that locks nothing. It records an abort, unless it is a repeat."""
+    return [*prepare[:3], b"", SUMMARY.pack(0, 0), b"", b"", why.text.encode()]
+
+
+def id_in(args: list[bytes]) -> bytes:
+    """Return the request id of a prepare, a commit, an abort or a query."""
+    return args[1]
+
+
+def age_in(prepare: list[bytes]) -> bytes:
+    """Return the age of a prepare's transaction."""
+    return prepare[2]
+
+
+def slots_in(prepare: list[bytes]) -> tuple[int, ...]:
+    """Return the slots that a prepare locks."""
+    return unpack_slots(prepare[4][SUMMARY.size :])
+
+
+def unpack_slots(packed: bytes) -> tuple[int, ...]:
+    """Decode slots of two bytes each."""
+    return struct.unpack_from(f"<{len(packed) // 2}H", packed)
+
+
+def commit_args(id: bytes, is_answered: bool = False) -> list[bytes]:
+    """Return the command that runs a prepared transaction. Its replies are recorded for the
+    coordinator, unless `is_answered` says that it has them."""
+    return [COMMIT, id, b"1" if is_answered else b"0"]
+
+
+def abort_args(id: bytes) -> list[bytes]:
+    """Return the command that ends a transaction without running it, unless it has committed."""
+    return [ABORT, id]
+
+
+def query_args(id: bytes) -> list[bytes]:
+    """Return the command that asks for a transaction's state, and aborts an unknown one."""
+    return [QUERY, id]
+
+
+def forget_args(ids: Iterable[bytes]) -> list[bytes]:
+    """Return the report that no participant of these committed transactions is still prepared."""
+    return [FORGET, b"".join([id[:KEY_BYTES] for id in ids])]
+
+
+def pause_args(pause: bytes) -> list[bytes]:
+    """Return the command after which new prepares are refused for `TRANSACTION_PAUSE_MS`."""
+    return [PAUSE, pause]
+
+
+def resume_args(pause: bytes) -> list[bytes]:
+    """Return the command that ends a pause."""
+    return [RESUME, pause]
