@@ -39,7 +39,8 @@ UNDER_RUNTIME = {
     "storage",
 }
 ALL_RUNTIME = {*UNDER_RUNTIME, *RUNTIME, "runtime"}
-STORE = {"services.store", "services.store.lua", "services.store.machine", "services.store.redis"}
+STORE_PARTS = {f"services.store.{name}" for name in ("lua", "machine", "transactions")}
+STORE = {"services.store", "services.store.redis", *STORE_PARTS}
 LOCKS = {"services.locks", "services.locks.hosting"}
 SCENARIOS = {
     f"sim.scenarios.{name}"
@@ -74,7 +75,8 @@ MAY_IMPORT: dict[str, set[str]] = {
     "services": set(),
     "services.store.machine": {*UNDER_RUNTIME, "runtime.base", "runtime.groups"},
     "services.store.lua": {"runtime.base"},
-    "services.store.redis": {*ALL_RUNTIME, "services.store.lua", "services.store.machine"},
+    "services.store.transactions": {"runtime.base", "runtime.groups", "services.store.machine"},
+    "services.store.redis": ALL_RUNTIME | STORE_PARTS,
     "services.store": ALL_RUNTIME | STORE,
     "services.objects": {"kernels", "consensus", "runtime.base", "runtime.groups"},
     "services.locks": {"locks", "consensus"},

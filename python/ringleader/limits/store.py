@@ -181,6 +181,31 @@ STORE_RESTORE_BYTES: Final = 2**14
 #: Due keys that COUNTKEYSINSLOT examines. Further ones count until they are removed.
 SLOT_DUE_KEYS_MAX: Final = 2**15
 
+# --- the coordinator of transactions across shards, and their recovery ----------------------
+#: The unfinished transactions that one node coordinates, and the bytes of their commands.
+COORDINATED_MAX: Final = 2**14
+COORDINATED_BYTES_MAX: Final = 2**28
+#: A transaction that meets a lock is retried this often at once. Then it waits, twice as long each
+#: time, from the first of these times up to the second.
+COORDINATOR_QUICK_RETRIES: Final = 2
+COORDINATOR_BACKOFF_S_MIN: Final = 0.004
+COORDINATOR_BACKOFF_S_MAX: Final = 0.05
+#: At its timeout, a transaction gets this much more time to find out its outcome.
+COORDINATOR_GRACE_S: Final = 0.5
+#: A shard gets the report of finished transactions when there are this many, or at the next poll.
+COORDINATOR_REPORT_IDS: Final = 2**8
+#: A stopping node waits at most this long for its commits and reports.
+COORDINATOR_DRAIN_S: Final = 1.0
+#: A leader queries the other participants when a transaction has been prepared for this long, and
+#: when a commit has waited this long for its report.
+RECOVERY_PREPARED_MS: Final = 2_000
+RECOVERY_COMMITTED_MS: Final = 60_000
+#: It repeats unanswered queries after this time, and sends about this many commands in one turn.
+RECOVERY_REPEAT_S: Final = 0.5
+RECOVERY_TURN_COMMANDS: Final = 2**9
+#: A transaction that stays prepared for this long is a problem of the cluster's health.
+RECOVERY_OVERDUE_MS: Final = 5_000
+
 # --- pub/sub --------------------------------------------------------------------------------
 #: A channel's name and a pattern. Matching takes time in proportion to their product.
 PUBSUB_CHANNEL_BYTES_MAX: Final = 2**10

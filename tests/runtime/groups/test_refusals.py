@@ -11,7 +11,7 @@ from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.groups import pending, reads, replica, router
 from ringleader.runtime.groups.refusals import RefusalKind, refusal_kind
 
-TIMEOUT = router.Router._timeout_error(
+TIMEOUT = router.Router.timeout_error(
     SimpleNamespace(timeout_s=5, error_suffix="", shard_of_database={}), 0
 )
 STALE = reads.stale_error("shard 0", SimpleNamespace(failed=None, restoring=False), 2.0, 1.0)

@@ -96,13 +96,56 @@ class _Session:
         self.is_opening = self.is_sending = False
         self.last = 0
         self.unsettled: dict[int, None] = {}
-        self.waiting: deque[_Request] = deque()
+        self.waiting: deque[_Request | Reservation] = deque()
         self.used_s = now_s
 
     @property
     def watermark(self) -> int:
         """Return the lowest number of a request that this node may still send."""
         return next(iter(self.unsettled), self.last + 1)
+
+    def id_of(self, request: _Request | Reservation) -> bytes:
+        """Return the id for an attempt of a request, with the present watermark."""
+        (nonce,) = NONCE.unpack(self.nonce)
+        return REQUEST_ID.pack(
+            self.number,
+            nonce,
+            request.number,
+            self.watermark,
+            request.generation,
+            request.is_unknown,
+        )
+
+
+class Reservation:
+    """A request id for a command that its owner sends and repeats by itself. Owners subclass this.
+
+    The session's watermark stays at or below the id from `Requests.reserve` to `Requests.settle`.
+
+    Attributes:
+        generation: the generation of the shard by which the command was routed.
+        since_s: the wait for a session times out like a command that arrived at this time.
+        is_unknown: the owner sets this when an attempt may have taken effect.
+    """
+
+    __slots__ = ("generation", "is_unknown", "number", "session", "shard", "since_s")
+
+    session: _Session
+
+    def __init__(self, shard: int, generation: int, since_s: float) -> None:
+        self.shard = shard
+        self.generation = generation
+        self.since_s = since_s
+        self.number = 0
+        self.is_unknown = False
+
+    def id(self) -> bytes:
+        """Return the id for the next attempt."""
+        return self.session.id_of(self)
+
+    def on_reserved(self, error: ReplyError | None) -> None:
+        """Handle the end of `Requests.reserve`: the id exists, or no session could be opened."""
+        raise NotImplementedError
 
 
 @final
@@ -334,7 +377,22 @@ class Requests:
 
     # --- sessions -------------------------------------------------------------------------------
 
-    def _enter_session(self, request: _Request) -> None:
+    def reserve(self, reservation: Reservation) -> None:
+        """Give a reservation an id of its shard's session, at once or when the session has room."""
+        self._enter_session(reservation)
+
+    def settle(self, reservation: Reservation) -> None:
+        """Let the watermark pass a reserved id, whose outcome is known. This may be repeated."""
+        session = reservation.session
+        session.unsettled.pop(reservation.number, None)
+        if session.waiting:
+            self._send_waiting(session)
+
+    def leave_session(self, reservation: Reservation) -> None:
+        """Give no more ids from a reservation's session, which has ended or is held up by it."""
+        self._retire(reservation.session, reservation.shard)
+
+    def _enter_session(self, request: _Request | Reservation) -> None:
         """Give a request that has not taken effect an id of its shard's session, and send it."""
         now_s = self._router.clock.now_s()
         session = self._sessions.get(request.shard)
@@ -363,7 +421,10 @@ class Requests:
                 request = waiting.popleft()
                 session.last = request.number = session.last + 1
                 session.unsettled[request.number] = None
-                router.submit(self._attempt(request))
+                if isinstance(request, _Request):
+                    router.submit(self._attempt(request))
+                else:
+                    request.on_reserved(None)
         finally:
             session.is_sending = False
 
@@ -400,13 +461,16 @@ class Requests:
         while waiting and not (is_timeout and waiting[0].since_s > old_s):
             failed.append(waiting.popleft())
         for request in failed:
-            self._fail(request, error)
+            if isinstance(request, _Request):
+                self._fail(request, error)
+            else:
+                request.on_reserved(error)
         self._send_waiting(session)
 
     # --- attempts -------------------------------------------------------------------------------
 
     def _pending(
-        self, origin: Origin, args: Args, request: _Request, waiter: Any
+        self, origin: Origin, args: Args, request: _Request | Reservation, waiter: Any
     ) -> PendingCommand:
         """Return a command for the shard of a request, which times out with that request."""
         router = self._router
@@ -415,16 +479,7 @@ class Requests:
 
     def _attempt(self, request: _Request) -> PendingCommand:
         """Return the command that executes a request, or gets its recorded reply."""
-        session = request.session
-        (nonce,) = NONCE.unpack(session.nonce)
-        id = REQUEST_ID.pack(
-            session.number,
-            nonce,
-            request.number,
-            session.watermark,
-            request.generation,
-            request.is_unknown,
-        )
+        id = request.session.id_of(request)
         answered = _Callback(partial(self._answered, request))
         return self._pending(request.origin, [request.name, id, *request.body], request, answered)
 

@@ -599,13 +599,13 @@ class Router(LeaderCache):
                 if is_cut_off and not is_known:
                     pending.waiter.resolve(REMOVED)
                 elif pending.deadline_s <= now_s:
-                    pending.waiter.resolve(self._timeout_error(number))
+                    pending.waiter.resolve(self.timeout_error(number))
                 elif not is_draining and (is_known or pending.is_local):
                     self._send(pending)
                 else:
                     self.park(pending)
 
-    def _timeout_error(self, number: int) -> ReplyError:
+    def timeout_error(self, number: int) -> ReplyError:
         """Return the CLUSTERDOWN reply to a command that found no leader in time."""
         titles = {shard: f"database {it}" for it, shard in self.shard_of_database.items()}
         title = titles.get(number, f"shard {number}")

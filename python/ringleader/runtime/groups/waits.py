@@ -57,9 +57,11 @@ class ReplicationWaits:
         needs, and answers at once.
         """
         targets = [
-            (number, replica.core.commit)
+            (
+                number,
+                0 if (replica := self._local_replicas[number]) is None else replica.core.commit,
+            )
             for number in origin.pending
-            if (replica := self._local_replicas[number]) is not None
         ]
         # A database may have another number of replicas than the shards of database 0.
         unused = {n for at, n in self._shard_of_database.items() if not origin.databases >> at & 1}

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable
 from functools import partial
 from typing import Any
 
 from ringleader.consensus.driver import Recovered
+from ringleader.limits import COORDINATOR_BACKOFF_S_MIN, COORDINATOR_DRAIN_S
 from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.routing import Backups, Topology
@@ -176,6 +178,12 @@ class StoreService(Service):
     async def drain(self) -> None:
         """Stop accepting Redis clients, answer their commands, and close their connections."""
         await self.server.drain()
+        transactions = self.server.state.transactions
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(COORDINATOR_DRAIN_S):
+                while transactions.is_busy:  # or other nodes would have to recover its transactions
+                    await asyncio.sleep(COORDINATOR_BACKOFF_S_MIN)
+                    transactions.send_reports()
 
     async def stop(self) -> None:
         """Close the connections of the Redis clients that are left after `drain`."""
@@ -187,10 +195,17 @@ class StoreService(Service):
             self._timer.cancel()
 
     def before_turn(self) -> None:
-        """Wake the clients that wait for modified keys, so that their pops leave in this turn."""
-        blocking = self.server.state.blocking
-        if blocking.waits.changed:  # this spares most turns a call
-            blocking.flush()
+        """Wake the clients that wait for modified keys, so that their pops leave in this turn.
+        Retry the transactions that are due."""
+        state = self.server.state
+        if state.blocking.waits.changed:  # this spares most turns a call
+            state.blocking.flush()
+        if state.transactions.sleeping:
+            state.transactions.tick()
+
+    def needs_ticks(self) -> bool:
+        """Return whether a transaction waits for its retry."""
+        return bool(self.server.state.transactions.sleeping)
 
     def after_turn(self) -> None:
         """Send the Redis clients the replies of this event-loop turn, with one write for each
@@ -198,7 +213,9 @@ class StoreService(Service):
         self.server.flush()
 
     def poll(self) -> None:
-        """Expire old redirects and overdue waits for the map, and free deleted keys' memory."""
+        """Expire old redirects and overdue waits for the map, free deleted keys' memory, and
+        recover old transactions."""
+        self.server.state.transactions.tick()
         self.server.state.redirects.poll()
         self._announce_messages()
         self.databases.check()

@@ -25,6 +25,7 @@ from ringleader.services.store.redis.redirects import Redirects
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.script_cache import ScriptCache
 from ringleader.services.store.redis.turn import TurnBudget
+from ringleader.services.store.transactions.coordinator import Coordinator
 
 #: The Redis release whose commands and replies the node has. Clients choose their commands by it.
 REDIS_VERSION: Final = "7.2.4"
@@ -70,6 +71,7 @@ class ServerState(Generic[S]):
         sessions: the open connections, by id.
         unauthenticated: the sessions that have not authenticated; oldest first.
         blocking: the blocking commands of all connections.
+        transactions: coordinates and recovers the transactions across shards.
         pubsub: the subscriptions of all connections.
         held_bytes: memory held for all clients, as of the last check.
         second_port: the port for Redis Cluster clients, on which KEYS and SCAN return no keys
@@ -121,6 +123,7 @@ class ServerState(Generic[S]):
         self.unauthenticated: dict[int, S] = {}
         self.pubsub = PubSub()
         self.blocking = BlockedCommands(router, cluster.name, warn)
+        self.transactions = Coordinator(router)
         self.held_bytes = 0
         self.stats = stats.CommandStats(table, clock_s)
         self.reset_counts()

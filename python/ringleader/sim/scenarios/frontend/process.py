@@ -98,12 +98,14 @@ class RedisProcess(Process):
     def is_busy(self) -> bool:
         """Return whether the node waits for the outcome of any command, even of a closed client."""
         is_proposing = any(it.settled < it.sequence for it in self.shards.values())
-        return bool(is_proposing or self.router.needs_ticks or self.state.blocking.unsettled_count)
+        is_waiting = self.state.blocking.unsettled_count or self.state.transactions.is_busy
+        return bool(is_proposing or self.router.needs_ticks or is_waiting)
 
     def tick(self, count: int) -> None:
         """Do the node's periodic work, and end the waits of blocking pops that are over."""
         super().tick(count)
         self.state.blocking.tick()
+        self.state.transactions.tick()
 
     def receive(self, frame: Frame) -> None:
         """Take a peer's frame, unless a fault loses it."""

@@ -1,0 +1,1 @@
+"""Coordinates transactions across shards, and recovers those whose coordinator is lost."""

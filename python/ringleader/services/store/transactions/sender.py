@@ -1,0 +1,91 @@
+"""Sends the commands of two-phase commit to the leaders of shards, in no particular order."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable
+from typing import final
+
+from ringleader.limits import COORDINATOR_REPORT_IDS
+from ringleader.runtime.base.replies import Reply
+from ringleader.runtime.groups.pending import UNCERTAIN, PendingCommand
+from ringleader.runtime.groups.router import Router
+from ringleader.runtime.groups.routing import Origin
+from ringleader.services.store.machine.commands import INTERNAL
+from ringleader.services.store.machine.two_phase import forget_args
+
+
+@final
+class _Call:
+    """Passes the reply to one command to a function."""
+
+    __slots__ = ("_done", "_sender")
+
+    def __init__(self, sender: Sender, done: Callable[[Reply], None]) -> None:
+        self._sender = sender
+        self._done = done
+
+    def resolve(self, reply: Reply) -> None:
+        """Count the command as answered, and deliver its reply."""
+        self._sender.unanswered -= 1
+        if reply is UNCERTAIN:
+            self._sender.router.uncertain -= 1  # no client gets this reply
+        self._done(reply)
+
+
+def ignore(reply: Reply) -> None:
+    """Drop the reply to a command whose loss the recovery makes up for."""
+
+
+@final
+class Sender:
+    """Sends single commands through the router, and gathers the reports that free records.
+
+    Attributes:
+        unanswered: the number of commands that have no reply yet.
+        reports: for each shard, the ids of the commits that it may forget and was not told of.
+    """
+
+    def __init__(self, router: Router) -> None:
+        self.router = router
+        self.unanswered = 0
+        self.reports: defaultdict[int, list[bytes]] = defaultdict(list)
+
+    def has_leader(self, shard: int) -> bool:
+        """Return whether this node knows the leader of a shard, and is connected to it."""
+        router = self.router
+        if shard >= len(router.local_replicas):
+            return False  # the coordinator had a newer cluster map
+        leader = router.known_leader(shard)
+        return leader is not None and (leader == router.name or router.peers.connected(leader))
+
+    def send(
+        self, shard: int, args: list[bytes], done: Callable[[Reply], None], is_repeat: bool = False
+    ) -> None:
+        """Send a command, and pass its reply or the router's error to `done`, perhaps at once.
+
+        A repeat leaves at the router's next tick, so a command that is always refused cannot spin.
+        Each command counts as a connection of its own, so that none waits behind another.
+        """
+        router, call = self.router, _Call(self, done)
+        self.unanswered += 1
+        pending = PendingCommand(
+            router, Origin(0.0), INTERNAL[args[0]], args, shard, call, router.clock.now_s()
+        )
+        if is_repeat:
+            router.park(pending)
+        else:
+            router.submit(pending)
+
+    def report(self, shard: int, id: bytes) -> None:
+        """Tell a shard soon that no participant of a committed transaction is still prepared."""
+        ids = self.reports[shard]
+        ids.append(id)
+        if len(ids) >= COORDINATOR_REPORT_IDS:
+            self.send(shard, forget_args(self.reports.pop(shard)), ignore)
+
+    def send_reports(self) -> None:
+        """Send all reports that have gathered."""
+        while self.reports:
+            shard, ids = self.reports.popitem()
+            self.send(shard, forget_args(ids), ignore)
