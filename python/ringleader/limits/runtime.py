@@ -109,6 +109,11 @@ MOVED_SECONDS: Final = 600.0
 #: Backups that a node serves at a time, and how long it keeps one that is not read.
 BACKUPS_MAX: Final = 4
 BACKUP_IDLE_S: Final = 60.0
+#: How long a node waits for the shards in each step of a backup's pause, and the size of its id.
+BACKUP_STEP_S: Final = 2.0
+BACKUP_PAUSE_ID_BYTES: Final = 16
+#: No split or backup pauses a shard that has an older lock, because recovery has failed to end it.
+LOCK_STUCK_MS: Final = 3000
 BACKUP_PIECE_BYTES: Final = 2**20
 BACKUP_MANIFEST_BYTES_MAX: Final = 2**24
 #: How far the token of a restore may be behind the clock, and ahead of it.

@@ -18,15 +18,12 @@ Reports: TypeAlias = Callable[[], Mapping[str, NodeReport]]
 
 
 class Splitter(Protocol):
-    """Carries out one node's share of the shard splits that the cluster map orders.
+    """Carries out one node's share of the shard splits that the cluster map orders."""
 
-    Attributes:
-        prepared: the numbers of the shard to be split next and of the new shard, once that split
-            need not wait for this node; otherwise None. The node's periodic status report carries
-            it.
-    """
-
-    prepared: tuple[int, int] | None
+    @property
+    def prepared(self) -> tuple[int, int] | None:
+        """The numbers of the shard to be split next and of the new shard, while that split need not
+        wait for this node; otherwise None. The node's periodic status report carries it."""
 
     def use(self, map: ClusterMap) -> None:
         """Take note of a newer cluster map, which says which shard is to be split."""

@@ -93,7 +93,8 @@ class StoreService(Service):
         self, replicas: LocalReplicas, reports: Reports, send_report: Callable[[], None]
     ) -> StoreSplitter:
         """Return the object that divides this node's stores when the cluster map orders a split."""
-        return StoreSplitter(replicas, reports, send_report, self._prepare_split)
+        router = self.runtime.router
+        return StoreSplitter(replicas, reports, send_report, self._prepare_split, router)
 
     def _prepare_split(self, group: int) -> SplitLog:
         """Create the initial log of a shard that is being split off."""

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, Final
 
 from ringleader.consensus.driver import Outcome
+from ringleader.runtime.groups.router import Router
 from ringleader.runtime.membership.map.cluster_map import EMPTY, ClusterMap, GroupDescriptor
 from ringleader.runtime.membership.moves.leader import leads
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas, campaign
@@ -16,6 +17,7 @@ from ringleader.runtime.membership.splitter import Reports
 from ringleader.services.store.machine import split_entries
 from ringleader.services.store.machine.snapshots import StoreState
 from ringleader.services.store.machine.store import Store
+from ringleader.services.store.pauses import SplitPauses
 from ringleader.services.store.split_log import SplitLog
 
 #: A replica that has waited this long for the others frees what it has prepared.
@@ -46,10 +48,7 @@ class StoreSplitter:
         send_report: sends this node's report at once.
         prepare_split: creates the first log of the new shard with this number. The node must later
             start that shard's replica from this log, or drop it.
-
-    Attributes:
-        prepared: the numbers of the shard to be split next and of the new shard, once that split
-            need not wait for this node; otherwise None.
+        router: sends the commands that pause a shard's transactions. Without it, none are paused.
     """
 
     def __init__(
@@ -58,7 +57,9 @@ class StoreSplitter:
         reports: Reports,
         send_report: Callable[[], None],
         prepare_split: Callable[[int], SplitLog],
+        router: Router | None = None,
     ) -> None:
+        self._pauses = SplitPauses(router) if router else None
         self._send_report = send_report
         self._replicas = replicas
         self._host = replicas.host
@@ -74,7 +75,18 @@ class StoreSplitter:
         #: The shard to prepare, and the number that its child will get.
         self._next: tuple[GroupDescriptor, int] | None = None
         self._draft: _Draft | None = None
-        self.prepared: tuple[int, int] | None = None
+        #: The numbers of the next parent and its child, once little of the draft is left to write.
+        self._drafted: tuple[int, int] | None = None
+        #: The value of `prepared` when this object last asked for a report.
+        self._reported: tuple[int, int] | None = None
+
+    @property
+    def prepared(self) -> tuple[int, int] | None:
+        """The numbers of the shard to be split next and of the new shard, if that split need not
+        wait for this node. It waits for the leader until the shard is paused and has no lock."""
+        if self._drafted and self._pauses and (store := self._led_store(self._drafted[0])):
+            return self._drafted if self._pauses.is_ready(self._drafted[0], store) else None
+        return self._drafted
 
     def use(self, map: ClusterMap) -> None:
         """Take the current and the next shard split from a newer cluster map, and discard what was
@@ -86,8 +98,8 @@ class StoreSplitter:
         if pair and self._host.name in pair[1].nodes:
             self._pair = pair[0], pair[1]
         numbers = (self._next[0].number, self._next[1]) if self._next else map.splitting
-        if self.prepared != numbers:
-            self.prepared = None
+        if self._drafted != numbers:
+            self._drafted = None
         if self._draft and (self._draft.parent, self._draft.child) != numbers:
             self._abandon_draft()
         self.step()
@@ -106,11 +118,12 @@ class StoreSplitter:
         """Continue the shard split under way: propose it to the log of the shard that splits, start
         the new shard, and elect its leader."""
         if self._pair is None:
+            self._pause_next()
             return
         parent, child = self._pair
         if (store := self._store(parent.number)) is not None:
             store.on_split = self._start_child
-            if store.generation + 1 == parent.generation:
+            if store.generation + 1 == parent.generation and not store.locked:
                 entry = split_entries.split_entry(
                     store, store.generation, parent.slots, child.slots
                 )
@@ -126,11 +139,14 @@ class StoreSplitter:
             self._abandon_draft()
         if self._next:
             self._prepare(*self._next)
+            self._pause_next()
         driver: Any
         for number, driver in list(self._replicas.drivers.items()):
             store, group = self._store(number), self._map.groups.get(number)
             if store is None or group is None:
                 continue
+            if self._pauses and leads(driver) and number not in self._map.splitting:
+                self._pauses.end_if_vain(number, store, group.is_next)
             if store.child_state is not None:
                 if store.generation == group.generation and number not in self._map.splitting:
                     release = split_entries.head(split_entries.RELEASE, store.generation)
@@ -156,6 +172,26 @@ class StoreSplitter:
         driver = self._replicas.drivers.get(number)
         return driver.machine if driver and isinstance(driver.machine, Store) else None
 
+    def _led_store(self, number: int) -> Store | None:
+        """Return the state machine of a shard if this node leads it."""
+        store = self._store(number)
+        return store if store is not None and leads(self._replicas.drivers[number]) else None
+
+    def _pause_next(self) -> None:
+        """Pause the shard that is split next, if this node leads it and the split waits for no
+        other node. Tell the others at once when `prepared` has changed."""
+        if self._pauses and self._next and self._drafted:
+            shard, reports = self._next[0], self._reports()
+            if (store := self._led_store(shard.number)) and all(
+                node in reports and reports[node].prepared == self._drafted
+                for node in shard.nodes
+                if node != self._host.name
+            ):
+                self._pauses.begin(shard.number, store)
+        if self._next and self._reported != (prepared := self.prepared):
+            self._reported = prepared
+            self._send_report()
+
     def _is_healthy(self, number: int) -> bool:
         """Return whether a group's replica runs here, has not failed, and has a working disk."""
         driver: Any = self._replicas.drivers.get(number)
@@ -178,18 +214,17 @@ class StoreSplitter:
 
     def _prepare(self, shard: GroupDescriptor, child: int) -> None:
         """Write the keys that a shard will give to the new shard `child` to disk ahead of the
-        split, and tell the other nodes when little is left to write."""
+        split, and note when little is left to write."""
         store, is_ready = self._store(shard.number), not self._is_healthy(shard.number)
-        if store and store.generation == shard.generation and (self._draft or not self.prepared):
+        if store and store.generation == shard.generation and (self._draft or not self._drafted):
             draft = self._get_draft(shard.number, child)
             if draft and draft.split_log:
                 draft.split_log.follow(store, split.middle_slot(shard))
                 if draft.split_log.is_ready:
                     is_ready = True
                     draft.until_s = min(draft.until_s, self._host.now_s() + PREPARED_S)
-        if is_ready and not self.prepared:
-            self.prepared = shard.number, child
-            self._send_report()
+        if is_ready:
+            self._drafted = shard.number, child
 
     def _get_draft(self, parent: int, child: int) -> _Draft | None:
         """Return the unfinished log of shard `child`, which is split off from shard `parent`.

@@ -5,11 +5,13 @@ the coordinator's steps 1, 2 and 5. Each node's `splitter.Splitter` does the res
 
 1. The coordinator marks the parent as the next to split. While the parent keeps serving, each
    replica divides its keys and writes the upper half to disk. That only shortens the pause, and
-   decides nothing.
+   decides nothing. The parent's leader is ready last: it stops new transactions across shards, and
+   waits until the parent has no lock.
 2. The coordinator gives the upper half of the slots to the child, in one change of the map. The
    pause for clients begins here. From now on, serving needs no coordinator.
 3. The parent's leader sees that change, and proposes the split. The upper half becomes the *child
-   state*, which is still part of the parent's state. The lower half serves again.
+   state*, which is still part of the parent's state. The lower half serves again. A split entry
+   that meets a lock does nothing, and is proposed again.
 4. Each replica saves what it lacks of the child state, and starts the child. When a majority has,
    the preferred leader starts an election. After a crash, a replica saves the whole state again.
 5. When no live replica is still in step 4, the coordinator clears `GroupDescriptor.parent`.

@@ -197,7 +197,9 @@ class Process:
             msgspec.json.decode(msgspec.json.encode(computer.saved_state), type=AgentState),
             boot=boot,
             node_state=self._state,
-            make_splitter=partial(StoreSplitter, prepare_split=self.prepare_split),
+            make_splitter=partial(
+                StoreSplitter, prepare_split=self.prepare_split, router=self.router
+            ),
             election_s=site.election_us / 1e6,
         )
         self.databases = DatabaseOpener(
