@@ -169,7 +169,19 @@ def test_acls_hold_and_transfers_are_bounded(tmp_path: Path) -> None:
         command = ("backup", tmp_path / "backup", "--config", cluster.config)
         assert "--no-locks" in run(*command, code=2)
         connections = [cluster.connect("eu-1") for _ in range(BACKUPS_MAX + 1)]
-        *begun, refused = (each.call("CLUSTER", "BACKUP", 0) for each in connections)
+        assert "saved together" in str(connections[0].call("CLUSTER", "BACKUP", 0))
+        *paused, refused = (
+            each.call("CLUSTER", "BACKUP", "PAUSE", f"{at:16}")
+            for at, each in enumerate(connections)
+        )
+        assert [len(reply) for reply in paused] == [2] * BACKUPS_MAX
+        assert "backups already" in str(refused)
+        hold = ("CLUSTER", "BACKUP", "HOLD", f"{0:16}", 0)
+        *held, refused = (each.call(*hold) for each in connections)
+        assert "backups already" in str(refused)
+        begun = [each.call("CLUSTER", "BACKUP", 0) for each in connections[:-1]]
+        assert [[reply] for reply in begun] == held
+        refused = connections[-1].call("CLUSTER", "BACKUP", 0)
         assert all(isinstance(reply, list) for reply in begun)
         assert "backups already" in str(refused)
         for each in connections:

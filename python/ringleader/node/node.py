@@ -70,7 +70,7 @@ class _BackupService(Service):
         super().attach(runtime)
         node = self._node
         self._source = BackupSource(
-            node.registry.serving, node.locks, node.admission.disks.restored
+            node.registry.serving, node.locks, node.admission.disks.restored, runtime
         )
         node.store.backups = self._source
 

@@ -6,8 +6,8 @@ import asyncio
 import contextlib
 import time
 import tomllib
-from collections.abc import Iterable, Iterator
-from dataclasses import replace
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -23,12 +23,13 @@ from ringleader.limits import CELL_GROUP, DATABASES
 
 if TYPE_CHECKING:
     from ringleader.node.backup.salvage import KnownLayout
+    from ringleader.node.backup.settle import AbortedTransaction
     from ringleader.runtime.backup.file import BackupFile, BackupWriter, ReportProgress
     from ringleader.runtime.config.cluster import ClusterConfig
 
 LOSS_WARNING = (
     "Acknowledged writes that only the missing nodes held are lost for good, and writes that "
-    "were never acknowledged may take effect."
+    "were never acknowledged may take effect. A transaction across shards may be saved in part."
 )
 
 _PATH = click.Path(path_type=Path)
@@ -121,13 +122,16 @@ def backup(
 ) -> None:
     """Save a cluster's data to a file, or verify such a file.
 
-    Each shard is saved as of one moment, with every write that was acknowledged before the backup
-    began. Different shards have different moments. FILE appears only after it has been read back,
-    which needs enough memory for one shard. Only its owner can read FILE, but it is not encrypted.
+    FILE has every write that was acknowledged before the backup began, and never a part of a
+    transaction. Transactions across shards wait for a few round trips while all shards of database
+    0 are copied in memory. Other writes go on, and those of that short time may be missing.
 
-    Each database from 1 on is saved like a shard, together with its policy. Its data goes straight
-    from a replica to this machine. To keep it out of other datacenters during a restore, give their
-    nodes a copy that you make with --copy-of and --for-dc.
+    FILE appears only after it has been read back, which needs enough memory for one shard. Only its
+    owner can read FILE, but it is not encrypted.
+
+    Each database from 1 on is saved at a later moment of its own, with its policy. Its data goes
+    straight from a replica to this machine. To keep it out of other datacenters during a restore,
+    give their nodes a copy that you make with --copy-of and --for-dc.
 
     The cluster file gives the addresses, the password and tls.ca. Saving the lock service needs the
     password in locks.super_file, unless there is none and no znode has an ACL. The original cluster
@@ -154,6 +158,8 @@ def backup(
     from ringleader.runtime.backup.file import BackupFile
 
     _refuse_members([Path(directory)] if directory else directories)
+    aborted: list[AbortedTransaction] = []
+    more: dict[str, Any] = {}  # what the file does not record
     with reporting() as report:
         if verify:
             saved = BackupFile(path)  # objects cannot be loaded without their class
@@ -180,6 +186,8 @@ def backup(
                 except GroupUnavailableError as error:
                     raise click.ClickException(str(error)) from error
                 writer.finish(config.name, report)
+                if download.paused_s is not None:
+                    more["paused_ms"] = round(1000 * download.paused_s, 1)
         else:
             with writing(path) as writer:
                 name = salvage(
@@ -191,13 +199,17 @@ def backup(
                     allow_empty=allow_empty,
                     databases=databases,
                     read_map=read_map,
+                    on_abort=aborted.append,
                 )
                 if writer.doubtful and not accept_loss:
                     advice = "Add the directories of more nodes, or give --accept-loss"
                     raise SettingError(f"{_loss_warning(writer.doubtful)} {advice}")
                 writer.finish(name, report)
+                more["aborted_transactions"] = [*map(asdict, aborted)]
     made = BackupFile(path)
-    click.echo(json_text(_summary(made)) if as_json else _describe(made))
+    click.echo(json_text(_summary(made) | more) if as_json else _describe(made))
+    if aborted and not as_json:
+        click.echo(abort_warning(aborted))
 
 
 @click.command()
@@ -427,6 +439,18 @@ def _settings(policy: dict[str, Any]) -> Iterator[str]:
         yield f"leaders {','.join(leaders)}"
     if memory := policy.get("memory_bytes"):
         yield f"memory {memory:,} bytes"
+
+
+def abort_warning(aborted: Sequence[AbortedTransaction]) -> str:
+    """Return the warning that names the prepared transactions which a backup leaves out."""
+    from ringleader.cli.cluster.screens import counted
+
+    keys = [key for each in aborted for key in each.keys]
+    shown = ", ".join(map(repr, keys[:5])) + ", ..." * (len(keys) > 5)
+    return (
+        f"warning: aborted {counted(len(aborted), 'open transaction')} that not all shards had "
+        f"prepared{f', with the keys {shown}' if keys else ''}."
+    )
 
 
 def _loss_warning(groups: list[int]) -> str:

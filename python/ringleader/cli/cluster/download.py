@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import closing, suppress
+from functools import partial
 from typing import Any
 
 import msgspec
 
+from ringleader.cli.cluster.held_shards import HeldShards, ShardError
 from ringleader.cli.cluster.resp import RespConnection, RespError, describe_error, tls
 from ringleader.errors import FormatError, SettingError, StorageError
 from ringleader.limits import CELL_GROUP
@@ -32,10 +34,14 @@ class GroupUnavailableError(Exception):
     """
 
 
-class _WithPolicies(msgspec.Struct):
-    """What a node's reply to CLUSTER BACKUP LAYOUT has beside the outline."""
+class _WithPolicies(msgspec.Struct, omit_defaults=True):
+    """What a node's reply to CLUSTER BACKUP LAYOUT has beside the outline.
+
+    `pauses` says that the snapshots of database 0's shards must be taken together.
+    """
 
     policies: Policies = Policies()
+    pauses: bool = False
 
 
 class Download:
@@ -47,6 +53,10 @@ class Download:
         databases: the numbers of the databases to copy. If it is empty, all are copied.
         prefer: the nodes to read from where possible.
         timeout_s: how long to retry a group after all its replicas have failed once.
+
+    Attributes:
+        paused_s: an upper bound of the time for which the successful attempt has paused the
+            transactions across shards, or None if there was no pause.
     """
 
     def __init__(
@@ -70,7 +80,8 @@ class Download:
         #: Nodes are tried in the order of their ranks, lowest first. A failure raises the rank.
         self._ranks = dict.fromkeys(prefer, -1)
         self._restored: bytes | None = None
-        self._has_layout = self._has_policies = False
+        self._has_layout = self._has_policies = self._pauses = False
+        self.paused_s: float | None = None
 
     async def run(self, report: ReportProgress) -> None:
         """Download the snapshot of every group, one after the other, and write it
@@ -91,6 +102,8 @@ class Download:
                 self._writer.begin()
                 self._writer.add(new_store().snapshot())
                 self._writer.end(self._writer.group_of(spec), "(not open)", 0, 0)
+            elif spec.slots and self._pauses and len(self._config.layout.slot_shards) > 1:
+                await self._copy_shards(lambda: report("copying", self._writer.done, len(specs)))
             else:
                 await self._copy_group(spec)
 
@@ -115,20 +128,22 @@ class Download:
 
     async def _refresh(self) -> bool:
         """Ask all nodes where the replicas of the shards and the lock service are, and return
-        whether that has changed."""
-        before = self._config
+        whether that, or the need for a pause, has changed."""
+        before, paused = self._config, self._pauses
         answers = await asyncio.gather(*map(self._outline, before.nodes))
-        for found, policies in filter(None, answers):
+        for found, more in filter(None, answers):
             self._has_layout = True
             is_ours = not self._config.epoch or found.cluster_id == self._cluster_id
+            self._pauses |= is_ours and more.pauses
             is_first = not self._has_policies and found.epoch == self._config.epoch > 0
             if is_ours and (is_first or found.is_newer(self._config)):
-                self._writer.policies, self._has_policies = policies, True
+                self._writer.policies, self._has_policies = more.policies, True
                 self._config, self._cluster_id = found.apply_to(before), found.cluster_id
         self._writer.use(self._selected(self._config.layout.slot_shards))
-        return (self._config.layout, self._config.cell) != (before.layout, before.cell)
+        now = self._config
+        return (now.layout, now.cell, self._pauses) != (before.layout, before.cell, paused)
 
-    async def _outline(self, node: NodeConfig) -> tuple[outline.Outline, Policies] | None:
+    async def _outline(self, node: NodeConfig) -> tuple[outline.Outline, _WithPolicies] | None:
         """Ask one node for the groups, their replicas and policies. Return None if that fails.
 
         The failure is not reported here. If the backup needs a snapshot from this node, that
@@ -140,7 +155,7 @@ class Download:
                 asking = connection.call(b"CLUSTER", b"BACKUP", b"LAYOUT")
                 if isinstance(data := await asyncio.wait_for(asking, _LAYOUT_TIMEOUT_S), bytes):
                     found = outline.decode(data)
-                    return found, msgspec.json.decode(data, type=_WithPolicies).policies
+                    return found, msgspec.json.decode(data, type=_WithPolicies)
         return None
 
     async def _open(self, name: str, seconds: float) -> RespConnection:
@@ -168,51 +183,113 @@ class Download:
         Return without a snapshot if replicas have moved or shards have split meanwhile.
         """
         failures: dict[str, str] = {}
-        names = spec.replicas[::-1]  # the likely leader comes last: it has the most to do
         until_s = None
         while until_s is None or time.monotonic() < until_s:
-            for name in sorted(names, key=lambda it: self._ranks.get(it, 0)):
+            for name in self._order(spec):
                 try:
-                    return await self._copy_from(name, spec)
+                    with closing(await self._open(name, self._answer_s)) as connection:
+                        return await self._copy_from(name, connection, spec)
                 except StorageError:
                     raise
-                except RespError as error:
-                    failures[name] = _retryable_reason(name, str(error))
-                except TimeoutError:
-                    failures[name] = "no answer"
-                except OSError as error:
-                    failures[name] = describe_error(error)
-                self._ranks[name] = self._ranks.get(name, 0) + 2
+                except (RespError, OSError) as error:
+                    failures[name] = _reason(name, error)
+                self._demote([name])
             if await self._refresh():
                 return None
             until_s = until_s or time.monotonic() + self._timeout_s
             await asyncio.sleep(_PAUSE_S)
+        raise self._unavailable(spec, failures)
+
+    async def _copy_shards(self, report: Callable[[], None]) -> None:
+        """Download snapshots of all shards of database 0 that were taken during one pause.
+
+        After any failure, all are taken again. Return without them if replicas have moved or shards
+        have split meanwhile.
+        """
+        until_s = None
+        while True:
+            self._writer.start_over()
+            shards = self._config.layout.slot_shards
+            held = HeldShards(shards, partial(self._open, seconds=self._answer_s), self._checked)
+            try:
+                with closing(held):
+                    await held.choose(self._order)
+                    await held.hold()
+                    for spec in shards:
+                        report()
+                        await self._copy_held(held, spec)
+                self.paused_s = held.paused_s
+                return
+            except ShardError as error:
+                failures = {name: _reason(name, it) for name, it in error.errors.items()}
+                unavailable = self._unavailable(error.spec, failures)
+            finally:
+                self._demote(held.passed_over)
+            self._demote(failures.keys() - held.passed_over)
+            self._writer.start_over()
+            if await self._refresh():
+                return
+            if until_s is not None and time.monotonic() > until_s:
+                raise unavailable
+            until_s = until_s or time.monotonic() + self._timeout_s
+            # Transactions get at least as much time between two pauses as a failed one has taken.
+            await asyncio.sleep(max(_PAUSE_S, held.paused_s))
+
+    async def _copy_held(self, held: HeldShards, spec: ShardLayout) -> None:
+        """Copy a shard's held snapshot into the backup file, or raise `ShardError`."""
+        name = held.sources[spec.number]
+        try:
+            await self._copy_from(name, held.connections[name], spec, partial(held.keep, name))
+        except StorageError:
+            raise
+        except (RespError, OSError) as error:
+            raise ShardError(spec, {name: error}) from error
+
+    @property
+    def _answer_s(self) -> float:
+        """The time after which a node is given up. Its own refusal comes before that."""
+        return self._config.limits.patience_ms / 1000 + 5
+
+    def _order(self, spec: ShardLayout) -> list[str]:
+        """Return the nodes of a group in the order in which they are tried."""
+        names = spec.replicas[::-1]  # the likely leader comes last: it has the most to do
+        return sorted(names, key=lambda it: self._ranks.get(it, 0))
+
+    def _demote(self, names: Collection[str]) -> None:
+        """Try these nodes later than before, because they have failed."""
+        for name in names:
+            self._ranks[name] = self._ranks.get(name, 0) + 2
+
+    def _unavailable(self, spec: ShardLayout, failures: dict[str, str]) -> GroupUnavailableError:
+        """Return the error for a group that cannot be saved, with the reason of each node."""
         details = "; ".join(f"{name}: {why}" for name, why in sorted(failures.items()))
         title = name_of(self._writer.group_of(spec) if spec.database else spec.number)
         advice = ". To save the other databases, select them with --db" if spec.database else ""
-        raise GroupUnavailableError(
+        return GroupUnavailableError(
             f"no backup was made: no replica serves {title} ({details}){advice}"
         )
 
-    async def _copy_from(self, name: str, spec: ShardLayout) -> None:
+    async def _copy_from(
+        self,
+        name: str,
+        connection: RespConnection,
+        spec: ShardLayout,
+        before_call: Callable[[], None] = lambda: None,
+    ) -> None:
         """Copy the snapshot of one group from the node `name` into the backup file."""
-        config, group = self._config, spec.number
-        seconds = config.limits.patience_ms / 1000 + 5  # the node's own refusal comes first
-        connection = await self._open(name, seconds)
+        config, group, seconds = self._config, spec.number, self._answer_s
 
         async def call(*args: bytes) -> Any:
+            before_call()
             return await asyncio.wait_for(connection.call(b"CLUSTER", b"BACKUP", *args), seconds)
 
-        try:
-            known = b"%d" % (count_open_databases(config) if self._has_policies else 0)
-            word = config.super_password.encode() if group == CELL_GROUP else known
-            index, count = self._checked(name, spec, await call(b"%d" % group, word))
-            self._writer.begin()
-            while piece := await call(b"NEXT"):
-                self._writer.add(piece)
-            self._writer.end(self._writer.group_of(spec), name, index, count)
-        finally:
-            connection.close()
+        known = b"%d" % (count_open_databases(config) if self._has_policies else 0)
+        word = config.super_password.encode() if group == CELL_GROUP else known
+        index, count = self._checked(name, spec, await call(b"%d" % group, word))
+        self._writer.begin()
+        while piece := await call(b"NEXT"):
+            self._writer.add(piece)
+        self._writer.end(self._writer.group_of(spec), name, index, count)
 
     def _checked(self, name: str, spec: ShardLayout, reply: Any) -> tuple[int, int]:
         """Check that a node's first reply is for the expected cluster and shard.
@@ -233,13 +310,15 @@ class Download:
         raise SettingError(f"{name} belongs to another cluster than {config.path} describes")
 
 
-def _retryable_reason(name: str, error: str) -> str:
-    """Return the text of a node's error reply, if another replica may still serve the backup.
+def _reason(name: str, error: Exception) -> str:
+    """Return why a node has failed, if another replica may still serve the backup.
 
     Raises:
         SettingError: the node refuses the password or the access, as all others would.
     """
-    kind, _, message = error.partition(" ")
+    if not isinstance(error, RespError):
+        return "no answer" if isinstance(error, TimeoutError) else describe_error(error)
+    kind, _, message = str(error).partition(" ")
     if kind in ("NOAUTH", "WRONGPASS", "DENIED", "NOPERM"):
         advice = ": set it on all nodes and here, or use --no-locks" if kind == "NOPERM" else ""
         raise SettingError(f"{name} refuses: {message}{advice}")

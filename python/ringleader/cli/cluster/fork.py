@@ -10,7 +10,8 @@ import contextlib
 import shutil
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -23,6 +24,7 @@ from ringleader.limits import CELL_GROUP
 
 if TYPE_CHECKING:
     from ringleader.node.backup.file import Backup
+    from ringleader.node.backup.settle import AbortedTransaction
     from ringleader.runtime.backup.file import ReportProgress
     from ringleader.runtime.config.cluster import ClusterConfig
 
@@ -61,7 +63,8 @@ def fork(
     FILE must have other addresses than the original, and the same number of shards. Everything
     else may differ. Without [locks] in FILE, the lock service is left out.
 
-    To copy a running cluster, use `ringleader backup` and `ringleader restore` instead.
+    Copies of different moments can hold a transaction across shards in part. So stop the nodes
+    before you copy them. To copy a running cluster, use `ringleader backup` and `restore` instead.
     """
     from ringleader.cli.cluster.screens import counted
     from ringleader.runtime.config.parse import load_config
@@ -78,10 +81,12 @@ def fork(
     if not same_addresses:
         _check_addresses(config, [*replaced, *kept])
     durable.make_directory(data_dir)
+    aborted: list[AbortedTransaction] = []
     with backup.reporting() as report:
         work = Path(tempfile.mkdtemp(prefix="fork-", dir=data_dir))
         try:
-            saved = _build(config, [*replaced, *kept], work, report, allow_empty=allow_empty)
+            copies = [*replaced, *kept]
+            saved = _build(config, copies, work, report, aborted.append, allow_empty=allow_empty)
         except BaseException:
             shutil.rmtree(work, ignore_errors=True)
             raise
@@ -91,6 +96,7 @@ def fork(
     if as_json:
         made = {node.name: str(config.directory(node.name)) for node in config.nodes}
         result = {"cluster": config.name, "keys": count, "directories": made}
+        result["aborted_transactions"] = [*map(asdict, aborted)]
         print_json(result | {"may_lack_writes": bool(doubtful), "kept": [*map(str, kept)]})
         return
     names = listed([node.name for node in config.nodes])
@@ -98,8 +104,11 @@ def fork(
     click.echo(f"{config.name} is a new cluster with {keys}. {data_dir} has {names}.")
     if doubtful:
         click.echo(
-            "warning: the last writes may be missing: some shards had no majority of copies."
+            "warning: the last writes may be missing, or a part of a transaction: some shards had "
+            "no majority of copies."
         )
+    if aborted:
+        click.echo(backup.abort_warning(aborted))
     if kept:
         click.echo(
             "warning: the secret keys of the original cluster are still in "
@@ -150,6 +159,7 @@ def _build(
     copies: Sequence[Path],
     work: Path,
     report: ReportProgress,
+    on_abort: Callable[[AbortedTransaction], None],
     *,
     allow_empty: bool,
 ) -> Backup:
@@ -172,6 +182,7 @@ def _build(
             older=None,
             allow_empty=allow_empty,
             read_map=backup.read_map,
+            on_abort=on_abort,
         )
         writer.finish(name, report)
     saved, token = Backup(path), int(time.time())

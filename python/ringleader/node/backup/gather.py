@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from ringleader.consensus.ready import BytesSource, SnapshotSource
 from ringleader.kernels import keyspace
 from ringleader.limits import STORE_STEP_BYTES, STORE_STEP_ITEMS
 from ringleader.node.backup.file import Backup, new_store
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.config.slots import shard_ranges
-from ringleader.services.store.machine.snapshots import StoreState
+from ringleader.services.store.machine.snapshots import CHAIN_PART, StoreState
 from ringleader.services.store.machine.store import Store
 
 
@@ -47,6 +48,20 @@ def from_backup(slots: range, backup: Backup) -> Store:
         n for n, it in backup.slots.items() if it.start < slots.stop and slots.start < it.stop
     )
     return store_of_slots(slots, map(loaded, groups))
+
+
+def without_sessions(source: SnapshotSource) -> SnapshotSource:
+    """Return a shard's snapshot without client sessions, and without records of transactions.
+
+    They belong to the nodes of the old cluster, and name its shards.
+    """
+    (store := new_store()).restore(source)
+    state = store.state()
+    if state.parts.keys() <= {CHAIN_PART}:
+        return source
+    state.parts = {}
+    store.adopt(state)
+    return BytesSource(store.snapshot())
 
 
 class PendingSplits:

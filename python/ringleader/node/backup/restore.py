@@ -19,7 +19,7 @@ from ringleader.consensus.ready import BytesSource, SnapshotSource
 from ringleader.errors import OutputExists, SettingError
 from ringleader.limits import CELL_GROUP, RESTORE_AGE_S_MAX, RESTORE_SKEW_S_MAX
 from ringleader.node.backup.file import Backup, check_selection, new_store
-from ringleader.node.backup.gather import from_backup
+from ringleader.node.backup.gather import from_backup, without_sessions
 from ringleader.runtime.backup.file import DATABASE_GROUPS, ReportProgress, name_of
 from ringleader.runtime.backup.policies import Policies, place
 from ringleader.runtime.backup.restore import groups_on, write_directory
@@ -83,6 +83,8 @@ def restore(
         part, source = backup.parts.get(_group_of(spec)), sources[_group_of(spec)]
         if backup.manifest.slots and spec.slots:
             source = BytesSource(from_backup(spec.slots, backup).snapshot())
+        elif spec.number != CELL_GROUP:
+            source = without_sessions(source)
         return max(1, part.index if part else 0), source
 
     mark = hashlib.sha256(backup.id + " ".join([str(token), *sorted(cell)]).encode())

@@ -25,8 +25,9 @@ from ringleader.errors import (
     StorageError,
 )
 from ringleader.limits import CELL_GROUP, SHARDS_MAX
-from ringleader.node.backup.file import Backup, check_selection, machine_of
+from ringleader.node.backup.file import Backup, check_selection, machine_of, new_store
 from ringleader.node.backup.gather import PendingSplits, from_backup
+from ringleader.node.backup.settle import AbortedTransaction, Settlement
 from ringleader.runtime.backup.file import BackupWriter, ReportProgress
 from ringleader.runtime.backup.policies import Policies
 from ringleader.runtime.config.layout import ShardLayout
@@ -159,12 +160,13 @@ def salvage(
     allow_empty: bool,
     databases: Collection[int] = (),
     read_map: Callable[[Path], KnownLayout | None] = lambda directory: None,
+    on_abort: Callable[[AbortedTransaction], None] = lambda transaction: None,
 ) -> str:
     """Write a backup of all groups from stopped nodes' directories; return the cluster's name.
 
     A group that has no replica in these directories is taken from the earlier backup `older`.
     Failing that, it is written as empty if `allow_empty` is set. `databases` selects databases, and
-    all are saved if it is empty.
+    all are saved if it is empty. `on_abort` gets each prepared transaction that is left out.
 
     Raises:
         RingleaderError, OSError: a directory is in use, damaged or foreign, or a group is missing.
@@ -209,7 +211,16 @@ def salvage(
     ]
     writer.use([spec for spec in specs if spec.slots])
     writer.policies = Policies.of(known.map)
-    splits, lost = PendingSplits(cluster.shards), []
+
+    def replayed(shard: int) -> Store | None:
+        spec = next((it for it in specs if it.number == shard and it.slots), None)
+        logs = [it.groups[shard] for it in survivors if spec and it.holds(spec, known.map)]
+        if not logs:
+            return None
+        replay(store := new_store(), logs, cluster.consensus)
+        return store
+
+    splits, settlement, lost = PendingSplits(cluster.shards), Settlement(replayed), []
     for done, spec in enumerate(specs):
         report("copying", done, len(specs))
         group, index, machine = spec.number, 0, machine_of(spec.number)
@@ -225,6 +236,7 @@ def salvage(
             index = replay(machine, [each.groups[group] for each in holders], cluster.consensus)
             if isinstance(machine, Store) and spec.slots:
                 is_sure &= machine.generation <= spec.generation
+                settlement.settle(machine)
                 machine = splits.keys_of_shard(spec, machine)
         elif (half := splits.keys_from_parent(spec)) is not None:
             source, machine = "(before a split)", half
@@ -251,6 +263,8 @@ def salvage(
             f"no directory holds {'; '.join(lost)}: add one of those nodes, take the data from an "
             "older backup with --fill-from, or give it up with --allow-empty"
         )
+    for transaction in settlement.aborted:
+        on_abort(transaction)
     return cluster.cluster
 
 
@@ -268,7 +282,7 @@ def holds_data(directory: Path) -> bool:
             machine = machine_of(group)
             empty_count = machine.count
             replay(machine, [replica], survivor.cluster.consensus)
-            if machine.count > empty_count:
+            if machine.count > empty_count or (isinstance(machine, Store) and machine.locked):
                 return True
     return False
 

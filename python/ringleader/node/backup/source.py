@@ -8,6 +8,9 @@ For the lock service, the word is the password of "super". For any other group, 
 open databases that the client knows of. A client that knows too few is refused, so neither an
 earlier release nor an outdated layout leaves out a database unnoticed.
 
+From feature level 5 on, the snapshots of database 0's shards must be taken together, with the
+commands of `held.py`. The first command above then begins the download of a held snapshot.
+
 `runtime.backup.transfers` takes the snapshots and encodes their pieces. A node serves only its own
 replicas, from memory, so a backup writes to no disk but the client's.
 """
@@ -22,7 +25,8 @@ from typing import Any
 
 import msgspec
 
-from ringleader.limits import BACKUP_PIECE_BYTES, CELL_GROUP
+from ringleader.limits import BACKUP_PIECE_BYTES, CELL_GROUP, SHARDS_MAX
+from ringleader.node.backup.held import BackupPauses, HeldSnapshots
 from ringleader.runtime.backup.policies import Policies
 from ringleader.runtime.backup.transfers import SnapshotTransfers
 from ringleader.runtime.base.replies import CommandError, Reply
@@ -31,9 +35,11 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.routing import Origin, ReplyWaiter
 from ringleader.runtime.membership.map.cluster_map import EMPTY
+from ringleader.runtime.service import ServiceContext
 from ringleader.services.locks.cell import Cell
 from ringleader.services.locks.hosting.service import LockService
 from ringleader.services.locks.tree import CONFIG
+from ringleader.services.store import pauses
 
 
 class BackupSource:
@@ -43,20 +49,58 @@ class BackupSource:
     is the newest cluster map.
     """
 
-    def __init__(self, groups: Mapping[int, Replica], locks: LockService, restored: bytes) -> None:
+    def __init__(
+        self,
+        groups: Mapping[int, Replica],
+        locks: LockService,
+        restored: bytes,
+        runtime: ServiceContext,
+    ) -> None:
         self.map = EMPTY
+        self._groups = groups
+        self._runtime = runtime
         self._locks = locks
         self._restored = restored
         self._transfers = SnapshotTransfers(groups.get, lambda: locks.config, lambda: locks.wake())
+        self._pauses = BackupPauses(runtime.router, runtime.wake)
+        self._held = HeldSnapshots(self._shard, self._description, runtime.wake)
 
     @property
     def _config(self) -> ClusterConfig:
         return self._locks.config
 
+    @property
+    def _must_pause(self) -> bool:
+        """Whether the cluster may have transactions across shards."""
+        return self._runtime.level.active >= pauses.LEVEL
+
+    def _shard(self, number: int) -> Replica | None:
+        """Return the running replica of a shard of database 0, or None."""
+        is_shard = any(it.number == number for it in self._config.layout.slot_shards)
+        return self._groups.get(number) if is_shard else None
+
     def layout(self) -> bytes:
         """Return the encoded placement of all groups, from which the client chooses its sources."""
         policies = msgspec.json.encode(Policies.of(self.map))
-        return outline.encode(self._config).removesuffix(b"}") + b',"policies":%b}' % policies
+        more = b',"policies":%b%b}' % (policies, b',"pauses":true' * self._must_pause)
+        return outline.encode(self._config).removesuffix(b"}") + more
+
+    def coordinate(
+        self, origin: Origin, step: bytes, args: list[bytes], waiter: ReplyWaiter
+    ) -> Reply:
+        """Run READY, PAUSE, HOLD or RESUME, which `held.py` describes."""
+        if not self._must_pause:
+            raise CommandError(f"TRYAGAIN this node has not reached feature level {pauses.LEVEL}")
+        match step, args:
+            case b"READY", _:
+                return self._held.ready(origin, _shards_in(args), waiter)
+            case b"PAUSE", [id]:
+                return self._pauses.pause(origin, id, waiter)
+            case b"HOLD", [id, _, *_]:
+                return self._held.hold(origin, id, _shards_in(args[1:]), waiter)
+            case b"RESUME", [id]:
+                return self._pauses.resume(id, waiter)
+        raise CommandError("ERR wrong number of arguments for 'cluster|backup' command")
 
     def begin(self, origin: Origin, group: int, password: bytes, waiter: ReplyWaiter) -> Reply:
         """Start a backup of one group for a client, as `SnapshotTransfers.begin` does."""
@@ -66,31 +110,67 @@ class BackupSource:
                 "TRYAGAIN the cluster has databases that this backup would miss: make it with the "
                 "release that the nodes run"
             )
+        self._transfers.check_room(origin)
+        if held := self._held.take(origin, group):
+            cut, description = held
+            self._transfers.adopt(origin, cut)
+            self._log(group, description[3])
+            return description
         return self._transfers.begin(origin, group, waiter, partial(self._describe, password))
 
     def _describe(self, password: bytes, replica: Replica) -> Reply:
         """Describe the snapshot of a current replica, or refuse a client that may not read it."""
-        machine: Any = replica.machine
         cell = self._locks.cell
         if replica.number == CELL_GROUP and not (cell and _may_back_up(cell, password)):
             raise CommandError(
                 "NOPERM a backup of the lock service needs the password in locks.super_file"
             )
+        if self._may_share_transactions(replica):
+            raise CommandError(
+                "TRYAGAIN its shards must be saved together, or the backup could hold half of a "
+                "transaction: make it with the release that the nodes run"
+            )
+        self._log(replica.number, replica.applied_index)
+        return self._description(replica)
+
+    def _may_share_transactions(self, replica: Replica) -> bool:
+        """Return whether a replica may hold its part of a transaction across shards."""
+        machine: Any = replica.machine
+        if self._shard(replica.number) is None:
+            return False
+        is_alone = len(self._config.layout.slot_shards) == 1 and not machine.generation
+        # A session shows that another node has seen the level rise, even if this one has not.
+        return not is_alone and (self._must_pause or machine.records.opened > 0)
+
+    def _log(self, group: int, index: int) -> None:
+        self._locks.logger.info("serving a backup", of=self.map.title(group), index=index)
+
+    def _description(self, replica: Replica) -> Reply:
+        """Describe the current state of a replica, and its cluster."""
+        machine: Any = replica.machine
         cluster = self._config.identity().cluster_id
         has_cell = int(self._locks.lock_membership.is_bootstrapped)
         index = replica.status().applied
-        self._locks.logger.info("serving a backup", of=self.map.title(replica.number), index=index)
         generation = 0 if replica.number == CELL_GROUP else machine.generation
         return [cluster, self._restored, has_cell, index, machine.count, generation]
 
     def next(self, origin: Origin, waiter: ReplyWaiter) -> Reply:
         """Send a client the next piece of its snapshot, as `SnapshotTransfers.next` does."""
         size = min(BACKUP_PIECE_BYTES, self._config.limits.client_output_bytes_max // 2)
+        self._held.keep(origin)
         return self._transfers.next(origin, waiter, size)
 
     def poll(self) -> None:
         """End the transfers whose clients have left, or that have waited too long."""
         self._transfers.poll()
+        self._held.poll()
+
+
+def _shards_in(args: list[bytes]) -> list[int]:
+    """Return the numbers of the shards that a command names, or raise `CommandError`."""
+    if len(args) > SHARDS_MAX or not all(len(it) < 6 and it.isdigit() for it in args):
+        raise CommandError(f"ERR CLUSTER BACKUP takes the numbers of at most {SHARDS_MAX} shards")
+    return [*map(int, args)]
 
 
 def count_open_databases(config: ClusterConfig) -> int:

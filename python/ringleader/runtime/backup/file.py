@@ -266,6 +266,10 @@ class BackupWriter:
         self._shards, self._start = shards, len(_HEAD) + sum(part.bytes for part in self._parts)
         self._numbers = {shard.number: at for at, shard in enumerate(shards)}
 
+    def start_over(self) -> None:
+        """Drop all snapshots."""
+        self._parts, self._start = [], len(_HEAD)
+
     def begin(self) -> None:
         """Begin the next group's snapshot, and drop the bytes of one that was not ended."""
         self._file.truncate(self._file.seek(self._start))

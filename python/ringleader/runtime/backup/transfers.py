@@ -31,8 +31,8 @@ class _Transfer:
         is_packing: True while a thread owns `cut` and `rest`.
     """
 
-    def __init__(self, waiter: ReplyWaiter, until_s: float) -> None:
-        self.waiter: ReplyWaiter | None = waiter
+    def __init__(self, waiter: ReplyWaiter | None, until_s: float) -> None:
+        self.waiter = waiter
         self.until_s = until_s
         self.cut: Any = None
         self.rest = memoryview(b"")
@@ -86,11 +86,7 @@ class SnapshotTransfers:
         Once the replica has all committed writes, its snapshot is taken, and `waiter` gets what
         `describe` returns for it. This method and `describe` refuse by raising `CommandError`.
         """
-        self.poll()
-        if origin in self._transfers:
-            raise CommandError("ERR this connection has not read its last backup to the end")
-        if len(self._transfers) >= BACKUPS_MAX:
-            raise CommandError(f"TRYAGAIN this node serves {BACKUPS_MAX} backups already")
+        self.check_room(origin)
         if (replica := self._replica_of(group)) is None:
             raise CommandError("TRYAGAIN this node runs no replica of that group")
         until_s = self._loop.time() + self._config().limits.patience_ms / 1000
@@ -99,6 +95,19 @@ class SnapshotTransfers:
         cut = partial(self._cut, origin, transfer, replica, describe)
         self._loop.call_soon(self._ask, transfer, replica, cut)
         return PENDING
+
+    def check_room(self, origin: Origin) -> None:
+        """Raise `CommandError` unless this client may begin a transfer."""
+        self.poll()
+        if origin in self._transfers:
+            raise CommandError("ERR this connection has not read its last backup to the end")
+        if len(self._transfers) >= BACKUPS_MAX:
+            raise CommandError(f"TRYAGAIN this node serves {BACKUPS_MAX} backups already")
+
+    def adopt(self, origin: Origin, cut: Any) -> None:
+        """Start the transfer of a snapshot that was taken earlier. Call `check_room` first."""
+        transfer = self._transfers[origin] = _Transfer(None, self._loop.time() + BACKUP_IDLE_S)
+        transfer.cut = cut
 
     def _ask(self, transfer: _Transfer, replica: Replica, cut: partial[None]) -> None:
         """Call `cut` once the leader confirms that the replica has all committed writes, as for a

@@ -321,6 +321,12 @@ class Backups(Protocol):
         """Start sending a connection a consistent snapshot of one consensus group."""
         ...
 
+    def coordinate(
+        self, origin: Origin, step: bytes, args: list[bytes], waiter: ReplyWaiter
+    ) -> Reply:
+        """Run a step by which a client has the snapshots of several shards taken together."""
+        ...
+
     def layout(self) -> bytes:
         """Return the encoded description of the cluster that a backup stores with its snapshots."""
         ...

@@ -300,10 +300,12 @@ def level(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
 
 def backup(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run CLUSTER BACKUP: begin to send a consensus group's snapshot, return that snapshot's next
-    piece, or return which nodes hold each group.
+    piece, return which nodes hold each group, or take the snapshots of several shards together.
 
     `ringleader backup` uses this.
     """
+    if (step := args[2].upper()) in (b"READY", b"PAUSE", b"HOLD", b"RESUME"):
+        return session.state.cluster.backups.coordinate(session.origin, step, args[3:], waiter)
     if len(args) > 4:
         raise wrong_arity(b"cluster|backup")
     if args[2].upper() == b"NEXT":
@@ -333,6 +335,8 @@ _CLUSTER: Final = Subcommands(
     (
         "BACKUP (<shard> [<password>] | NEXT | LAYOUT)",
         "    Begin a snapshot for `ringleader backup`, or return its next piece.",
+        "BACKUP (READY <shard> ... | PAUSE <id> | HOLD <id> <shard> ... | RESUME <id>)",
+        "    Take the snapshots of all shards together, for `ringleader backup`.",
         "COUNTKEYSINSLOT <slot>",
         "    Return the number of keys in <slot>.",
         "GETKEYSINSLOT <slot> <count>",
