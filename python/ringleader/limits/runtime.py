@@ -100,6 +100,12 @@ SHARD_BATCHES_MAX: Final = 256
 SHARD_GATHER_S: Final = 0.003
 #: Commands that wait for a batch. Further commands are refused.
 SHARD_QUEUE_COMMANDS_MAX: Final = 2**17
+#: Commands that wait for locked slots of one shard. Further ones that would wait are refused.
+SHARD_HELD_COMMANDS_MAX: Final = 2**15
+#: A leader checks the locks of this many commands between two looks at the clock.
+SHARD_HOLD_STEP_COMMANDS: Final = 256
+#: A forwarded command stops waiting for a lock this long before its sender would give it up.
+SHARD_HOLD_MARGIN_S: Final = 0.5
 #: A shard takes a snapshot when its log has at least this many bytes, and at least 1/DIVISOR of the
 #: store's bytes. So snapshots write about DIVISOR times the bytes of the log.
 SHARD_SNAPSHOT_BYTES_MIN: Final = 2**22

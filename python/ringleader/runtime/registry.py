@@ -15,6 +15,7 @@ from ringleader.consensus.message import Message
 from ringleader.consensus.pacing import Pacer
 from ringleader.errors import RingleaderError
 from ringleader.limits import DRAIN_SECONDS_MAX
+from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.layout import ShardLayout
@@ -33,10 +34,6 @@ from ringleader.runtime.service import is_shard
 from ringleader.runtime.service_set import ServiceSet
 from ringleader.storage.snapshot import SnapshotFile
 from ringleader.storage.wal import Wal
-
-
-def _ignore(*_: object) -> None:
-    """Do nothing. This is the callback for failed commands of a group that is not a shard."""
 
 
 class ReplicaRegistry:
@@ -147,8 +144,8 @@ class ReplicaRegistry:
             machine,
             self.clock,
             on_dirty=self._on_dirty,
-            on_refused=self.router.refused if is_routed else _ignore,
-            on_unknown=self.router.unknown if is_routed else _ignore,
+            on_refused=self.router.refused if is_routed else ignore,
+            on_unknown=self.router.unknown if is_routed else ignore,
             meter=self._meter if is_routed else None,
             has_time=self._pacer.has_time,
         )

@@ -25,6 +25,14 @@ class ArrivalTimes:
         while marks and marks[0][0] <= settled:
             marks.popleft()
 
+    def forget_after(self, last: int) -> None:
+        """Drop the arrival times of the commands after `last`, whose numbers will be used again."""
+        marks, by_s = self._marks, None
+        while marks and marks[-1][0] >= last:
+            by_s = marks.pop()[1]
+        if by_s is not None:
+            marks.append((last, by_s))
+
     def of(self, number: int, latest_s: float) -> float:
         """Return a time, at most `latest_s`, by which the command with this number had arrived."""
         return next((min(at_s, latest_s) for last, at_s in self._marks if last >= number), latest_s)

@@ -17,16 +17,13 @@ from functools import partial
 from typing import Any, Final, final
 
 from ringleader.consensus.driver import Driver, Outcome
+from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.groups.machine import NO_BATCH, ReplicaMachine, Rewriting
 
 _ID: Final = struct.Struct("<QQ")
 #: The sizes of a batch's id, and of a link.
 ID_BYTES: Final = _ID.size
 LINK_BYTES: Final = 2 * ID_BYTES
-
-
-def _ignore() -> None:
-    """Do nothing, as the callback of a question to the driver."""
 
 
 @final
@@ -85,7 +82,7 @@ class Chain:
     @property
     def is_applying(self) -> bool:
         """Return whether the machine is in the middle of a log entry, and must not be copied."""
-        return self._driver.defers(_ignore)
+        return self._driver.defers(ignore)
 
     def is_ready(self) -> bool:
         """Return whether this leader knows the state that its next batch will meet. Begin a new

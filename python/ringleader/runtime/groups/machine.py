@@ -7,7 +7,8 @@ encode, apply and read, and its `CommandTable` whether a command writes.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Generator, Sequence, Sized
+from collections.abc import Callable, Generator, Mapping, Sequence, Sized
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 
 from ringleader.errors import MisuseError
@@ -15,6 +16,7 @@ from ringleader.errors import MisuseError
 if TYPE_CHECKING:
     from ringleader.consensus.log import Entries
     from ringleader.consensus.ready import SnapshotSource
+    from ringleader.runtime.groups.locks import LockRules
 
 #: The `last_batch` of a machine in which no chain of batches has begun.
 NO_BATCH: Final = bytes(16)
@@ -109,6 +111,8 @@ class ReplicaMachine(ABC):
         extra_commands: how many more commands of clients the last entry has executed than its batch
             lists, because they shared a request. Only metrics use it.
         last_batch: the id of the last linked batch that took effect (`chain.py`).
+        locked: has a key for each hash slot that a transaction has locked. A machine with locks is
+            chained, and has `lock_rules`.
     """
 
     if not TYPE_CHECKING:  # type checkers would forbid setting `answering`
@@ -119,6 +123,7 @@ class ReplicaMachine(ABC):
     extra_commands: int = 0
     generation: int = 0
     last_batch: bytes = NO_BATCH
+    locked: Mapping[int, Any] = MappingProxyType({})
 
     @abstractmethod
     def encode(self, time_ms: int, commands: list[list[bytes]], /) -> bytes:
@@ -166,6 +171,11 @@ class ReplicaMachine(ABC):
     def snapshot_size(self) -> int:
         """Return the approximate bytes of a snapshot, from which replica moves are planned."""
         return self.size
+
+    @property
+    def lock_rules(self) -> LockRules | None:
+        """Return the object that describes the machine's locks, or None if it never has any."""
+        return None
 
     # --- the chain of batches ------------------------------------------------------------------
 

@@ -147,9 +147,7 @@ class NearestReads:
                     reply = replica.read_stale(request.args[_HEAD_ARGS:], None, lag_ms / 1000)
                     if reply is not PENDING:
                         head = _INDEX.pack(max(applied, replica.applied_index))
-                        waiter = RemoteWaiter(
-                            request.id, 0, respond, lambda it: head + self._pack(it)
-                        )
+                        waiter = RemoteWaiter(request, respond, lambda it: head + self._pack(it))
                         waiter.resolve(reply)
                         return
         respond(PeerResponse(request.id, "refused"))

@@ -150,6 +150,16 @@ class PipelineWaiter:
         self._pipeline = pipeline
         self._at = at
 
+    @property
+    def request(self) -> PeerRequest:
+        """Return the request that has carried the write."""
+        return self._pipeline.request
+
+    @property
+    def respond(self) -> Responder:
+        """Return the object that responds to the node which has sent the write."""
+        return self._pipeline.respond
+
     def resolve(self, reply: Reply) -> None:
         """Record the write's reply."""
         pipeline = self._pipeline

@@ -222,12 +222,13 @@ class _RemoteStream(ReplyStream):
 class RemoteWaiter:
     """Sends the reply to a forwarded command back to the node that forwarded it."""
 
-    __slots__ = ("epoch", "id", "pack", "respond")
+    __slots__ = ("pack", "request", "respond")
 
-    def __init__(self, id: int, epoch: int, respond: Responder, pack: Callable[[Any], Any]) -> None:
+    def __init__(
+        self, request: PeerRequest, respond: Responder, pack: Callable[[Any], Any]
+    ) -> None:
         self.pack = pack
-        self.id = id
-        self.epoch = epoch
+        self.request = request
         self.respond = respond
 
     def resolve(self, reply: Any) -> None:
@@ -237,11 +238,11 @@ class RemoteWaiter:
         """
         is_long = reply.__class__ is bytes and len(reply) > PEER_LONG_REPLY_BYTES
         if is_long and self.respond.is_full:
-            self.respond(PeerResponse(self.id, "unknown"))  # not packed: the reply would be dropped
+            self.respond(PeerResponse(self.request.id, "unknown"))  # the reply would be dropped
         else:
             if is_long and len(reply) > STREAM_VALUE_BYTES:
                 reply = StringStream(reply)
-            self.respond(PeerResponse(self.id, "done", self.pack(reply), ""))
+            self.respond(PeerResponse(self.request.id, "done", self.pack(reply), ""))
 
 
 @final

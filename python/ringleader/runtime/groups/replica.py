@@ -16,14 +16,16 @@ guarantees:
  5. A read is linearizable. A leader with a lease reads its own state (dissertation §6.4.1). Without
     a lease it first asks a quorum for a read index (§6.4), which is called a *read barrier* here.
  6. `read_stale` answers only from a state that has every write acknowledged more than `lag_max_s`
-    ago. The replica learns its age by occasional reads through the leader (*probes*): a read index
-    requested at time t covers every write acknowledged before t.
+    ago (`stale_reads.py`).
  7. No command waits here for longer than the timeout given to `time_out_commands`, plus two of the
-    intervals between its calls.
+    intervals between its calls. That time begins again when a command stops waiting for a lock.
  8. A command is executed only by a machine of the `generation` that it was routed by. Otherwise it
     is refused.
  9. If the machine `is_chained`, a batch takes effect only directly after the one that its leader
     proposed before it (`chain.py`). Otherwise it is refused.
+10. A command that needs a locked slot waits, and so do the later commands of its connection
+    (`holds.py`). Other commands overtake them, which is the only exception to rule 4. A read that
+    meets a lock at the moment it would read goes through the log, and waits there.
 
 Before a lease is trusted, `ReplicaClock.catch_up()` delivers all elapsed ticks to all drivers. So
 reads are safe however long the process was stopped.
@@ -31,21 +33,17 @@ reads are safe however long the process was stopped.
 
 from __future__ import annotations
 
-import contextlib
-import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
 from ringleader.consensus.constants import LEADER
 from ringleader.consensus.driver import Driver, Outcome
-from ringleader.errors import MisuseError
 from ringleader.limits import (
     BATCH_BYTES,
     SHARD_BATCH_COMMANDS_MAX,
     SHARD_BATCHES_MAX,
     SHARD_GATHER_S,
-    SHARD_PROBE_S,
     SHARD_QUEUE_COMMANDS_MAX,
     SHARD_QUICK_READ_BYTES,
 )
@@ -53,21 +51,19 @@ from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.groups.arrivals import ArrivalTimes
 from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.runtime.groups.chain import Chain
+from ringleader.runtime.groups.holds import Holds, Queued
 from ringleader.runtime.groups.interfaces import (
     CommandMeter,
     NullMeter,
     ReplicaClock,
 )
 from ringleader.runtime.groups.machine import ReplicaMachine, RoutedCommand
-from ringleader.runtime.groups.member import GroupMember
-from ringleader.runtime.groups.reads import ReadBudget, stale_error
+from ringleader.runtime.groups.reads import ReadBudget
 from ringleader.runtime.groups.routing import PENDING, LeasedReader, Origin, ReplyWaiter
-from ringleader.runtime.monitor import logs
+from ringleader.runtime.groups.stale_reads import StaleReader
 
 #: The command was not executed: the queue is full.
 BUSY = ReplyError("TRYAGAIN too many commands wait for this shard: try again later")
-#: The command was executed, but its reply cannot be delivered.
-REPLY_LOST = ReplyError("UNCERTAIN internal error: this command took effect, its reply is lost")
 
 Args = list[bytes]
 _Read: TypeAlias = tuple[RoutedCommand, Args, ReplyWaiter, Origin | None]
@@ -150,11 +146,14 @@ class _Batch:
             replica.on_unknown(replica, self.commands, self.waiters)
         if refused_batches:
             replica._refuse_batches(refused_batches)
-        if replica._commands:
+        if replica.holds.count:
+            replica.holds.is_due = True  # a prepare among these commands may have locked nothing
+            replica.on_dirty(replica)
+        elif replica._commands:
             replica.on_dirty(replica)
 
 
-class Replica(GroupMember):
+class Replica(StaleReader):
     """Batches, proposes and answers the commands of one node's replica of a consensus group.
 
     The module's docstring states the guarantees.
@@ -175,13 +174,9 @@ class Replica(GroupMember):
         sequence: the number of the last queued command. The first command has number 1.
         settled: all commands up to this number have an outcome.
         inflight: the number of proposed log entries (batches of commands) without an outcome.
-        reads, stale_reads: the numbers of reads answered outside the log since `report_reads`.
-        fresh_s: a time such that the state machine has every write that was acknowledged before it.
-        stale_read_s, stale_lag_s: when `read_stale` was last called, and with which bound.
+        reads: the number of linearizable reads answered outside the log since `report_reads`.
         chain: links the batches, if the machine asks for that.
-        title: the shard's name in errors. The caller replaces it for a database.
-        generation: the shard's split counter in the table by which the caller routes commands.
-            Change it only after `drain` has returned True.
+        holds: keeps the commands that wait for a lock. They have no sequence number meanwhile.
     """
 
     def __init__(
@@ -199,13 +194,12 @@ class Replica(GroupMember):
         meter: CommandMeter | None = None,
         has_time: Callable[[], bool] = lambda: True,
     ) -> None:
-        super().__init__(number, driver, machine, clock)
+        budget = ReadBudget(has_time, lambda: self.on_dirty(self))
+        meter = meter if meter is not None else NullMeter()
+        super().__init__(number, driver, machine, clock, meter, budget)
         self.on_dirty = on_dirty
         self.on_refused = on_refused
         self.on_unknown = on_unknown
-        self.meter: CommandMeter = meter if meter is not None else NullMeter()
-        self.generation = 0
-        self.title = f"shard {number}"
         self.sequence = 0
         self.settled = 0
         self.inflight = 0
@@ -213,9 +207,6 @@ class Replica(GroupMember):
         #: The term in which the last batch was proposed.
         self._proposed_term = 0
         self.reads = 0
-        self.stale_reads = 0
-        self.fresh_s = self.stale_read_s = -1e18
-        self.stale_lag_s = 0.0
         machine.answering = False  # True only while a batch is in flight
         self._commands: list[Args] = []
         self._waiters: list[ReplyWaiter] = []
@@ -231,27 +222,22 @@ class Replica(GroupMember):
         #: The time at which each list in `_waiting` was begun.
         self._waiting_s: list[float] = []
         self._arrivals = ArrivalTimes()
-        #: The stale reads that wait for a probe, as (args, waiter, lag_max_s, time of arrival).
-        self._stale: list[tuple[Args, ReplyWaiter, float, float]] = []
-        #: The earliest time for another probe, unless the last one is answered.
-        self._probe_due_s = 0.0
         self._expiring = False
         self.chain = Chain(driver, machine)
         #: The sequence number of the last command with an attachment, which must be rewritten.
         self._last_attached = 0
         self._has_time = has_time
-        self._budget = ReadBudget(has_time, lambda: self.on_dirty(self))
+        self.holds = Holds(self._lock_rules, has_time)
+        #: The sequence number of the last command that `holds` has admitted.
+        self._last_admitted = 0
+        #: Whether a lock was released for which READONLY reads may wait.
+        self._has_unlocked = False
+        self._prepare_name = None
+        if self._lock_rules is not None:
+            self._prepare_name = self._lock_rules.prepare
+            self._lock_rules.watch(self._on_unlock)
 
     # --- state ---------------------------------------------------------------------------------
-
-    @property
-    def has_wrong_generation(self) -> bool:
-        """Return whether the state machine and the router disagree about a split of this shard.
-
-        The state machine's hash slots are then not those that are routed here, so commands are
-        refused.
-        """
-        return self.generation != self.machine.generation
 
     @property
     def _is_chained(self) -> bool:
@@ -261,11 +247,11 @@ class Replica(GroupMember):
 
     @property
     def is_quiesced(self) -> bool:
-        """Return whether the idle group has stopped ticking, and has no reads to count or answer.
+        """Return whether the idle group has stopped ticking, and has nothing to count or answer.
 
         The node skips the periodic work of such a replica.
         """
-        is_used = self.reads or self.stale_reads or self._stale
+        is_used = self.reads or self.stale_reads or self._stale or self.holds.count
         return self.driver.on_wake is not None and not is_used
 
     @property
@@ -287,6 +273,8 @@ class Replica(GroupMember):
 
         `after` is the sequence number of the caller's last command.
         """
+        if self.holds.count:
+            return True
         return after > self.settled and (self.settled < self.sequence or bool(self._waiting))
 
     # --- commands ------------------------------------------------------------------------------
@@ -303,14 +291,17 @@ class Replica(GroupMember):
         commands = self._commands
         if not commands:
             self.on_dirty(self)
-        elif len(commands) >= SHARD_QUEUE_COMMANDS_MAX:
+        elif len(commands) >= SHARD_QUEUE_COMMANDS_MAX and not self.is_urgent(args):
             return 0
         commands.append(args)
         self._waiters.append(waiter)
         self._origins.append(origin)
         self.sequence += 1
-        if type(args) is list and args[-1] is ATTACHED:  # a reserved group may queue any object
-            self._last_attached = self.sequence
+        if type(args) is list:  # a reserved group may queue any object
+            if args[-1] is ATTACHED:
+                self._last_attached = self.sequence
+            if args[0] == self._prepare_name:
+                self.holds.is_active = True
         return self.sequence
 
     def enqueue_all(
@@ -318,7 +309,7 @@ class Replica(GroupMember):
     ) -> int:
         """Queue all of one caller's commands or, if the queue has no room for them all, none.
 
-        No command may have an attachment.
+        No command may have an attachment, or be a prepare.
 
         Returns:
             The sequence number of the last command, or 0 if none was queued.
@@ -375,6 +366,8 @@ class Replica(GroupMember):
             return PENDING if self.enqueue(args, waiter, origin) else BUSY  # `flush` refuses it
         if behind and self.settled < self.sequence:
             return PENDING if self.enqueue(args, waiter, origin) else BUSY
+        if self.holds.count and self.holds.has_commands_of(origin):
+            return PENDING if self.enqueue(args, waiter, origin) else BUSY
         if (behind and self._waiting) or self._budget.is_spent or not self.driver.reads_now():
             waiting_count = self.projected_sequence - self.sequence
             if waiting_count + len(self._commands) >= SHARD_QUEUE_COMMANDS_MAX:
@@ -386,6 +379,8 @@ class Replica(GroupMember):
                 self.on_dirty(self)
             self._reads.append((command, args, waiter, origin))
             return PENDING
+        if machine.locked and self._meets_lock(args):
+            return PENDING if self.enqueue(args, waiter, origin) else BUSY
         if machine.next_due_ms is not None:
             wall_ms = self.time_ms()
             if machine.is_due(command, args, wall_ms):
@@ -409,6 +404,8 @@ class Replica(GroupMember):
         machine = self.machine
         if not self.driver.reads_now() or self.has_wrong_generation or self._budget.is_spent:
             return None
+        if machine.locked:
+            return None
         due_ms = machine.next_due_ms
         if due_ms is not None and due_ms <= max(self.time_ms(), machine.now):
             return None
@@ -429,26 +426,24 @@ class Replica(GroupMember):
         Returns:
             Whether commands are left. If so, flush again after `SHARD_GATHER_S`.
         """
-        if (
-            self._budget.renew()
-            and not self.restoring
-            and not self.driver.defers(self._answer_fresh_reads)
-        ):
-            self._answer_fresh_reads()
+        if self._budget.renew() or self._has_unlocked:
+            self._has_unlocked = False
+            if not self.restoring and not self.driver.defers(self._answer_fresh_reads):
+                self._answer_fresh_reads()
         if self._reads:
             reads, self._reads = self._reads, []
             self.driver.read(lambda outcome: self._on_read_barrier(reads, outcome))
-        chain = self.chain
+        chain, holds = self.chain, self.holds
         if not proposes and chain.rewriting is None:
-            return bool(self._commands)
+            return bool(self._commands) or holds.is_due
         now_s = self.clock.now_s()
-        while self._commands and not self._has_refused_batch:
+        while (self._commands or holds.is_due) and not self._has_refused_batch:
             is_chained = self._is_chained
             if self.generation != self.machine.generation or (
                 is_chained and (self.core.role_number != LEADER or self.failed is not None)
             ):
                 if not self.inflight:
-                    self._refuse_batches([])
+                    self._refuse_queue(now_s)
                 break
             if self.inflight and (
                 self.inflight >= SHARD_BATCHES_MAX
@@ -474,10 +469,10 @@ class Replica(GroupMember):
         self.generation = -1
         if self._waiting:
             self._on_read_barrier(self._waiting[0], Outcome("refused"))
+        self._queue_held()
         self.flush()
-        waiting, self._stale = self._stale, []
-        for args, waiter, _, _ in waiting:
-            self._answer_stale(args, waiter)
+        for read in self._take_stale():
+            self._answer_stale(read)
         return self.settled == self.sequence
 
     def _encoded(
@@ -492,10 +487,14 @@ class Replica(GroupMember):
         return count, payload
 
     def _propose_linked(self, now_s: float) -> bool:
-        """Propose the next batch of the chain. Return False if the machine needs another turn to
-        rewrite it. Its commands stay in the queue until then."""
+        """Propose the next batch of the chain. Return False if it takes another turn to check its
+        locks or to rewrite it. Its commands wait until then."""
         chain = self.chain
         if chain.rewriting is None:
+            if self.machine.locked or self.holds.is_active:
+                self._admit(now_s)
+                if not self._commands or self._last_admitted != self.sequence:
+                    return not (self._commands or self.holds.is_due)
             time_ms = chain.time_ms = self.time_ms()
             count, payload = self._encoded(chain.encode, time_ms)
             if self._last_attached > self.sequence - len(self._commands):
@@ -549,6 +548,7 @@ class Replica(GroupMember):
             self.meter.commands("write", "refused", len(batch.commands))
             since_s = self._arrivals.of(batch.last - len(batch.commands) + 1, batch.begun_s)
             self.on_refused(self, batch.commands, batch.waiters, batch.origins, since_s)
+        self._queue_held()
         if not self._commands:
             return
         commands, self._commands = self._commands, []
@@ -559,29 +559,6 @@ class Replica(GroupMember):
         self.meter.commands("write", "refused", len(commands))
         since_s = self._arrivals.of(self.sequence - len(commands) + 1, self.clock.now_s())
         self.on_refused(self, commands, waiters, origins, since_s)
-
-    def _answer(self, waiters: list[ReplyWaiter], replies: list[Any]) -> None:
-        """Deliver each command's reply to its receiver, even if another receiver raises."""
-        if len(waiters) != len(replies):
-            raise MisuseError(f"{len(replies)} replies for {len(waiters)} commands")
-        pairs = zip(waiters, replies, strict=True)
-        while True:
-            try:
-                for waiter, reply in pairs:
-                    waiter.resolve(reply)
-                return
-            except Exception as error:
-                self.on_fault(waiter, error)
-
-    def on_fault(self, waiter: ReplyWaiter, error: Exception) -> None:
-        """Log that delivering a reply to `waiter` raised, and try to deliver an error instead.
-
-        The exception is a bug, but no reason to stop the replica.
-        """
-        log = logs.get_logger("ringleader.shard")
-        log.error("could not deliver a reply", shard=self.number, exc_info=error)
-        with contextlib.suppress(Exception):
-            waiter.resolve(REPLY_LOST)
 
     def _on_read_barrier(self, reads: list[_Read], outcome: Outcome) -> None:
         """Answer the reads that waited for a read index, or refuse them if the request failed."""
@@ -614,7 +591,8 @@ class Replica(GroupMember):
                 if len(waiting) == 1:
                     self._reads = waiting[0]
                 return
-            if machine.expires and machine.is_due(command, args, wall_ms):
+            is_locked = machine.locked and self._meets_lock(args)
+            if is_locked or (machine.expires and machine.is_due(command, args, wall_ms)):
                 # The read goes through the log. So do later ones, which may have the same caller.
                 self._waiting_s.insert(0, asked_s)
                 waiting.insert(0, taken[place:])
@@ -625,90 +603,85 @@ class Replica(GroupMember):
             self._answer([waiter], [machine.read(args, hide_due_ms=wall_ms)])
             self._budget.charge(self.clock.now_s() - since_s)
 
-    # --- stale reads ---------------------------------------------------------------------------
+    # --- locks ---------------------------------------------------------------------------------
 
-    def read_stale(self, args: Args, waiter: ReplyWaiter | None, lag_max_s: float) -> Any:
-        """Read the local state machine, if it lags the leader by at most `lag_max_s` seconds.
+    def is_urgent(self, args: Args) -> bool:
+        """Return whether a command helps to end transactions. It is never held, and neither a full
+        queue nor a split that waits for a lock refuses it."""
+        return self._lock_rules is not None and self._lock_rules.is_urgent(args)
 
-        Returns:
-            The reply, or `PENDING` if `waiter` gets it later. The reply is a STALE error if the
-                replica cannot show in time that it is recent enough. Without a `waiter`, `PENDING`
-                means that the read cannot be answered now, and is dropped.
-        """
-        now_s = self.stale_read_s = self.clock.now_s()
-        self.stale_lag_s = lag_max_s
-        age_s = now_s - self.fresh_s
-        if age_s + age_s > lag_max_s:
-            self._probe(now_s)
-            age_s = now_s - self.fresh_s  # a lease answers the probe at once
-        is_whole = not self.driver.restoring and not self.driver.defers(self._answer_fresh_reads)
-        is_ready = is_whole and not self._budget.is_spent and self.driver.failed is None
-        if age_s <= lag_max_s and is_ready and not self.has_wrong_generation:
-            self.stale_reads += 1
-            return self._read_local(args)
-        if waiter is None:
-            return PENDING
-        if len(self._stale) >= SHARD_QUEUE_COMMANDS_MAX:
-            return self._stale_error(lag_max_s)
-        self._stale.append((args, waiter, lag_max_s, now_s))
-        return PENDING
+    def _on_unlock(self) -> None:
+        """Have the commands and reads that wait for a lock examined again in the next flush."""
+        if self.holds.count or self._locked_readers:
+            self._has_unlocked = True
+            self.holds.note_release()
+            self.on_dirty(self)
 
-    def _read_local(self, args: Args) -> Any:
-        """Read the local state machine, hiding keys that have expired by this node's clock."""
-        machine, since_s = self.machine, self.clock.now_s()
-        reply = machine.read(args, hide_due_ms=self.clock.wall_ms() if machine.expires else None)
-        self._budget.charge(self.clock.now_s() - since_s)
-        return reply
+    def _take_unadmitted(self) -> list[Queued]:
+        """Remove and return the end of the queue, which `holds` has not admitted."""
+        at = max(0, self._last_admitted - self.sequence + len(self._commands))
+        taken = list(zip(self._commands[at:], self._waiters[at:], self._origins[at:], strict=True))
+        del self._commands[at:], self._waiters[at:], self._origins[at:]
+        self.sequence -= len(taken)
+        self._arrivals.forget_after(self.sequence)
+        return taken
 
-    def _answer_stale(self, args: Args, waiter: ReplyWaiter) -> None:
-        """Answer a waiting READONLY read, or refuse it if the shard has been split meanwhile."""
-        if self.has_wrong_generation:  # the router retries it as an ordinary read
-            self.on_refused(self, [args], [waiter], [Origin(0.0)], self.clock.now_s())
-        else:
-            self._answer([waiter], [self._read_local(args)])
+    def _put_back(self, commands: list[Queued]) -> None:
+        """Append commands to the queue, and tell their connections their new sequence numbers."""
+        for args, waiter, origin in commands:
+            self._commands.append(args)
+            self._waiters.append(waiter)
+            self._origins.append(origin)
+            self.sequence += 1
+            if args[-1] is ATTACHED:
+                self._last_attached = self.sequence
+            if origin is not None:
+                origin.pending[self.number] = self.sequence
+        last = self.projected_sequence
+        for reads in self._waiting:
+            for _, _, _, origin in reads:
+                if origin is not None:
+                    origin.pending[self.number] = last
 
-    def _probe(self, now_s: float) -> None:
-        """Request a read index, to learn up to which time the local state machine is current."""
-        if now_s < self._probe_due_s:
-            return
-        self._probe_due_s = now_s + SHARD_PROBE_S
-        asked_s = self.clock.catch_up()
-        self.driver.read(lambda outcome: self._on_probe(asked_s, outcome))
+    def _admit(self, now_s: float) -> None:
+        """Leave only those commands in the queue that meet no lock, and add the released ones."""
+        first = max(self._last_admitted, self.sequence - len(self._commands)) + 1
+        since_s = self._arrivals.of(first, now_s)
+        commands = self._take_unadmitted()
+        self._put_back(self.holds.admit(commands, since_s, self.sequence, self.settled))
+        self._last_admitted = self.sequence
+        if self.holds.failed:
+            self._answer_failed()
 
-    def _on_probe(self, asked_s: float, outcome: Outcome) -> None:
-        """Handle the outcome of a read index request that measures how far this replica lags.
+    def _queue_held(self) -> None:
+        """Put the held commands back into the queue, in their order, so that they are refused."""
+        if self.holds.count:
+            self._put_back(self.holds.take_all() + self._take_unadmitted())
+        self.holds.is_due = False
 
-        The READONLY reads that wait are answered if the replica is recent enough, and else refused.
-        """
-        if outcome.kind == "applied" and asked_s > self.fresh_s:
-            self.fresh_s = asked_s
-            self._probe_due_s = 0.0
-        if not self._stale or self.driver.defers(self._answer_fresh_reads):
-            return
-        waiting, self._stale = self._stale, []
-        now_s = self.clock.now_s()
-        for args, waiter, lag_max_s, since_s in waiting:
-            if now_s - self.fresh_s > lag_max_s or self.failed is not None or self.restoring:
-                waiter.resolve(self._stale_error(lag_max_s))
-            elif self._budget.is_spent:
-                self._stale.append((args, waiter, lag_max_s, since_s))
-            else:
-                self._answer_stale(args, waiter)
+    def _answer_failed(self) -> None:
+        """Deliver the errors of the commands that `holds` has given up."""
+        failed, self.holds.failed = self.holds.failed, []
+        self.meter.commands("write", "refused", len(failed))
+        self._answer([waiter for waiter, _ in failed], [error for _, error in failed])
 
-    def _answer_fresh_reads(self) -> None:
-        """Answer the waiting READONLY reads for which this replica is recent enough.
+    def _refuse_queue(self, now_s: float) -> None:
+        """Refuse the commands that are not proposed, because this replica does not lead or has the
+        wrong generation. A split waits for the locks to end, so urgent commands are proposed."""
+        urgent: list[Queued] = []
+        if self.machine.locked and self.leads and self.failed is None and self.chain.is_ready():
+            self._queue_held()
+            for at in reversed(range(len(self._commands))):
+                if self.is_urgent(self._commands[at]):
+                    queued = self._commands.pop(at), self._waiters.pop(at), self._origins.pop(at)
+                    urgent.insert(0, queued)
+            self.settled += len(urgent)
+        self._refuse_batches([])
+        if urgent:
+            self._put_back(urgent)
+            self._propose(now_s, *self._encoded(self.chain.encode, self.time_ms()), True)
 
-        They waited only because an entry was half applied, or because reads had used up their time
-        in an iteration of the event loop.
-        """
-        age_s = self.clock.now_s() - self.fresh_s
-        waiting, self._stale = self._stale, []
-        for item in waiting:
-            args, waiter, lag_max_s, _ = item
-            if self.failed is None and lag_max_s >= age_s and not self._budget.is_spent:
-                self._answer_stale(args, waiter)
-            else:
-                self._stale.append(item)
+    # --- periodic work -------------------------------------------------------------------------
 
     def time_out_commands(self, timeout_s: float) -> None:
         """End all commands and reads that have waited here for longer than `timeout_s`.
@@ -719,6 +692,8 @@ class Replica(GroupMember):
         """
         now_s = self.clock.now_s()
         old_s = now_s - timeout_s
+        if self.holds.count:
+            self._time_out_held(now_s, timeout_s)
         self._arrivals.note(self.sequence, now_s, self.settled)
         while self._batches and self._arrivals.of(self.settled + 1, now_s) < old_s:
             next(each for each in self._batches if not each.ended).done(Outcome("unknown"))
@@ -730,20 +705,15 @@ class Replica(GroupMember):
             self._probe(now_s)  # the last one may have been lost, or refused before the read came
             self._refuse_stale(now_s, timeout_s)
 
-    def _refuse_stale(self, now_s: float, timeout_s: float = math.inf) -> None:
-        """Fail the READONLY reads that have waited longer than their allowed lag or `timeout_s`."""
-        waiting, self._stale = self._stale, []
-        for item in waiting:
-            _, waiter, lag_max_s, since_s = item
-            if now_s - since_s > min(lag_max_s, timeout_s):
-                waiter.resolve(self._stale_error(lag_max_s))
-            else:
-                self._stale.append(item)
-
-    def _stale_error(self, lag_max_s: float) -> ReplyError:
-        """Count a READONLY read that this replica lags too far to serve, and return its error."""
-        self.meter.commands("stale_read", "refused", 1)
-        return stale_error(self.title, self.driver, self.clock.now_s() - self.fresh_s, lag_max_s)
+    def _time_out_held(self, now_s: float, timeout_s: float) -> None:
+        """Fail the held commands that are overdue, or have all refused if they cannot run here."""
+        if timeout_s < 0 or not self.leads or self.failed is not None or self.has_wrong_generation:
+            self._queue_held()
+        else:
+            self.holds.time_out(now_s, timeout_s)
+            self._answer_failed()
+        if self._commands or self.holds.is_due:
+            self.on_dirty(self)
 
     def report_reads(self) -> None:
         """Add the reads that were answered since the last call to the metrics."""
@@ -753,8 +723,6 @@ class Replica(GroupMember):
         if self.stale_reads:
             self.meter.commands("stale_read", "ok", self.stale_reads)
             self.stale_reads = 0
-
-    # --- periodic work -------------------------------------------------------------------------
 
     def poll(self, expires: bool = True) -> None:
         """Remove expired keys, and fail the READONLY reads that have waited too long.

@@ -3,7 +3,7 @@
 A connection's commands are *held* from its first such write until the end of the turn. Then:
 
     one write                       becomes a request
-    only writes with short replies  become one request, which other connections may share
+    only writes with short replies  become one request, shared by connections in databases 1 to 15
     anything else                   goes on without an id, and may end as -UNCERTAIN
 
 While a request is in flight, its connection's later commands are held. So a repeat never takes
@@ -27,6 +27,7 @@ from ringleader.limits import (
     SESSION_IDLE_MS,
     SESSION_RESULTS_MAX,
 )
+from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.replies import Reply, ReplyError
 from ringleader.runtime.groups import request_ids
 from ringleader.runtime.groups.pending import UNCERTAIN, PendingCommand, PendingRouter
@@ -215,10 +216,6 @@ class PatientWaiter:
         self.on_overdue = on_overdue
 
 
-def _ignore() -> None:
-    """Do nothing, in place of a callback that has been called."""
-
-
 @final
 class Requests:
     """Holds the commands of connections, turns them into requests, and repeats those.
@@ -272,6 +269,8 @@ class Requests:
         due, self._due = self._due, []
         shard_count, may_share = self._router.shard_count, self._rules.may_share
         shared: dict[int, list[_Member]] = defaultdict(list)
+        # In database 0, one connection's locked slot would hold back the others in its request.
+        lockless = self._router.shard_of_database.values()
         left = REQUESTS_TURN_COMMANDS
         for origin in due:
             held = origin.held
@@ -284,7 +283,7 @@ class Requests:
                 is_request = command.is_write
             else:
                 is_shared = is_request = self._is_run(held)
-            if is_shared and self._is_idle(origin, number := held[0][2]):
+            if is_shared and (number := held[0][2]) in lockless and self._is_idle(origin, number):
                 shared[number].append((origin, held))
             elif is_request:
                 self._begin([(origin, held)])
@@ -516,7 +515,7 @@ class Requests:
             if is_overdue or all(origin.is_closed for origin, _ in request.members):
                 return False
         elif is_overdue:
-            on_overdue, request.on_overdue, request.since_s = request.on_overdue, _ignore, now_s
+            on_overdue, request.on_overdue, request.since_s = request.on_overdue, ignore, now_s
             on_overdue()
             self._retire(request.session, request.shard)
         self.repeats += 1

@@ -316,7 +316,7 @@ class Router(LeaderCache):
                         origin.pending[number] = replica.projected_sequence
                     return reply
             if origin.readonly and not command.is_write and self.is_readable(replica):
-                reply = replica.read_stale(args, waiter, origin.lag_max_s)
+                reply = replica.read_stale(args, waiter, origin.lag_max_s, origin)
                 if reply is PENDING and self.clock.now_s() - replica.fresh_s <= origin.lag_max_s:
                     origin.is_paused = True
                 return reply
@@ -423,12 +423,13 @@ class Router(LeaderCache):
         command, origin = pending.command, pending.origin
         is_local = replica is not None and pending.is_local and self.is_readable(replica)
         if replica is not None and is_local and not (replica.leads and replica.driver.reads_now()):
-            reply = replica.read_stale(pending.args, pending.waiter, origin.lag_max_s)
+            reply = replica.read_stale(pending.args, pending.waiter, origin.lag_max_s, origin)
             if reply is not PENDING:
                 pending.waiter.resolve(reply)
             return
         if replica is not None and replica.leads:
-            if number in origin.remote or replica.has_wrong_generation:
+            is_split = replica.has_wrong_generation and not replica.is_urgent(pending.args)
+            if number in origin.remote or is_split:
                 self.park(pending)
                 return
             if command.is_write:
@@ -512,7 +513,9 @@ class Router(LeaderCache):
         epoch = self._generations[number] << _GENERATION_SHIFT | current
         if args[-1] is ATTACHED:
             args = self._attachments.forwarded(args, leader, number, epoch)
-        request = PeerRequest(0, number, mode, args, budget_ms, epoch)
+        if not origin.number:
+            origin.number = self.next_order()
+        request = PeerRequest(0, number, mode, args, budget_ms, epoch, origin.number)
         if not self.peers.call(leader, request, partial(pending.answered, pending.attempt)):
             origin.remote[number] = in_flight + 1, leader, _BROKEN  # until "unsent" is reported
 
@@ -635,7 +638,7 @@ class Router(LeaderCache):
         hint = "" if leader is None or leader == self.name else str(leader)
         for args, waiter, origin in zip(commands, waiters, origins, strict=True):
             if type(waiter) is RemoteWaiter:
-                waiter.respond.refuse(waiter.id, number, waiter.epoch, hint)
+                waiter.respond.refuse(waiter.request.id, number, waiter.request.epoch, hint)
                 continue
             if type(waiter) is PipelineWaiter:
                 waiter.refuse(hint)
@@ -656,7 +659,7 @@ class Router(LeaderCache):
         for args, waiter in zip(commands, waiters, strict=True):
             command = self.commands.find(args[0])
             if type(waiter) is RemoteWaiter:
-                waiter.respond(PeerResponse(waiter.id, "unknown", b"", ""))
+                waiter.respond(PeerResponse(waiter.request.id, "unknown", b"", ""))
             elif type(waiter) is PipelineWaiter:
                 waiter.give_up()
             elif command is None or command.is_write:
@@ -688,9 +691,14 @@ class Router(LeaderCache):
                 replica is None
                 or (command is None and not writes)
                 or not replica.leads
-                or epoch >> _GENERATION_SHIFT != replica.generation
                 or stalled_ms > request.budget_ms
-                or respond.refuses(number, epoch)
+                or (
+                    (
+                        epoch >> _GENERATION_SHIFT != replica.generation
+                        or respond.refuses(number, epoch)
+                    )
+                    and not replica.is_urgent(args)
+                )
             ):
                 if number == NO_SHARD:
                     self._serve_other(request, respond)
@@ -701,7 +709,7 @@ class Router(LeaderCache):
             if writes:
                 self._serve_pipeline(replica, writes, ServedPipeline(request, respond, len(writes)))
                 continue
-            waiter = RemoteWaiter(request.id, epoch, respond, pack)
+            waiter = RemoteWaiter(request, respond, pack)
             if request.mode == "read" and not command.is_write:
                 reply = replica.read(command, args, waiter)
                 if reply is not PENDING:

@@ -71,6 +71,7 @@ class Origin:
         databases: has the bit `1 << number` set for each database that the connection has selected.
         held: its commands that wait for the end of the turn, or for its request in flight
             (`requests.py`). It is None if later commands need not wait.
+        number: names the connection in forwarded commands. It is 0 until the first of them.
         is_closed: whether the client has gone, so that nobody waits for replies.
         is_paused: whether one of its READONLY reads is queued on a replica that is recent enough.
             No further command may begin until that read is answered, or the read could see a later
@@ -89,6 +90,7 @@ class Origin:
         "is_closed",
         "is_paused",
         "lag_max_s",
+        "number",
         "parked_count",
         "pending",
         "positions",
@@ -98,7 +100,7 @@ class Origin:
 
     def __init__(self, lag_max_s: float) -> None:
         self.readonly = False
-        self.databases = 0
+        self.databases = self.number = 0
         self.held: list[HeldCommand] | None = None
         self.is_closed = False
         self.is_paused = False

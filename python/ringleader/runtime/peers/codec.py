@@ -179,6 +179,8 @@ class PeerRequest(msgspec.Struct, array_like=True, gc=False):
             refuses the request.
         epoch: a counter that the caller raises after each refusal for this shard. After one
             refusal, the receiver refuses all requests with the same value, which keeps their order.
+        connection: the caller's number for the client's connection, or 0. While a command waits for
+            a lock, so do the later ones with the same number. Older versions ignore this field.
     """
 
     id: _Natural
@@ -187,6 +189,7 @@ class PeerRequest(msgspec.Struct, array_like=True, gc=False):
     args: Annotated[list[bytes], Meta(max_length=REQUEST_ARGS_MAX)]
     budget_ms: _Natural
     epoch: _Natural = 0
+    connection: _Natural = 0
 
 
 class PeerResponse(msgspec.Struct, array_like=True, gc=False):

@@ -18,6 +18,7 @@ from support.mutants import Mutant, Outcome, Table, by_name, main
 from ringleader.errors import InvariantViolation
 from ringleader.runtime.groups.member import GroupMember
 from ringleader.runtime.groups.replica import Replica
+from ringleader.runtime.groups.stale_reads import StaleReader
 from ringleader.services.store.machine import internal
 from ringleader.services.store.machine.store import Store
 from ringleader.sim.cluster import Cluster
@@ -27,7 +28,7 @@ from ringleader.sim.scenarios.store.model import StoreModel
 from ringleader.sim.scenarios.store.scenario import StoreScenario
 
 SHARD, STORE, INTERNAL, MODEL = map(file_of, (Replica, Store, internal, StoreModel))
-MEMBER = file_of(GroupMember)
+MEMBER, STALE = file_of(GroupMember), file_of(StaleReader)
 
 #: So their seeds mean what they always did.
 USUAL = faults("network,crash,disk,clock,membership")
@@ -268,7 +269,7 @@ MUTANTS = (
         4,
         "a probe's answer is taken to vouch for the moment at which it comes",
         (
-            SHARD,
+            STALE,
             "            self.fresh_s = asked_s\n",
             "            self.fresh_s = self.clock.now_s()\n",
         ),
@@ -280,7 +281,7 @@ MUTANTS = (
         1,
         "a stale read is answered however old the state is",
         (
-            SHARD,
+            STALE,
             "        if age_s <= lag_max_s and is_ready",
             "        if is_ready",
         ),

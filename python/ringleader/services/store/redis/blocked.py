@@ -29,6 +29,7 @@ from ringleader.limits import (
     BLOCKING_STEP_ITEMS,
     BLOCKING_WAIT_SECONDS,
 )
+from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.replies import NULL_ARRAY, CommandError, Reply, ReplyError, ReplyStream
 from ringleader.runtime.base.scheduler import DeferredReply, Job
 from ringleader.runtime.base.timers import Timer, Timers
@@ -71,10 +72,6 @@ class _Callback:
 
     def __init__(self, resolve: Callable[[Reply], None]) -> None:
         self.resolve = resolve
-
-
-def _ignore(*args: object) -> None:
-    """Do nothing, where nobody needs an outcome."""
 
 
 @final
@@ -129,7 +126,7 @@ class BlockedCommands:
         """Have `tick` called at once if waiters are left to wake."""
         if self.waits.changed:
             self.timers.cancel(self._next_step)
-            self._next_step = self.timers.add(self.timers.now_s(), _ignore)
+            self._next_step = self.timers.add(self.timers.now_s(), ignore)
 
     def call(self, name: bytes, shard: int, args: list[bytes], answer: Answer) -> None:
         """Send a wait, or the end of one, to a shard's leader."""
@@ -192,7 +189,7 @@ class BlockedCommands:
         args: list[bytes],
         shard: int,
         waiter: ReplyWaiter,
-        on_overdue: Callable[[], None] = _ignore,
+        on_overdue: Callable[[], None] = ignore,
     ) -> None:
         """Execute a command, and repeat a write until its outcome is known."""
         router = self.router
@@ -356,7 +353,7 @@ class BlockedCommand:
         """End this command's waits and reservations, except on the shard `but`."""
         holders, self._holders = self._holders, self._holders & {but}
         for shard in sorted(holders - {but}):
-            self._owner.call(key_waits.DONE, shard, [self._ticket], _ignore)
+            self._owner.call(key_waits.DONE, shard, [self._ticket], ignore)
 
     # --- attempts -------------------------------------------------------------------------------
 

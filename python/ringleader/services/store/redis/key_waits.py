@@ -10,7 +10,7 @@ removes nothing, so a new entry wakes all who wait for an id above theirs.
 
 A wait that wakes nobody ends with `EMPTY` or `RESERVED`. A *strict* wait begins only when the
 replica's state is known to be current, so its `EMPTY` is a linearizable read. It is also woken by a
-key of the wrong type, for which the pop gives the error.
+key of the wrong type, for which the pop gives the error, and by a locked key, for which it waits.
 
 Waits and reservations last at most `BLOCKING_WAIT_SECONDS`, and are only hints: the pop decides. So
 they need neither the log nor any handling of lost nodes, new leaders and splits.
@@ -188,6 +188,9 @@ class KeyWaits:
             return
         store = cast(Keys, replica.machine)
         for at, key in enumerate(wait.keys if is_strict else ()):
+            if replica.machine.locked and slot_of(key) in replica.machine.locked:
+                self._end(wait, at)
+                return
             if (kind := store.data.type_of(key)) != "none":
                 if kind.encode() == wait.kind:
                     break

@@ -1,0 +1,359 @@
+"""Commands and reads wait for the locks of transactions across shards, and nothing else does."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+from support.node_group import NAMES, Answer, NodeGroup
+
+from ringleader.runtime.base.replies import OK
+from ringleader.runtime.groups import holds
+from ringleader.runtime.groups.holds import BEHIND_LOCKED, LOCKED, STALE_LOCKED, TOO_MANY_HELD
+from ringleader.runtime.groups.replica import Replica
+from ringleader.runtime.groups.request_ids import NONCE, OPEN, REQUEST_ID
+from ringleader.runtime.groups.routing import PENDING, Origin
+from ringleader.runtime.peers.codec import PeerRequest
+from ringleader.services.store.machine import two_phase
+from ringleader.services.store.machine.commands import find
+from ringleader.services.store.machine.internal import exec_args
+from ringleader.services.store.machine.two_phase import ABORTED, COMMITTED, PREPARED
+
+both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
+#: The client's node is the leader, or forwards to it.
+anywhere = pytest.mark.parametrize("node", ["a", "c"])
+DIED = [[ABORTED, two_phase.LOCKED]]
+
+
+class Shard:
+    """Shard 0 of three, which "a" leads. A transaction's number is its age too."""
+
+    def __init__(self, consensus: str = "raft") -> None:
+        self.group = NodeGroup((NAMES,) * 3, consensus, level=5)
+        for node in self.group.nodes.values():
+            node.router.requests.wake = lambda: None
+        self.leader = self.group.lead("a")
+        (self.session,) = self.run("a", [OPEN, NONCE.pack(7)])
+
+    def replica(self, node: str) -> Replica:
+        return self.group[node].shards[0]
+
+    def send(self, node: str, args: str | list[bytes], origin: Origin | None = None) -> list[Any]:
+        words = args.encode().split() if isinstance(args, str) else args
+        answer, router = Answer(), self.group[node].router
+        reply = router.execute(origin or Origin(0.0), find(words[0]), words, 0, answer)
+        if reply is not PENDING:
+            answer.resolve(reply)
+        return answer.got
+
+    def run(self, node: str, args: str | list[bytes], origin: Origin | None = None) -> list[Any]:
+        got = self.send(node, args, origin)
+        self.wait(2)
+        return got
+
+    def wait(self, ticks: int) -> None:
+        self.group.settle()
+        for _ in range(ticks):
+            for node in self.group.nodes.values():
+                if node.up:
+                    node.shards[0].poll()
+                    node.shards[0].time_out_commands(node.router.timeout_s)
+            self.group.tick()
+
+    def id(self, number: int) -> bytes:
+        return REQUEST_ID.pack(self.session, 7, number, 1, 0, False)
+
+    def prepare(self, number: int, *keys: str, watches: Any = ()) -> list[bytes]:
+        part = two_phase.encode_part(
+            watches, [[b"SET", it.encode(), b"%d" % number] for it in keys]
+        )
+        participants = two_phase.pack_participants([(0, self.id(number)), (1, self.id(number))])
+        age = two_phase.age_of(number, "a", 0)
+        return two_phase.prepare_args(self.id(number), age, participants, part)
+
+    def lock(self, number: int, *keys: str) -> None:
+        assert self.run("a", self.prepare(number, *keys)) == [[PREPARED, [OK] * len(keys)]]
+
+    def commit(self, number: int, node: str = "a", origin: Origin | None = None) -> None:
+        assert self.run(node, two_phase.commit_args(self.id(number)), origin) == [COMMITTED]
+
+
+def readonly(lag_max_s: float = 0.5) -> Origin:
+    origin = Origin(lag_max_s)
+    origin.readonly = True
+    return origin
+
+
+@both
+@anywhere
+def test_a_connection_waits_in_order_while_others_go_on(consensus: str, node: str) -> None:
+    shard, origin = Shard(consensus), Origin(0.0)
+    shard.lock(1, "x")
+    waiting = [shard.run(node, it, origin) for it in ("APPEND x a", "GET y", "SET y 1", "GET x")]
+    assert shard.run(node, "SET y 0") == [OK]
+    assert shard.run(node, "GET y") == [b"0"]
+    assert waiting == [[]] * 4
+    shard.commit(1, node, origin)
+    assert waiting == [[2], [b"0"], [OK], [b"1a"]]
+    assert (shard.leader.holds.count, shard.leader.settled) == (0, shard.leader.sequence)
+
+
+@anywhere
+def test_a_pipeline_waits_from_its_first_locked_write(node: str) -> None:
+    shard, origin, answers = Shard(), Origin(0.0), [Answer() for _ in range(3)]
+    shard.lock(1, "x")
+    writes = [[b"SET", key, b"p"] for key in (b"w", b"x", b"y")]
+    assert shard.group[node].router.begin_writes(origin, writes, 0, answers)
+    later = shard.run(node, "APPEND y !", origin)
+    assert shard.run(node, "MGET w y") == [[b"p", None]]
+    shard.commit(1)
+    assert [it.got for it in answers] + [later] == [[OK], [OK], [OK], [2]]
+
+
+@anywhere
+def test_a_request_waits_and_shares_its_wait_with_no_other_connection(node: str) -> None:
+    shard, one, other = Shard(), Origin(0.0), Origin(0.0)
+    shard.lock(1, "x")
+    transaction = shard.run(node, exec_args([], [[b"GET", b"y"], [b"GET", b"x"]]))
+    for origin in (one, other):
+        shard.send(node, "LPOP none", origin)
+    shard.group[node].turn()
+    locked, free = shard.send(node, "INCR x", one), shard.send(node, "INCR y", other)
+    shard.wait(4)
+    assert (transaction, locked, free) == ([], [], [1])
+    shard.commit(1)
+    assert (transaction, locked) == ([[b"1", b"1"]], [2])
+
+
+@pytest.mark.parametrize("is_proposed", [False, True])
+def test_a_prepare_in_flight_counts_as_a_lock(is_proposed: bool) -> None:
+    shard = Shard()
+    shard.send("a", shard.prepare(1, "x"))
+    if is_proposed:
+        shard.group["a"].turn()
+        shard.group["a"].time.pass_s(0.005)
+    count = shard.send("a", "INCR x")
+    shard.group["a"].turn()
+    assert shard.leader.holds.count == 1
+    shard.wait(2)
+    shard.commit(1)
+    assert count == [2]
+
+
+def test_a_prepare_that_aborts_releases_its_claim() -> None:
+    shard = Shard()
+    prepared = shard.send("a", shard.prepare(1, "x", watches=[(b"never watched", 0)]))
+    count = shard.send("a", "INCR x")
+    shard.group.settle()
+    assert (prepared, count) == ([[ABORTED, two_phase.WATCH_FAILED]], [1])
+
+
+def test_waiters_and_the_next_prepare_share_the_entry_of_a_commit() -> None:
+    shard = Shard()
+    shard.lock(1, "x")
+    value, before = shard.run("a", "GET x"), shard.leader.last_index
+    shard.send("a", two_phase.commit_args(shard.id(1)))
+    shard.lock(2, "x")
+    assert (value, shard.leader.last_index) == ([b"1"], before + 1)
+
+
+@both
+def test_a_new_leader_finds_a_prepare_that_it_had_not_applied(consensus: str) -> None:
+    shard, origin = Shard(consensus), Origin(0.0)
+    group, new = shard.group, shard.replica("b")
+    shard.send("a", shard.prepare(1, "x"))
+    group["a"].turn()
+    messages, group.messages = group.messages, []
+    new.receive([message for _, message in messages if message.to == "b"])
+    group["a"].up = False
+    group.cut("a")
+    group.messages.clear()
+    for name in "bc":
+        group[name].time.pass_s(0.16)
+        group[name].time.catch_up()
+    new.core.campaign()
+    new.driver.pump()
+    while not new.leads:
+        number, message = group.messages.pop(0)
+        if number == 0 and "a" not in (message.to, message.sender):
+            shard.replica(message.to).receive([message])
+    assert not new.machine.locked
+    read = shard.send("b", "GET x")
+    group["b"].turn()
+    if consensus == "raft":  # the read meets the lock after its barrier
+        shard.wait(2)
+    writes = [shard.send("b", it, origin) for it in ("APPEND x a", "SET y 1")]
+    shard.wait(5)
+    assert [read, *writes] == [[], [], []]
+    shard.commit(1, "b")
+    assert [read, *writes] == [[b"1"], [2], [OK]]
+
+
+def test_the_leased_reader_is_withheld_while_anything_is_locked() -> None:
+    shard = Shard()
+    shard.lock(1, "x")
+    assert shard.leader.leased_reader() is None
+    assert shard.send("a", "GET y") == [None]
+    shard.commit(1)
+    assert shard.leader.leased_reader() is not None
+    assert not shard.leader.holds.is_active or shard.run("a", "SET y 1") == [OK]
+    assert not shard.leader.holds.is_active
+
+
+def test_a_readonly_read_on_a_follower_waits_in_order() -> None:
+    shard, origin = Shard(), readonly()
+    shard.lock(1, "x")
+    reads = [shard.run("b", it, origin) for it in ("GET x", "GET y")]
+    count = shard.run("b", "DBSIZE", readonly())
+    assert shard.run("b", "GET y", readonly()) == [None]
+    assert [*reads, count] == [[], [], []]
+    assert shard.replica("b").read_stale([b"GET", b"x"], None, 0.5) is PENDING
+    shard.lock(2, "z")
+    shard.commit(1)
+    shard.wait(6)
+    assert [*reads, count] == [[b"1"], [None], [1]]
+
+
+@pytest.mark.parametrize("node", ["a", "b"])
+def test_a_readonly_read_gets_stale_after_its_bound(node: str) -> None:
+    shard = Shard()
+    shard.lock(1, "x")
+    read = shard.run(node, "GET x", readonly(0.3))
+    shard.wait(20)
+    assert read == []
+    shard.wait(15)
+    assert read == [STALE_LOCKED]
+
+
+@pytest.mark.parametrize(
+    ("command", "reply"), [("DBSIZE", 1), ("KEYS *", [b"x"]), ("SCAN 0", [b"0", [b"x"]])]
+)
+def test_a_read_of_all_keys_waits_only_for_what_it_finds(command: str, reply: Any) -> None:
+    shard = Shard()
+    shard.lock(1, "x")
+    got = shard.run("a", command)
+    shard.lock(2, "y")
+    assert got == []
+    shard.commit(1)
+    assert got == [reply]
+
+
+def test_flushdb_waits_for_every_lock_and_is_not_starved() -> None:
+    shard = Shard()
+    shard.lock(5, "x")
+    flushed = shard.run("a", "FLUSHDB")
+    assert shard.run("a", shard.prepare(6, "y")) == DIED
+    older = shard.run("a", shard.prepare(4, "y"))
+    assert shard.run("a", "SET z 1") == [OK]
+    assert shard.run("a", shard.prepare(5, "x")) == [[PREPARED, [OK]]], "a repeat passes"
+    assert (flushed, older) == ([], [])
+    shard.commit(5)
+    assert (flushed, older) == ([OK], [[PREPARED, [OK]]])
+    shard.commit(4)
+    assert shard.run("a", "KEYS *") == [[b"y"]]
+
+
+def test_wait_die_is_applied_again_in_order_of_arrival() -> None:
+    shard = Shard()
+    shard.lock(5, "x")
+    assert shard.run("a", shard.prepare(6, "x")) == DIED
+    first = shard.run("a", shard.prepare(3, "x", "y"))
+    read = shard.run("a", "GET x")
+    assert shard.run("a", shard.prepare(4, "y")) == DIED, "it would starve the older one"
+    oldest = shard.run("a", shard.prepare(1, "x"))
+    shard.commit(5)
+    assert (first, read, oldest) == ([[PREPARED, [OK, OK]]], [], [])
+    shard.commit(3)
+    assert (read, oldest) == ([b"3"], [[PREPARED, [OK]]])
+
+
+def test_an_abort_ends_a_held_prepare() -> None:
+    shard = Shard()
+    shard.lock(5, "x")
+    prepared = shard.run("a", shard.prepare(3, "x"))
+    assert shard.run("a", two_phase.abort_args(shard.id(3))) == [ABORTED]
+    assert prepared == [[ABORTED, two_phase.ABANDONED]]
+
+
+@anywhere
+def test_a_held_command_times_out_and_is_never_executed(node: str) -> None:
+    shard, origin = Shard(), Origin(0.0)
+    shard.lock(1, "x")
+    got = [shard.send(node, it, origin) for it in ("SET x late", "SET y late")]
+    shard.wait(45)
+    assert got == [[], []]
+    shard.leader.driver.on_wake = lambda: None  # the group has quiesced
+    shard.leader.report_reads()
+    assert not shard.leader.is_quiesced
+    shard.wait(10 if node == "c" else 60)  # before the sender gives a forwarded one up
+    assert got == [[LOCKED], [BEHIND_LOCKED]]
+    shard.leader.driver.on_wake = lambda: None
+    assert shard.leader.is_quiesced
+    shard.commit(1)
+    assert shard.run("a", "MGET x y") == [[b"1", None]]
+
+
+def test_held_commands_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(holds, "SHARD_HELD_COMMANDS_MAX", 2)
+    shard = Shard()
+    shard.lock(1, "x")
+    counts = [shard.send("a", "INCR x") for _ in range(3)]
+    assert shard.run("a", "INCR y") == [1]
+    shard.commit(1)
+    assert counts == [[2], [3], [TOO_MANY_HELD]]
+
+
+def test_many_commands_and_large_ones_are_examined_over_several_turns() -> None:
+    shard, origin = Shard(), Origin(0.0)
+    shard.leader.holds._has_time = lambda: False
+    shard.lock(1, "x")
+    large = shard.send("a", "DEL " + " ".join(f"{{y}}{at}" for at in range(9000)) + " x", origin)
+    counts = [shard.send("a", "INCR y", origin) for _ in range(600)]
+    shard.group["a"].turn()
+    assert (shard.leader.holds.is_due, shard.leader.holds.connections) == (True, {})
+    read = shard.run("a", "GET y", origin)
+    shard.commit(1)
+    shard.wait(4)
+    assert [large, *counts, read] == [[1], *([at + 1] for at in range(600)), [b"600"]]
+
+
+@both
+@anywhere
+def test_held_commands_follow_the_leadership_in_order(consensus: str, node: str) -> None:
+    shard, origin = Shard(consensus), Origin(0.0)
+    shard.lock(1, "x")
+    got = [shard.run(node, it, origin) for it in ("APPEND x a", "APPEND y b")]
+    shard.group.lead("b")
+    got.append(shard.run(node, "APPEND y c", origin))
+    shard.wait(3)
+    assert (shard.leader.holds.count, shard.replica("b").holds.count) == (0, 3)
+    shard.commit(1, "b")
+    assert got == [[2], [1], [2]]
+
+
+@anywhere
+def test_a_split_refuses_held_commands_and_lets_a_commit_pass(node: str) -> None:
+    shard, origin = Shard(), Origin(0.0)
+    shard.lock(1, "x")
+    got = [shard.run(node, it, origin) for it in ("APPEND x a", "APPEND x b")]
+    assert shard.leader.drain()
+    assert (shard.leader.holds.count, shard.group[node].router.parked) == (0, 2)
+    shard.commit(1, node)
+    assert got == [[], []]
+    shard.leader.generation = 0
+    shard.wait(3)
+    assert got == [[2], [3]]
+
+
+def test_released_versions_read_a_request_with_a_connection() -> None:
+    class Released(msgspec.Struct, array_like=True):
+        id: int
+        shard: int
+        mode: str
+        args: list[bytes]
+        budget_ms: int
+        epoch: int = 0
+
+    sent = msgspec.msgpack.encode(PeerRequest(1, 2, "write", [b"SET"], 3, 4, connection=5))
+    assert msgspec.msgpack.decode(sent, type=Released) == Released(1, 2, "write", [b"SET"], 3, 4)
