@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import random
 from itertools import chain
-from typing import Final
+from typing import Any, Final
 
+from ringleader.kernels import keyspace
+from ringleader.limits import STORE_STEP_ITEMS
 from ringleader.runtime.base.replies import INT64_MAX, INT64_MIN, OK, CommandError, Reply
 from ringleader.services.store.machine.globs import matcher
-from ringleader.services.store.machine.keys import Keys
+from ringleader.services.store.machine.keys import HIDE_NONE, Keys
 from ringleader.services.store.machine.scan import step, steps
 from ringleader.services.store.machine.strings import SYNTAX, integer
 
@@ -193,6 +195,18 @@ def randomkey(store: Keys, args: list[bytes]) -> Reply:
     if at < data.expiry_count:
         return data.listed(at, 1, 1)[1][0]
     return data.lasting_key(at - data.expiry_count)
+
+
+def scan_members(
+    members: keyspace.Table[Any] | None, cursor: int, options: list[bytes]
+) -> tuple[bytes, list[bytes]]:
+    """Do one step of SSCAN or ZSCAN, and return the next cursor and the matching members."""
+    if members is None:
+        return b"0", []
+    count, pattern, _ = scan_options(options, b"MATCH")
+    count = SCAN_WHOLE_ITEMS if len(members) <= SCAN_WHOLE_ITEMS else min(count, STORE_STEP_ITEMS)
+    following, found = step(members, cursor, count, pattern, HIDE_NONE)
+    return b"%d" % following, found
 
 
 def scan(store: Keys, args: list[bytes]) -> Reply:

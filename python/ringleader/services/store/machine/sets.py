@@ -19,7 +19,6 @@ from ringleader.limits import STORE_FEW_ARGS, STORE_STEP_BYTES, STORE_STEP_ITEMS
 from ringleader.runtime.base.replies import CommandError, Members, Reply
 from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.base.streams import listing
-from ringleader.services.store.machine import scan
 from ringleader.services.store.machine.arguments import (
     changing,
     check_key_count,
@@ -27,8 +26,8 @@ from ringleader.services.store.machine.arguments import (
     parts,
     signed_count,
 )
-from ringleader.services.store.machine.generic import SCAN_WHOLE_ITEMS, parse_cursor, scan_options
-from ringleader.services.store.machine.keys import HIDE_NONE, Keys
+from ringleader.services.store.machine.generic import parse_cursor, scan_members
+from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.strings import SYNTAX
 
 Set: TypeAlias = keyspace.Set
@@ -67,14 +66,16 @@ def srem(store: Keys, args: list[bytes]) -> Reply:
 def smove(store: Keys, args: list[bytes]) -> Reply:
     """Run SMOVE: move a member to another set, and return 1 if the first set had it."""
     _, source, destination, member = args
-    if store.set_at(source) is None:
+    if (members := store.set_at(source)) is None:
         return 0
-    store.set_at(destination)
-    if source == destination:
-        return int(member in (store.set_at(source) or ()))
-    if moved := store.remove_members(source, [member]):
-        store.add_members(destination, [member])
-    return moved
+    is_member = member in members
+    del members  # a write to a collection that is still held would copy it
+    if source != destination:
+        store.set_at(destination)
+        if is_member:
+            store.remove_members(source, [member])
+            store.add_members(destination, [member])
+    return int(is_member)
 
 
 def scard(store: Keys, args: list[bytes]) -> Reply:
@@ -110,13 +111,7 @@ def sscan(store: Keys, args: list[bytes]) -> Reply:
     Every member that exists during the whole scan is returned.
     """
     cursor = parse_cursor(args[2])
-    members = store.set_at(args[1])
-    if members is None:
-        return [b"0", []]
-    count, pattern, _ = scan_options(args[3:], b"MATCH")
-    count = SCAN_WHOLE_ITEMS if len(members) <= SCAN_WHOLE_ITEMS else min(count, STORE_STEP_ITEMS)
-    following, found = scan.step(members, cursor, count, pattern, HIDE_NONE)
-    return [b"%d" % following, found]
+    return list(scan_members(store.set_at(args[1]), cursor, args[3:]))
 
 
 # --- random members ----------------------------------------------------------------------------

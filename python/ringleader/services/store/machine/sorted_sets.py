@@ -14,10 +14,9 @@ from ringleader.kernels import keyspace, requests
 from ringleader.limits import STORE_FEW_ARGS, STORE_STEP_BYTES, STORE_STEP_ITEMS
 from ringleader.runtime.base.replies import CommandError, Pairs, Reply, format_double
 from ringleader.runtime.base.streams import VALUES, listing
-from ringleader.services.store.machine import scan
 from ringleader.services.store.machine.arguments import OPTIONS_MAX, changing, natural, parts
-from ringleader.services.store.machine.generic import SCAN_WHOLE_ITEMS, parse_cursor, scan_options
-from ringleader.services.store.machine.keys import HIDE_NONE, Keys
+from ringleader.services.store.machine.generic import SCAN_WHOLE_ITEMS, parse_cursor, scan_members
+from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.ranges import remove_and_reply
 from ringleader.services.store.machine.scores import (
     Ranks,
@@ -142,8 +141,10 @@ def zrank(store: Keys, args: list[bytes]) -> Reply:
 
 def zrevrank(store: Keys, args: list[bytes]) -> Reply:
     """Run ZREVRANK: return a member's rank, counted from the highest score, or None."""
-    rank = zrank(store, args)
-    return None if rank is None else zcard(store, args) - 1 - rank
+    scores = store.sorted_set_at(args[1])
+    if scores is None or (rank := scores.rank(args[2])) is None:
+        return None
+    return len(scores) - 1 - rank
 
 
 def zrem(store: Keys, args: list[bytes]) -> Reply:
@@ -158,19 +159,13 @@ def zscan(store: Keys, args: list[bytes]) -> Reply:
     scores. Every member that exists during the whole scan is returned."""
     cursor = parse_cursor(args[2])
     scores = store.sorted_set_at(args[1])
+    following, found = scan_members(scores, cursor, args[3:])
     if scores is None:
-        return [b"0", []]
-    count, pattern, _ = scan_options(args[3:], b"MATCH")
-    is_small = len(scores) <= SCAN_WHOLE_ITEMS
-    count = SCAN_WHOLE_ITEMS if is_small else min(count, STORE_STEP_ITEMS)
-    following, found = scan.step(scores, cursor, count, pattern, HIDE_NONE)
+        return [following, found]
     pairs = [(scores[member], member) for member in found]
-    if is_small:
+    if len(scores) <= SCAN_WHOLE_ITEMS:
         pairs.sort()  # Redis lists a small sorted set by rank
-    return [
-        b"%d" % following,
-        [part for score, member in pairs for part in (member, format_double(score))],
-    ]
+    return [following, [part for score, member in pairs for part in (member, format_double(score))]]
 
 
 # --- reading ranges ----------------------------------------------------------------------------
