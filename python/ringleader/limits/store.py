@@ -90,6 +90,10 @@ TRANSACTION_COMMANDS_MAX: Final = 2**16
 TRANSACTION_BYTES_MAX: Final = 2**25
 #: A transaction with more commands that touch no data, such as INFO, runs them in steps.
 TRANSACTION_LOCAL_COMMANDS: Final = 4
+#: The PUBLISH commands of one transaction, which cannot wait for slow subscribers.
+TRANSACTION_MESSAGES_MAX: Final = 2**12
+#: An MSET with more keys than this, or more than TRANSACTION_BYTES_MAX, is atomic only by shard.
+MSET_ATOMIC_KEYS_MAX: Final = 2**16
 #: Keys that one connection may watch.
 CLIENT_WATCHED_KEYS_MAX: Final = 2**12
 CLIENT_NAME_BYTES_MAX: Final = 2**10

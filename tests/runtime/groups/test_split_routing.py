@@ -240,7 +240,7 @@ def test_a_watch_and_an_open_transaction_outlive_it(
     [
         (f"MULTI;DEL {LOW};DEL {HIGH}", "EXEC", "-CROSSSLOT"),
         (f"MULTI;DEL {LOW};DEL {HIGH};EXEC", "PING", "-CROSSSLOT"),
-        (f"WATCH {LOW} {HIGH}", "PING", "-CROSSSLOT"),
+        (f"WATCH {LOW} {HIGH};MULTI;DEL {LOW}", "EXEC", "-CROSSSLOT"),
         (f"MSETNX {{{LOW}}}x 1 {{{HIGH}}}x 1", "PING", "-CROSSSLOT"),
         (f"MULTI;DEL {LOW};FLUSHDB;EXEC", "PING", "-TRYAGAIN a shard was split"),
     ],

@@ -265,6 +265,22 @@ class StringStream(ReplyStream):
         return self._value
 
 
+def whole_string(reply: bytes | ReplyStream) -> Steps[bytes]:
+    """Return a reply that is a string. If it is a stream, read all its pieces in steps.
+
+    Raises:
+        CommandError: the node that sends the stream was lost.
+    """
+    if isinstance(reply, bytes):
+        return reply
+    pieces = []
+    for piece in reply.pieces():
+        if isinstance(piece, bytes):
+            pieces.append(piece)
+        yield None if isinstance(piece, bytes) else piece
+    return b"".join(pieces)[:-2]
+
+
 @final
 class PackedStream(ReplyStream):
     """Streams a long reply, a list or map of strings, that it keeps packed in one bytes object.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import hiredis
-from services.store.redis.fake_router import FakeRouter
+from services.store.redis.fake_router import FakeCoordinator, FakeRouter
 from support.resp import encoded
 
 from ringleader.services.store.redis.commands.table import TABLE
@@ -38,6 +38,8 @@ class Talk:
         self.state: ServerState[RedisSession] = (
             state if state is not None else ServerState(self.router, self.router, TABLE, **settings)
         )
+        if state is None:
+            self.state.transactions = FakeCoordinator(self.router)  # type: ignore[assignment]
         self.session = RedisSession(self.state, self.woken.append, "10.0.0.1:1000", "10.0.0.9:6379")
         self.state.sessions[self.session.id] = self.session
 

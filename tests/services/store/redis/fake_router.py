@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from types import SimpleNamespace
 from typing import Any
 
-from ringleader.runtime.base.replies import Reply, ReplyError
+from ringleader.runtime.base.replies import NULL_ARRAY, Reply, ReplyError
 from ringleader.runtime.base.scheduler import Scheduler, finish
 from ringleader.runtime.config.slots import shard_ranges, shard_table
 from ringleader.runtime.datadir.level import NEWEST, Level
@@ -24,6 +24,7 @@ from ringleader.runtime.groups.routing import (
 )
 from ringleader.services.store.lua.sandbox import Sandbox
 from ringleader.services.store.machine.commands import DataCommand, find
+from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.store import Store, encode_batch
 from ringleader.services.store.machine.trial import Trial
 
@@ -90,6 +91,25 @@ class FakeLeaderCalls:
             when_current=lambda call: call(),
         )
         self.handlers[name](replica, args, answer)
+
+
+class FakeCoordinator:
+    """Runs the parts of a transaction one after another, with nothing between them."""
+
+    def __init__(self, router: FakeRouter) -> None:
+        self.router = router
+
+    def execute(self, origin: Origin, parts: Any, waiter: ReplyWaiter, shard_count: int) -> Reply:
+        router = self.router
+        for number, part in parts.items():
+            if number in router.refusing:
+                return router.refusing[number]
+            if router._apply(number, [[b"EXEC", part[1], exec_args([], [])[2]]]) != [[]]:
+                return NULL_ARRAY
+        return [
+            router._apply(number, [[b"SCRIPT.EXEC" if part[3:] else b"EXEC", *part[1:]]])[0]
+            for number, part in parts.items()
+        ]
 
 
 class FakeRouter:

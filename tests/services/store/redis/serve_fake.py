@@ -11,7 +11,7 @@ import uvloop
 
 sys.path.insert(0, str(Path(__file__).parents[3]))
 
-from services.store.redis.fake_router import FakeRouter
+from services.store.redis.fake_router import FakeCoordinator, FakeRouter
 
 from ringleader.services.store.redis.server import ClientSettings, RedisServer
 
@@ -21,6 +21,7 @@ async def main(port: int, deferred: bool) -> None:
     loop = asyncio.get_running_loop()
     router.on_dirty = lambda: loop.call_soon(router.commit)
     server = RedisServer(ClientSettings(port=port), router, router)
+    server.state.transactions = FakeCoordinator(router)  # type: ignore[assignment]
     await server.start()
     router.port = server.port
     print(server.port, flush=True)

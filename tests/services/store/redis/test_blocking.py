@@ -308,7 +308,6 @@ def test_waits_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
         ("BZPOPMIN q nan", "ERR timeout is not a float or out of range"),
         ("BRPOP q 1e400", "ERR timeout is out of range"),
         ("BLMOVE q q up LEFT x", "ERR syntax error"),
-        ("BRPOPLPUSH a b 0", "CROSSSLOT"),
         ("XREAD BLOCK 0 STREAMS a b 0 0", "CROSSSLOT"),
         ("XREAD BLOCK 0 STREAMS a x", "ERR Invalid stream ID"),
     ],

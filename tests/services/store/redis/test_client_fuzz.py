@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 from services.store.redis.conversation import Error, replies_in
 from services.store.redis.fake_loop import FakeLoop, FakeTransport, Log
-from services.store.redis.fake_router import FakeRouter
+from services.store.redis.fake_router import FakeCoordinator, FakeRouter
 from support.resp import encoded
 
 from ringleader.limits import CLIENT_SLICE_SECONDS
@@ -78,6 +78,7 @@ class ConnectionMachine(RuleBasedStateMachine):
             self.router,
             logger=self.log,
         )
+        self.server.state.transactions = FakeCoordinator(self.router)  # type: ignore[assignment]
         self.loop = FakeLoop()
         self.server.loop = self.loop  # type: ignore[assignment]
         # Each look at the clock takes so long that a client's time is soon over.

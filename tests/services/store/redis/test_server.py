@@ -25,7 +25,7 @@ from redis.exceptions import RedisError
 from redis.retry import Retry
 from services.store.redis.conversation import Error, replies_in
 from services.store.redis.fake_loop import FakeLoop, FakeTransport
-from services.store.redis.fake_router import FakeRouter
+from services.store.redis.fake_router import FakeCoordinator, FakeRouter
 from support import waiting
 from support.resp import encoded
 
@@ -62,6 +62,7 @@ async def serving(router: FakeRouter | None = None, **settings: Any) -> AsyncIte
     if router.on_dirty is None:
         router.on_dirty = lambda: loop.call_soon(router.commit)
     server = RedisServer(ClientSettings(**settings), router, router)
+    server.state.transactions = FakeCoordinator(router)  # type: ignore[assignment]
     await server.start()
     router.port = server.port
     try:

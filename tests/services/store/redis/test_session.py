@@ -14,6 +14,7 @@ from support.resp import encoded
 from ringleader.errors import MisuseError
 from ringleader.limits import CLIENT_WATCHED_KEYS_MAX, STORE_KEY_BYTES_MAX
 from ringleader.runtime.base.replies import ReplyError
+from ringleader.runtime.datadir.level import Level
 from ringleader.services.store.machine.cross_shard import CROSSSLOT
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.session import RedisSession
@@ -209,6 +210,7 @@ class TestOrder:
         expected = b""
         for args in commands:
             one_by_one.send(*args)
+            one_by_one.session.drain()
             expected += one_by_one.session.take()
         stream = b"".join(encoded(*args) for args in commands)
         cuts = data.draw(st.lists(st.integers(0, len(stream)), max_size=6).map(sorted))
@@ -327,7 +329,7 @@ class TestNames:
             ("client unblock 1", "ERR CLIENT UNBLOCK is not supported: use CLIENT KILL"),
             ("SELECT 16", "ERR DB index is out of range"),
             ("SELECT x", "ERR value is not an integer or out of range"),
-            ("MSETNX a 1 b 2", CROSSSLOT),
+            ("RENAME a b", CROSSSLOT),
             ("SCAN x", "ERR invalid cursor"),
             ("WAIT x 1", "ERR value is not an integer or out of range"),
             ("WAIT 1 -1", "ERR timeout is negative"),
@@ -416,11 +418,11 @@ class TestShards:
         refusal = ReplyError("TRYAGAIN no leader")
         router.refusing = {router.shard_of_slot[15495]: refusal}  # the slot of "a"
         assert talk.line("MGET a b") == "TRYAGAIN no leader"
-        assert talk.line("MSET a 1 b 2") == (
+        assert talk.line("DEL a b") == (
             "UNCERTAIN parts of this command on other shards took effect, this one did not: "
             "TRYAGAIN no leader"
         )
-        assert talk.line("DEL a b").startswith("UNCERTAIN ")
+        assert [talk.line("MSET a 1 b 2"), talk.line("GET b")] == ["TRYAGAIN no leader", None]
         assert talk.line("EXISTS a b") == "TRYAGAIN no leader"
         assert talk.line("KEYS *") == "TRYAGAIN no leader"
         router.refusing = dict.fromkeys(range(4), refusal)
@@ -432,6 +434,7 @@ class TestShards:
     def test_one_part_may_have_taken_effect(self, uncertain: int) -> None:
         """Then the whole may have, whatever became of the others."""
         router = FakeRouter()
+        router.level = Level(4)  # where MSET is divided like the others
         talk = Talk(router)
         unknown = ReplyError("UNCERTAIN it may have taken effect")
         shard = router.shard_of_slot[uncertain]  # the slots of "a" and "b"
@@ -512,44 +515,11 @@ class TestTransactions:
                 ],
             ),
             (
-                ["MULTI", "SET a 1", "SET b 1", "EXEC", "GET a"],
-                [
-                    b"OK",
-                    b"QUEUED",
-                    CROSSSLOT,
-                    "EXECABORT Transaction discarded because of previous errors.",
-                    None,
-                ],
-            ),
-            (
-                ["MULTI", "MGET a b", "EXEC"],
-                [
-                    b"OK",
-                    CROSSSLOT,
-                    "EXECABORT Transaction discarded because of previous errors.",
-                ],
-            ),
-            (
                 ["MULTI", "CLIENT REPLY OFF", "EXEC"],
                 [
                     b"OK",
                     "ERR Command not allowed inside a transaction",
                     "EXECABORT Transaction discarded because of previous errors.",
-                ],
-            ),
-            (["WATCH a b"], [CROSSSLOT]),
-            (
-                ["WATCH a", "WATCH b"],
-                [b"OK", CROSSSLOT],
-            ),
-            (
-                ["WATCH a", "MULTI", "SET b 1", "EXEC", "GET b"],
-                [
-                    b"OK",
-                    b"OK",
-                    b"QUEUED",
-                    CROSSSLOT,
-                    None,
                 ],
             ),
             (

@@ -37,9 +37,7 @@ def test_an_old_cluster_refuses_until_it_is_upgraded() -> None:
     assert [talk.line("LPUSH k a"), talk.line("lpush k a")] == [1, 2]
 
 
-@pytest.mark.parametrize(
-    "line", ["RENAME a b", "LMOVE a b LEFT LEFT", "RPOPLPUSH a b", "SMOVE a b m", "SUNION a b"]
-)
+@pytest.mark.parametrize("line", ["RENAME a b", "SMOVE a b m", "SUNION a b"])
 def test_keys_in_several_shards(line: str) -> None:
     talk = Talk()
     assert talk.line(line) == talk.line(line) == CROSSSLOT

@@ -23,8 +23,8 @@ CROSSSLOT: Final = (
     "Give them one {hash tag}, or use a database from 1 to 15, which has no such limit"
 )
 SPLIT_MEANWHILE: Final = "TRYAGAIN a shard was split meanwhile: this transaction was not executed"
-#: The commands with several keys that need not be atomic.
-DIVISIBLE: Final = frozenset(b"MGET MSET DEL UNLINK EXISTS TOUCH".split())
+#: The commands with several keys that do the same when they run once for each key.
+DIVISIBLE: Final = frozenset(b"MGET MSET DEL UNLINK EXISTS TOUCH WATCH".split())
 _PARTLY: Final = "UNCERTAIN parts of this command on other shards took effect, this one did not: "
 
 
@@ -62,6 +62,16 @@ def _merge_values(places: list[list[int]], count: int, replies: list[Reply]) -> 
         for position, value in zip(positions, part, strict=True):
             values[position] = value
     return values
+
+
+def _merge_versions(places: list[list[int]], count: int, replies: list[Reply]) -> Reply:
+    """Merge the replies to WATCH into one version for each key. A part that was divided again has
+    such a list already."""
+    lists = [
+        [reply] * len(positions) if reply.__class__ is int else reply
+        for positions, reply in zip(places, replies, strict=True)
+    ]
+    return _merge_values(places, count, lists)
 
 
 def _merge_keys(args: list[bytes], replies: list[Reply]) -> Reply:
@@ -111,6 +121,7 @@ def by_shard(name: bytes, args: list[bytes], numbers: list[int]) -> Parts:
             start = 1 + step * position
             part += args[start : start + step]
         parts.append((number, part))
-    if name == b"MGET":
-        return parts, partial(_merge_values, list(places.values()), len(numbers))
+    if name in (b"MGET", b"WATCH"):
+        merge = _merge_values if name == b"MGET" else _merge_versions
+        return parts, partial(merge, list(places.values()), len(numbers))
     return parts, merge_of(name, args)

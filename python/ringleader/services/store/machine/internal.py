@@ -32,7 +32,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable, Sequence
 from itertools import chain
-from typing import Annotated, Final
+from typing import Annotated, Final, TypeAlias
 
 import msgspec
 
@@ -41,6 +41,7 @@ from ringleader.limits import WATCH_MS, WATCHED_KEYS_MAX
 from ringleader.runtime.base.replies import INT64_MAX, INT64_MIN, NULL_ARRAY, CommandError, Reply
 from ringleader.runtime.groups.request_ids import ONCE, ONCE_ALL, OPEN
 from ringleader.services.store.machine.batches import Commands
+from ringleader.services.store.machine.conditions import is_met
 from ringleader.services.store.machine.generic import pttl
 from ringleader.services.store.machine.keys import (
     Keys,
@@ -51,7 +52,9 @@ from ringleader.services.store.machine.scan import steps
 from ringleader.services.store.machine.strings import incrby, integer
 
 _encode = msgspec.msgpack.Encoder().encode
-_Watches = Annotated[list[tuple[bytes, int]], msgspec.Meta(max_length=WATCHED_KEYS_MAX)]
+#: A watched key, with the version that its WATCH returned, or with a condition (`conditions.py`).
+Watch: TypeAlias = tuple[bytes, int | bytes]
+_Watches = Annotated[list[Watch], msgspec.Meta(max_length=WATCHED_KEYS_MAX)]
 decode_watches = msgspec.msgpack.Decoder(_Watches).decode
 _decode_commands = msgspec.msgpack.Decoder(Commands).decode
 
@@ -65,19 +68,17 @@ SUMMARY: Final = struct.Struct("<BI")
 GROWS, PUSHES = 1, 2
 
 
-def exec_args(
-    watches: Iterable[tuple[bytes, int]], commands: Sequence[Sequence[bytes]]
-) -> list[bytes]:
+def exec_args(watches: Iterable[Watch], commands: Sequence[Sequence[bytes]]) -> list[bytes]:
     """Encode a transaction as the arguments of one internal EXEC command.
 
     Args:
-        watches: each key with the version that its WATCH answered.
+        watches: each key with the version that its WATCH answered, or with a condition.
         commands: each with all of its arguments.
     """
     return [b"EXEC", _encode(list(watches)), _encode(commands)]
 
 
-def exec_parts(args: Sequence[bytes]) -> tuple[list[tuple[bytes, int]], list[list[bytes]]]:
+def exec_parts(args: Sequence[bytes]) -> tuple[list[Watch], list[list[bytes]]]:
     """Decode the arguments of an internal EXEC into its watched keys and its commands.
 
     Raises:
@@ -121,15 +122,18 @@ def exec_(store: Keys, args: list[bytes]) -> Reply:
     return store.run_all(commands) if is_unchanged(store, watches) else NULL_ARRAY
 
 
-def is_unchanged(store: Keys, watches: list[tuple[bytes, int]]) -> bool:
+def is_unchanged(store: Keys, watches: list[Watch]) -> bool:
     """Return whether a transaction may run: each key in `watches` is still watched, and was not
-    modified after the version that its WATCH returned.
+    modified after the version that its WATCH returned. A key with a condition must meet it.
 
     A watched key that has expired is removed here, which counts as a modification.
     """
     for key, version in watches:
         store.drop_due(key)
-        if store.watched.get(key, version + 1) > version:
+        if isinstance(version, bytes):
+            if not is_met(store, key, version):
+                return False
+        elif store.watched.get(key, version + 1) > version:
             return False
     return True
 

@@ -23,7 +23,7 @@ from ringleader.runtime.base.replies import CommandError, Reply, pack, unpack
 from ringleader.runtime.base.streams import is_long, portions
 from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.services.store.machine.batches import decode_commands, decoding_commands
-from ringleader.services.store.machine.internal import exec_args
+from ringleader.services.store.machine.internal import Watch, exec_args
 from ringleader.services.store.machine.keys import Keys
 
 RUN: Final = b"SCRIPT.RUN"
@@ -56,9 +56,7 @@ def declared_keys(args: list[bytes]) -> list[bytes]:
     return args[3 : 3 + int(args[2])]
 
 
-def transaction_args(
-    watches: Iterable[tuple[bytes, int]], commands: Sequence[list[bytes]]
-) -> list[bytes]:
+def transaction_args(watches: Iterable[Watch], commands: Sequence[list[bytes]]) -> list[bytes]:
     """Encode a transaction like `exec_args`, but as SCRIPT.EXEC if a command is SCRIPT.RUN."""
     texts = {args[-3]: args[-2] for args in commands if args[-1] is ATTACHED}
     if not texts:

@@ -2,7 +2,7 @@
 
 A command waits in *rounds*. A round sends one wait to each shard of its keys (`key_waits.py`), and
 ends when all waits have ended, or when a key has an element. Then the command makes an *attempt*:
-an ordinary pop on one shard, or a read. It waits again only if that has certainly got nothing.
+an ordinary pop or move, or a read. It waits again only if that has certainly got nothing.
 
 Rules:
 
@@ -30,8 +30,9 @@ from ringleader.limits import (
     BLOCKING_WAIT_SECONDS,
 )
 from ringleader.runtime.base.callbacks import ignore
-from ringleader.runtime.base.replies import NULL_ARRAY, CommandError, Reply, ReplyError, ReplyStream
+from ringleader.runtime.base.replies import NULL_ARRAY, CommandError, Reply, ReplyError
 from ringleader.runtime.base.scheduler import DeferredReply, Job
+from ringleader.runtime.base.streams import whole_string
 from ringleader.runtime.base.timers import Timer, Timers
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.leader_calls import Answer
@@ -150,14 +151,7 @@ class BlockedCommands:
         """Push an element back, and repeat that for as long as it is certainly refused."""
         try:
             undo, end = _UNDO[name]
-            key, element = reply[:2]
-            if isinstance(element, ReplyStream):
-                pieces = []
-                for piece in element.pieces():
-                    if isinstance(piece, bytes):
-                        pieces.append(piece)
-                    yield None if isinstance(piece, bytes) else piece
-                element = b"".join(pieces)[:-2]
+            key, element = reply[0], (yield from whole_string(reply[1]))
             args = [undo, key, end or repr(reply[2]).encode(), element]
             while True:
                 later = DeferredReply()
@@ -210,6 +204,7 @@ class BlockedCommand:
         kind: the type of value that these keys should have.
         timeout_s: how long to wait; 0: for ever.
         waiter: receives the reply.
+        move_across: makes the attempt of a move whose keys are in two shards; None for a pop.
 
     Attributes:
         is_attempting: True while its pop or read is in flight.
@@ -224,6 +219,7 @@ class BlockedCommand:
         kind: bytes,
         timeout_s: float,
         waiter: ReplyWaiter,
+        move_across: Callable[[ReplyWaiter], None] | None = None,
     ) -> None:
         self.client = client
         self.is_attempting = False
@@ -233,6 +229,7 @@ class BlockedCommand:
         self._keys = list(dict.fromkeys(keys))
         self._kind = kind
         self._waiter = waiter
+        self._move_across = move_across
         self._shards = client.shards
         self._ticket = owner.new_ticket()
         self._since = b"%d" % owner.router.clock.wall_ms()
@@ -280,8 +277,8 @@ class BlockedCommand:
         if left_s <= 0 and not self._unseen:
             self._finish(NULL_ARRAY)
             return
-        patience_s = owner.router.timeout_s + BLOCKING_WAIT_SECONDS
-        if owner.is_stopping or now_s - self._answered_s > patience_s:
+        timeout_s = owner.router.timeout_s + BLOCKING_WAIT_SECONDS
+        if owner.is_stopping or now_s - self._answered_s > timeout_s:
             self.client.kill()
             return
         by_shard: dict[int, list[bytes]] = {}
@@ -365,8 +362,8 @@ class BlockedCommand:
             if any(shards[slot_of(each)] != shard for each in keys):
                 keys = [key]
             args = [args[0], *keys, b"0"]
-        elif shards[slot_of(args[2])] != shard:  # a split has come between source and destination
-            self._finish(ReplyError(CROSSSLOT))
+        elif self._move_across is not None and shards[slot_of(args[2])] != shard:
+            self._move_across(self._attempting(partial(self._on_attempt, keys)))
             return
         self._execute(COMMANDS[self._name], args, shard, partial(self._on_attempt, keys))
 
@@ -374,6 +371,11 @@ class BlockedCommand:
         self, command: DataCommand, args: list[bytes], shard: int, done: Callable[[Reply], None]
     ) -> None:
         """Send a command, and pass its reply to `done`. No timeout ends it."""
+        origin = self.client.origin if command.is_write else Origin(0.0)  # never READONLY
+        self._owner.execute(origin, command, args, shard, self._attempting(done), self._give_up)
+
+    def _attempting(self, done: Callable[[Reply], None]) -> ReplyWaiter:
+        """Note that a command is in flight, and return a waiter that passes its reply to `done`."""
         owner = self._owner
 
         def resolve(reply: Reply) -> None:
@@ -384,8 +386,7 @@ class BlockedCommand:
 
         self.is_attempting = True
         owner.unsettled_count += 1
-        origin = self.client.origin if command.is_write else Origin(0.0)  # never READONLY
-        owner.execute(origin, command, args, shard, _Callback(resolve), self._give_up)
+        return _Callback(resolve)
 
     def _give_up(self) -> None:
         """Close the connection, because its pop has had no answer for too long."""
@@ -405,7 +406,7 @@ class BlockedCommand:
             self._unseen.difference_update(keys)
             self._answered_s = owner.timers.now_s()
             self._begin_round()
-        elif is_error and reply.text == CROSSSLOT and self._name in _UNDO:
+        elif is_error and reply.text == CROSSSLOT and self._kind != key_waits.STREAM:
             self._begin_round(is_first=True)  # a split has come between the keys
         else:
             self._finish(reply)

@@ -6,6 +6,7 @@ the same name instead, which does not wait.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from ringleader.limits import BLOCKING_KEYS_BYTES_MAX, BLOCKING_KEYS_MAX
@@ -16,6 +17,7 @@ from ringleader.services.store.machine import blocking, commands, streams
 from ringleader.services.store.machine.commands import DataCommand, check_level, check_sizes
 from ringleader.services.store.machine.cross_shard import CROSSSLOT
 from ringleader.services.store.redis.blocked import BlockedCommand, BlockedRead
+from ringleader.services.store.redis.commands import conditional
 from ringleader.services.store.redis.databases import NO_SHARDS
 from ringleader.services.store.redis.dispatch import LocalCommand, Run
 from ringleader.services.store.redis.key_waits import LIST, SORTED_SET, STREAM
@@ -36,11 +38,6 @@ def _check_keys(command: DataCommand, args: list[bytes], keys: list[bytes]) -> N
         )
 
 
-def _check_one_shard(session: RedisSession, keys: list[bytes]) -> None:
-    if len({session.shards[slot_of(key)] for key in keys}) > 1:
-        raise CommandError(CROSSSLOT)
-
-
 def _pop(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run a blocking pop or move: wait until one of its keys has an element, and take it."""
     command = commands.COMMANDS[args[0].upper()]
@@ -48,12 +45,13 @@ def _pop(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply
     timeout_s = blocking.check(args)
     keys = commands.keys_of(command, args)
     _check_keys(command, args, keys)
+    move = None
     if command.last_key == 2:  # a move waits only for its source
-        _check_one_shard(session, keys)
+        move = partial(conditional.attempt_move, session, args)
         del keys[1]
     kind = SORTED_SET if command.name.startswith(b"BZ") else LIST
     owner = session.state.blocking
-    return session.block(BlockedCommand(owner, session, args, keys, kind, timeout_s, waiter))
+    return session.block(BlockedCommand(owner, session, args, keys, kind, timeout_s, waiter, move))
 
 
 def _xread(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
@@ -63,7 +61,8 @@ def _xread(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Rep
     if read.block_ms is None:
         return session.route(_XREAD, args, waiter)
     _check_keys(_XREAD, args, read.keys)
-    _check_one_shard(session, read.keys)
+    if len({session.shards[slot_of(key)] for key in read.keys}) > 1:
+        raise CommandError(CROSSSLOT)
     if session.shards is NO_SHARDS and not session.await_database(True):  # a wait needs a leader
         return BLOCKED
     owner, timeout_s = session.state.blocking, read.block_ms / 1000

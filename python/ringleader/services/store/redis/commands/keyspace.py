@@ -1,7 +1,8 @@
 """The commands over several shards: MGET, MSET and DEL are divided, and SCAN and KEYS visit all.
 
-Within one shard these commands are atomic, as in Redis. Across shards only each part is atomic, so
-other clients may see partial results. `machine.cross_shard` merges the replies.
+Within one shard these commands are atomic, as in Redis. Across shards, MSET is a transaction unless
+it is too large for one. Of the others only each part is atomic, so clients may see partial results.
+`machine.cross_shard` merges the replies.
 Only database 0 has several shards, and only FLUSHALL visits other databases than its connection's.
 """
 
@@ -12,7 +13,12 @@ from collections.abc import Callable, Sequence
 from operator import itemgetter
 from typing import Final
 
-from ringleader.limits import FAN_OUT_ARGS_MAX, SCHEDULER_STEP_ITEMS
+from ringleader.limits import (
+    FAN_OUT_ARGS_MAX,
+    MSET_ATOMIC_KEYS_MAX,
+    SCHEDULER_STEP_ITEMS,
+    TRANSACTION_BYTES_MAX,
+)
 from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
 from ringleader.runtime.base.scheduler import DeferredReply, Job, Steps
 from ringleader.runtime.config.slots import slot_of
@@ -27,6 +33,7 @@ from ringleader.services.store.machine.commands import (
 from ringleader.services.store.machine.cross_shard import by_shard, error_of, merge_of
 from ringleader.services.store.machine.generic import parse_cursor
 from ringleader.services.store.redis import cursors
+from ringleader.services.store.redis.commands import atomic
 from ringleader.services.store.redis.databases import NO_SHARD, NO_SHARDS, read_empty
 from ringleader.services.store.redis.dispatch import FanOut, LocalCommand, Run, wrong_arity
 from ringleader.services.store.redis.session import RedisSession
@@ -112,6 +119,29 @@ def _in_waves(
     return replies
 
 
+def _is_transaction(session: RedisSession, mset: list[bytes]) -> bool:
+    """Return whether an MSET runs as a transaction, because its keys may be in several shards."""
+    return (
+        3 < len(mset) <= 1 + 2 * MSET_ATOMIC_KEYS_MAX
+        and atomic.may_span_shards(session)
+        and sum(map(len, mset)) <= TRANSACTION_BYTES_MAX
+        and not all(map(slot_of(mset[1]).__eq__, map(slot_of, mset[3::2])))
+    )
+
+
+def _atomic_mset(session: RedisSession, args: list[bytes]) -> Steps[Reply]:
+    """Run MSET as a transaction."""
+    slots: set[int] = set()
+    for start in range(1, len(args), SCHEDULER_STEP_ITEMS):
+        if slots:
+            yield None
+        some = args[start : start + SCHEDULER_STEP_ITEMS]
+        check_sizes(DATA[b"MSET"], args[:1] + some)
+        slots.update(map(slot_of, some[::2]))
+    reply = yield from atomic.running(session, {}, [args], slots)
+    return reply[0] if reply.__class__ is list else reply
+
+
 def _splitter(name: bytes) -> Run[RedisSession]:
     """Return the handler for a multi-key command, which divides the keys among their shards."""
     command = DATA[name]
@@ -121,6 +151,8 @@ def _splitter(name: bytes) -> Run[RedisSession]:
         """Run a multi-key command on the shards of its keys, and merge their replies."""
         if step == 2 and len(args) % 2 == 0:
             raise wrong_arity(args[0])
+        if step == 2 and _is_transaction(session, args):
+            return session.run_alone(atomic.answering(session, _atomic_mset(session, args), waiter))
         if len(args) > 2 * SCHEDULER_STEP_ITEMS:
             return session.run_alone(_long(session, command, args, waiter))
         shards = session.shards

@@ -7,6 +7,7 @@ from typing import Final
 from ringleader.services.store.redis.commands import (
     blocking,
     cluster,
+    conditional,
     connection,
     gates,
     keyspace,
@@ -14,6 +15,7 @@ from ringleader.services.store.redis.commands import (
     scripts,
     server,
     transactions,
+    watches,
 )
 from ringleader.services.store.redis.dispatch import Entry, build_table
 
@@ -25,7 +27,9 @@ TABLE: Final[dict[bytes, Entry]] = build_table(
         *server.COMMANDS,
         *cluster.COMMANDS,
         *keyspace.COMMANDS,
+        *conditional.COMMANDS,
         *transactions.COMMANDS,
+        *watches.COMMANDS,
         *scripts.COMMANDS,
         *pubsub.COMMANDS,
         *blocking.COMMANDS,

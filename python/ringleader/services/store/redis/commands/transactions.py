@@ -1,13 +1,12 @@
-"""Serves MULTI, EXEC, DISCARD, WATCH and UNWATCH, for transactions on the keys of one shard.
+"""Serves MULTI, EXEC and DISCARD.
 
-The commands that MULTI queues go to the shard as one command, EXEC, which is one step of the state
-machine. Nothing runs between them, and after a crash all or none have taken effect. WATCH also
-goes through the log, and returns a version. EXEC carries that version, and does nothing if a
-watched key was modified since. So both survive leader changes.
+The data commands that MULTI queues take effect together (`atomic.py`). Nothing runs between them,
+and after a crash all or none have taken effect. EXEC does nothing if a watched key was modified
+(`watches.py`).
 
 Two kinds of queued commands are not wholly atomic. A command that visits every shard, such as KEYS
-or FLUSHDB, is atomic only on the transaction's own shard, and runs on the other shards afterwards.
-A command that touches no data, such as CLIENT, runs on this node after the shard has answered.
+or FLUSHDB, runs after the transaction. Only if the transaction is within one shard does it run in
+its place there. A command that touches no data, such as PUBLISH, runs on this node afterwards.
 
 Each database has its own log. So a transaction and its watched keys must be in one database.
 """
@@ -18,20 +17,20 @@ from collections import deque
 from collections.abc import Iterable
 from functools import partial
 from itertools import islice
-from typing import Final
+from typing import Final, TypeAlias
 
 from ringleader.limits import (
     CLIENT_OUTPUT_PAUSE_BYTES,
-    CLIENT_WATCHED_KEYS_MAX,
     TRANSACTION_BYTES_MAX,
     TRANSACTION_COMMANDS_MAX,
     TRANSACTION_LOCAL_COMMANDS,
+    TRANSACTION_MESSAGES_MAX,
 )
 from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
-from ringleader.runtime.base.scheduler import DeferredReply, Job, Steps
+from ringleader.runtime.base.scheduler import DeferredReply, Steps
 from ringleader.runtime.base.streams import held_bytes, too_large
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.groups.routing import PENDING, MappedWaiter, ReplyWaiter
+from ringleader.runtime.groups.routing import MappedWaiter, ReplyWaiter
 from ringleader.services.store.machine.commands import (
     INTERNAL,
     DataCommand,
@@ -40,20 +39,18 @@ from ringleader.services.store.machine.commands import (
     has_arity,
     keys_of,
 )
-from ringleader.services.store.machine.cross_shard import CROSSSLOT, SPLIT_MEANWHILE
-from ringleader.services.store.machine.internal import exec_args
-from ringleader.services.store.machine.scripts import transaction_args
-from ringleader.services.store.redis.commands import scripts
+from ringleader.services.store.machine.cross_shard import CROSSSLOT, DIVISIBLE, SPLIT_MEANWHILE
+from ringleader.services.store.redis.commands import atomic, conditional, scripts
 from ringleader.services.store.redis.commands.connection import integer, wait_in_transaction
 from ringleader.services.store.redis.commands.keyspace import knows_all_databases
 from ringleader.services.store.redis.commands.pubsub import check_publish, publish_at_once
+from ringleader.services.store.redis.commands.watches import check_watched_database
 from ringleader.services.store.redis.databases import NO_SHARDS
 from ringleader.services.store.redis.dispatch import FanOut, LocalCommand, Run, wrong_arity
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.waiters import BLOCKED
+from ringleader.services.store.transactions.coordinator import ROUTE_AGAIN
 
-_EXEC: Final = INTERNAL[b"EXEC"]
-_WATCH: Final = INTERNAL[b"WATCH"]
 #: Minimum overhead of an argument, so that empty ones count too.
 _ARGUMENT_BYTES: Final = 8
 _NOT_HERE: Final = "ERR Command not allowed inside a transaction"
@@ -62,44 +59,23 @@ _WITHOUT_WAITING: Final[dict[bytes, Run[RedisSession]]] = {
     b"PUBLISH": publish_at_once,
 }
 _ONE_DATABASE: Final = "ERR a transaction cannot use two databases: send SELECT before MULTI"
+_FLUSHES: Final = (b"FLUSHDB", b"FLUSHALL")
+_EARLY_FLUSH: Final = (
+    "CROSSSLOT a transaction across shards cannot use keys after FLUSHDB or FLUSHALL: "
+    "send that command before MULTI"
+)
+
+#: The requests to shards that a queued command such as KEYS needs, or its error, or None.
+_Plan: TypeAlias = FanOut | ReplyError | None
 
 
-def _one_shard(session: RedisSession, keys: Iterable[bytes], slots: Iterable[int] = ()) -> set[int]:
-    """Return the set of shards that have these keys and slots, which has one member or none.
-
-    Raises:
-        CommandError: they are in several shards.
-    """
-    shards = session.shards
-    numbers = {shards[slot_of(key)] for key in keys}.union(map(shards.__getitem__, slots))
-    if len(numbers) > 1:
-        raise CommandError(CROSSSLOT)
-    return numbers
-
-
-def _check_watched_database(session: RedisSession) -> None:
-    """Refuse WATCH or EXEC if the connection watches keys in another database than its current one.
-
-    Raises:
-        CommandError: it does.
-    """
-    is_watching = session.watched or session.watches_in_flight
-    if is_watching and session.watched_database != session.database:
-        raise CommandError(
-            f"ERR a transaction cannot use two databases, and keys of database "
-            f"{session.watched_database} are watched: send UNWATCH when you SELECT another"
-        )
-
-
-def _awaited(later: DeferredReply, reply: Reply) -> Steps[Reply]:
-    """Return `reply`, or if that is PENDING, yield to the scheduler until `later` has the real
-    reply, and return that."""
-    yield later if reply is PENDING else None
-    return later.reply if reply is PENDING else reply
+def _shards_of(session: RedisSession, slots: Iterable[int]) -> set[int]:
+    """Return the shards that have these slots."""
+    return set(map(session.shards.__getitem__, slots))
 
 
 class Transaction:
-    """Queues a client's commands after MULTI, and runs them as one step of their shard at EXEC.
+    """Queues a client's commands after MULTI, and runs them together at EXEC.
 
     Attributes:
         failed: True if a command was refused, so that EXEC will be refused too.
@@ -108,11 +84,12 @@ class Transaction:
     __slots__ = (
         "_bytes",
         "_data",
-        "_has_scripts",
-        "_is_alone",
+        "_flushes_early",
+        "_has_keyless",
+        "_has_slow_commands",
+        "_message_count",
         "_order",
         "_planned",
-        "_publishes",
         "_session",
         "_slots",
         "failed",
@@ -121,16 +98,19 @@ class Transaction:
     def __init__(self, session: RedisSession) -> None:
         self.failed = False
         self._session = session
-        #: The commands that the shard will execute.
+        #: The commands that the shards will execute.
         self._data: list[list[bytes]] = []
         #: All commands in order: a local one, or None for the next one of `_data`.
         self._order: list[tuple[LocalCommand[RedisSession], list[bytes]] | None] = []
-        #: The slots of `_data`. Their shard may be split before EXEC.
+        #: The slots of `_data`. Their shards may be split before EXEC.
         self._slots: set[int] = set()
         #: The names of the queued commands that choose their shards themselves, such as KEYS.
         self._planned: set[bytes] = set()
-        self._is_alone = self._publishes = self._has_scripts = False
-        self._bytes = 0
+        #: True if one of `_data` has no key, and if one of them follows FLUSHDB or FLUSHALL.
+        self._has_keyless = self._flushes_early = False
+        #: True if the commands that are not in `_data` must run in steps.
+        self._has_slow_commands = False
+        self._bytes = self._message_count = 0
 
     @property
     def command_count(self) -> int:
@@ -167,32 +147,60 @@ class Transaction:
             raise CommandError(_NOT_HERE)
         elif local is not None and local.name == b"PUBLISH":
             check_publish(args, level)
-            self._publishes = True
+            self._message_count += 1
+            if self._message_count > TRANSACTION_MESSAGES_MAX:
+                raise CommandError(
+                    f"ERR a transaction may have at most {TRANSACTION_MESSAGES_MAX} PUBLISH "
+                    "commands: send the others after EXEC"
+                )
         elif local is not None and local.is_alone:
             if local.plan is not None:
                 self._planned.add(local.name)
-            if local.name in (b"FLUSHDB", b"FLUSHALL"):  # or the rest would run without it
+            if local.name in _FLUSHES:  # or the rest would run without it
                 check_level(INTERNAL[b"FLUSHDB"], level)
             if local.name == b"CLIENT" and args[1].upper() == b"REPLY":
                 raise CommandError(_NOT_HERE)  # it would leave a hole in the reply of EXEC
-            self._is_alone, command = True, None
+            self._has_slow_commands, command = True, None
         if local is not None and (translated := self._translated(local, args, level)):
             command, args = translated
         if command is None:
             assert local is not None
             self._order.append((local, args))
-            self._is_alone |= len(self._order) - len(self._data) > TRANSACTION_LOCAL_COMMANDS
+            if len(self._order) - len(self._data) > TRANSACTION_LOCAL_COMMANDS:
+                self._has_slow_commands = True
             return "QUEUED"
         if not has_arity(command, args):
             raise wrong_arity(args[0])
         check_level(command, level)
         check_sizes(command, args)
         slots = set(map(slot_of, keys_of(command, args)))
-        _one_shard(self._session, (), [*slots, *islice(self._slots, 1)])
+        self._check_shards(command, slots)
         self._slots |= slots
+        self._has_keyless |= not slots
+        self._flushes_early |= not self._planned.isdisjoint(_FLUSHES)
         self._data.append(args)
         self._order.append(None)
         return "QUEUED"
+
+    def _check_shards(self, command: DataCommand, slots: set[int]) -> None:
+        """Refuse a command with keys in these slots if it cannot run in this transaction.
+
+        Raises:
+            CommandError: the command or the transaction must stay within one shard, and does not.
+        """
+        session = self._session
+        if not atomic.may_span_shards(session):
+            if len(_shards_of(session, [*slots, *islice(self._slots, 1)])) > 1:
+                raise CommandError(CROSSSLOT)
+        elif (
+            len(slots) > 1 and command.name not in DIVISIBLE and len(_shards_of(session, slots)) > 1
+        ):
+            if command.name not in conditional.ACROSS_SHARDS:
+                raise CommandError(CROSSSLOT)
+            raise CommandError(
+                f"CROSSSLOT inside MULTI, the keys of {command.name.decode()} must be in one "
+                "shard: send it outside MULTI, or give its keys one {hash tag}"
+            )
 
     def _translated(
         self, local: LocalCommand[RedisSession], args: list[bytes], level: int
@@ -203,7 +211,6 @@ class Transaction:
             CommandError: the arguments are wrong.
         """
         if local.name in scripts.EVALS and scripts.needs_lua(self._session, args):
-            self._has_scripts = True
             return scripts.queued(self._session, args)
         if local.name == b"SCRIPT" and args[1].upper() == b"LOAD":
             self._local(local, args, DeferredReply())  # a later EVALSHA needs the text before EXEC
@@ -213,43 +220,30 @@ class Transaction:
         """Run the queued commands, and return the list of their replies, PENDING or BLOCKED.
 
         Raises:
-            CommandError: the watched keys are in another shard, or the database is not available.
+            CommandError: the database is not available, or the feature level allows no transaction
+                across these shards.
         """
         session = self._session
         watched = session.watched
-        _check_watched_database(session)
-        if self._publishes and session.is_waiting:
+        check_watched_database(session)
+        if self._message_count and session.is_waiting:
             return BLOCKED  # a message must not overtake earlier writes to another shard
         needs_shard = session.shards is NO_SHARDS and (self._data or self._planned)
         if needs_shard and not session.await_database(True):
             return BLOCKED
         if b"FLUSHALL" in self._planned and not knows_all_databases(session):
             return BLOCKED
-        shard = max(_one_shard(session, watched, self._slots), default=-1)
-        if shard < 0 and self._data:
-            shard = session.shards[0]  # its scripts have no keys
-        if self._is_alone:
-            steps = self._steps(shard, session.state.router.shard_count, watched)
-            return session.run_alone(self._job(steps, waiter))
-        if shard < 0:
+        slots = self._slots.union(map(slot_of, watched)) or ({0} if self._data else set())
+        may_span = atomic.may_span_shards(session)
+        if not may_span and len(_shards_of(session, slots)) > 1:
+            raise CommandError(CROSSSLOT)
+        if self._has_slow_commands or (may_span and (len(slots) > 1 or self._has_keyless)):
+            return session.run_alone(atomic.answering(session, self._steps(watched, slots), waiter))
+        if not slots:
             return self._merge([], waiter)
         mapped = MappedWaiter(waiter, partial(self._answered, waiter))
-        return mapped.answer(self._send(watched, self._data, shard, mapped))
-
-    def _send(
-        self,
-        watched: dict[bytes, int],
-        commands: list[list[bytes]],
-        shard: int,
-        waiter: ReplyWaiter,
-    ) -> Reply:
-        """Have a shard run these commands as one, and return its reply or PENDING."""
-        session = self._session
-        if not self._has_scripts:
-            return session.execute(_EXEC, exec_args(watched.items(), commands), shard, waiter)
-        args = transaction_args(watched.items(), commands)
-        mapped = MappedWaiter(waiter, partial(scripts.all_delivered, session))
-        return mapped.answer(session.execute(INTERNAL[args[0]], args, shard, mapped))
+        shard = session.shards[slots.pop()]
+        return mapped.answer(atomic.send(session, watched, self._data, shard, mapped))
 
     def _answered(self, waiter: ReplyWaiter, reply: Reply) -> Reply:
         """Merge the shard's reply to EXEC with the replies to the transaction's commands that this
@@ -278,25 +272,44 @@ class Transaction:
         except CommandError as error:
             return error.reply
 
-    def _job(self, steps: Steps[Reply], waiter: ReplyWaiter) -> Job:
-        """Run the steps of a transaction, and answer the waiter with their result or error."""
-        try:
-            reply = yield from steps
-        except CommandError as error:
-            reply = error.reply
-        except Exception:
-            waiter.resolve(ReplyError("UNCERTAIN internal error"))
-            raise
-        waiter.resolve(reply)
+    def _steps(self, watched: dict[bytes, int], slots: set[int]) -> Steps[Reply]:
+        """Run the transaction in short steps, again if a split comes between, and return its reply.
 
-    def _steps(self, shard: int, shard_count: int, watched: dict[bytes, int]) -> Steps[Reply]:
-        """Run the transaction in short steps, and return its reply. This is for transactions with
-        many commands that touch no data, or with commands that visit all shards, such as KEYS."""
-        session = self._session
-        if session.database or shard_count == 1:
-            shard = session.shards[0]
+        Raises:
+            CommandError: it cannot run on the shards that have these slots.
+        """
+        session, router = self._session, self._session.state.router
+        reply: Reply = ROUTE_AGAIN
+        while reply is ROUTE_AGAIN:
+            shard_count, shards = router.shard_count, _shards_of(session, slots)
+            if session.database or shard_count == 1:
+                shards = {session.shards[0]}
+            if len(shards) > 1 and not atomic.may_span_shards(session):
+                raise CommandError(SPLIT_MEANWHILE)
+            if len(shards) > 1 and self._flushes_early:
+                raise CommandError(_EARLY_FLUSH)
+            shard = min(shards) if len(shards) == 1 else -1
+            commands, plans = yield from self._planning(shard)
+            if session.database or router.shard_count == shard_count:
+                reply = []
+                if commands or watched:
+                    reply = yield from atomic.attempt(session, watched, commands, shards)
+        if reply.__class__ is not list:
+            return reply
+        if not plans:
+            return self._merge(reply, DeferredReply())
+        return (yield from self._finishing(reply, plans, shard, shard_count))
+
+    def _planning(self, shard: int) -> Steps[tuple[list[list[bytes]], deque[_Plan]]]:
+        """Return the commands that must run together, and the plan of each queued command.
+
+        `shard` is the transaction's only shard, or -1. There are no plans if the commands without
+        data can run in one step.
+        """
+        if not self._has_slow_commands:
+            return self._data, deque()
         commands, data = [], iter(self._data)
-        plans: deque[FanOut | ReplyError | None] = deque()
+        plans: deque[_Plan] = deque()
         for queued in self._order:
             plans.append(plan := self._plan(*queued) if queued else None)
             if queued is None:
@@ -304,35 +317,32 @@ class Transaction:
             elif isinstance(plan, FanOut) and shard in plan.shards:
                 commands.append(plan.args)
             yield None
-        if not session.database and session.state.router.shard_count != shard_count:
-            raise CommandError(SPLIT_MEANWHILE)
-        replies: Reply = []
-        if commands or watched:
-            later = DeferredReply()
-            replies = yield from _awaited(later, self._send(watched, commands, shard, later))
-            if replies.__class__ is not list:
-                return replies
+        return commands, plans
+
+    def _finishing(
+        self, replies: list[Reply], plans: deque[_Plan], shard: int, shard_count: int
+    ) -> Steps[Reply]:
+        """Run what follows the committed transaction, and put those replies among its `replies`."""
+        session = self._session
         merged, left = [], iter(replies)
         size, most = 0, session.state.output_bytes_max
         for queued in self._order:
             plan = plans.popleft()  # freeing all plans at once would take long
-            later = DeferredReply()
             if isinstance(plan, FanOut):
-                own = next(left) if shard in plan.shards else None
-                reply = plan.run(session, later, (shard, own), shard_count)
-            elif queued is None:
-                reply = next(left)
+                known = shard, next(left) if shard in plan.shards else None
+                run = partial(plan.run, session, known=known, old_count=shard_count)
+                reply = yield from atomic.awaited(run)
+            elif queued is not None and plan is None:
+                reply = yield from atomic.awaited(partial(self._local, *queued))
             else:
-                reply = self._local(*queued, later) if plan is None else plan
-            reply = yield from _awaited(later, reply)
+                reply = next(left) if queued is None else plan
+                yield None
             if size <= most + CLIENT_OUTPUT_PAUSE_BYTES:
                 merged.append(reply)
                 size += held_bytes(reply)
         return merged if len(merged) == len(self._order) else too_large(size, most)
 
-    def _plan(
-        self, local: LocalCommand[RedisSession], args: list[bytes]
-    ) -> FanOut | ReplyError | None:
+    def _plan(self, local: LocalCommand[RedisSession], args: list[bytes]) -> _Plan:
         """Return the requests to shards that a queued command such as KEYS needs, or its error.
         Return None if it needs no shard."""
         try:
@@ -385,49 +395,8 @@ def _forget(session: RedisSession) -> None:
     session.update_is_plain()
 
 
-def unwatch(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run UNWATCH: forget the connection's watched keys, once earlier watches are answered."""
-    if session.watches_in_flight:
-        return BLOCKED
-    session.watched = {}
-    return OK
-
-
-def watch(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run WATCH: register keys with their shard, so that EXEC fails if one is modified first."""
-    if session.transaction is not None:
-        raise CommandError("ERR WATCH inside MULTI is not allowed")
-    _check_watched_database(session)
-    keys = args[1:]
-    (shard,) = _one_shard(session, [*keys, *session.watched])
-    if len(session.watched) + len(keys) > CLIENT_WATCHED_KEYS_MAX:
-        raise CommandError(f"ERR too many keys are watched, {CLIENT_WATCHED_KEYS_MAX} at most")
-    mapped = MappedWaiter(waiter, partial(_watching, session, keys))
-    session.watched_database = session.database
-    session.watches_in_flight += 1
-    try:
-        reply = session.execute(_WATCH, [b"WATCH", *keys], shard, mapped)
-    except CommandError:
-        session.watches_in_flight -= 1
-        raise
-    return mapped.answer(reply)
-
-
-def _watching(session: RedisSession, keys: list[bytes], reply: Reply) -> Reply:
-    """Record the version that a shard has returned for a WATCH of these keys, and return the
-    client's reply. Keys that were watched already keep their older version."""
-    session.watches_in_flight -= 1
-    if reply.__class__ is not int:
-        return reply
-    for key in keys:
-        session.watched.setdefault(key, reply)
-    return OK
-
-
 COMMANDS: Final = (
     LocalCommand("MULTI", 1, multi, "fast immediate"),
     LocalCommand("EXEC", 1, exec_, "immediate"),
     LocalCommand("DISCARD", 1, discard, "fast immediate"),
-    LocalCommand("WATCH", -2, watch, "fast immediate", _WATCH),
-    LocalCommand("UNWATCH", 1, unwatch, "fast"),
 )

@@ -1,0 +1,229 @@
+"""Runs data commands as one transaction, in whichever shards their keys are.
+
+Within one shard, the transaction is one EXEC in that shard's log. Otherwise each shard gets its own
+commands, and the node's coordinator commits them together (`transactions/`). Commands such as MGET
+are divided by their keys, and their replies are merged.
+
+A split can come between any two slots, and then the commands are divided again. No later command of
+the connection may overtake that second attempt. So whatever is atomic over several slots of
+database 0 runs alone on its connection, even while those slots are in one shard.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from functools import partial
+from itertools import chain
+from typing import Final, TypeAlias, final
+
+from ringleader.limits import SCHEDULER_STEP_ITEMS, STORE_COMMAND_ITEMS
+from ringleader.runtime.base.replies import CommandError, Reply, ReplyError, unpack
+from ringleader.runtime.base.scheduler import DeferredReply, Job, Steps
+from ringleader.runtime.config.slots import slot_of
+from ringleader.runtime.groups.attachments import ATTACHED
+from ringleader.runtime.groups.routing import PENDING, MappedWaiter, ReplyWaiter
+from ringleader.services.store.machine.commands import INTERNAL, KNOWN, keys_of
+from ringleader.services.store.machine.cross_shard import (
+    CROSSSLOT,
+    DIVISIBLE,
+    SPLIT_MEANWHILE,
+    Merge,
+    by_shard,
+    error_of,
+    merge_of,
+)
+from ringleader.services.store.machine.internal import Watch
+from ringleader.services.store.machine.scripts import DONE, transaction_args
+from ringleader.services.store.machine.two_phase import encoding_part
+from ringleader.services.store.redis.commands.scripts import all_delivered
+from ringleader.services.store.redis.session import RedisSession
+from ringleader.services.store.transactions.coordinator import ROUTE_AGAIN
+
+#: The feature level from which a transaction may span shards.
+LEVEL: Final = 5
+#: Each watched key, with its version or a condition (`machine/conditions.py`).
+Watched: TypeAlias = Mapping[bytes, int | bytes]
+#: Says where a command's reply is: at one shard, or in several replies that a function merges.
+_Source: TypeAlias = "int | tuple[list[_Source], Merge]"
+
+
+def may_span_shards(session: RedisSession) -> bool:
+    """Return whether the connection's database and the feature level allow transactions across
+    shards."""
+    return not session.database and session.state.cluster.level.active >= LEVEL
+
+
+def awaited(start: Callable[[ReplyWaiter], Reply]) -> Steps[Reply]:
+    """Begin a command with `start`, and return its reply when that has come."""
+    later = DeferredReply()
+    reply = start(later)
+    yield later if reply is PENDING else None
+    return later.reply if reply is PENDING else reply
+
+
+def answering(session: RedisSession, steps: Steps[Reply], waiter: ReplyWaiter) -> Job:
+    """Run the steps of a command, and answer the waiter with their result or error."""
+    try:
+        reply = yield from steps
+    except CommandError as error:
+        session.state.errors_count += 1
+        reply = error.reply
+    except Exception:
+        waiter.resolve(ReplyError("UNCERTAIN internal error"))
+        raise
+    waiter.resolve(reply)
+
+
+def was_split(reply: Reply) -> bool:
+    """Return whether the router has refused a command because its shard was split meanwhile."""
+    return reply.__class__ is ReplyError and reply.text in (CROSSSLOT, SPLIT_MEANWHILE)
+
+
+def send(
+    session: RedisSession,
+    watched: Watched,
+    commands: list[list[bytes]],
+    shard: int,
+    waiter: ReplyWaiter,
+) -> Reply:
+    """Have one shard run these commands as one, and return its reply or PENDING."""
+    args = transaction_args(watched.items(), commands)
+    if args[0] == b"EXEC":
+        return session.execute(INTERNAL[b"EXEC"], args, shard, waiter)
+    mapped = MappedWaiter(waiter, partial(all_delivered, session))
+    return mapped.answer(session.execute(INTERNAL[args[0]], args, shard, mapped))
+
+
+def running(
+    session: RedisSession, watched: Watched, commands: list[list[bytes]], slots: Collection[int]
+) -> Steps[Reply]:
+    """Run commands as one transaction, however the shards of these slots are split meanwhile.
+
+    The result is the list of their replies, NULL_ARRAY if a watch has failed, or an error.
+    """
+    while True:
+        shards = set(map(session.shards.__getitem__, slots))
+        reply = yield from attempt(session, watched, commands, shards)
+        if reply is not ROUTE_AGAIN:
+            return reply
+
+
+def attempt(
+    session: RedisSession, watched: Watched, commands: list[list[bytes]], shards: Collection[int]
+) -> Steps[Reply]:
+    """Do what `running` does, on the shards that have the keys now. If one of them is split
+    meanwhile, do nothing and return ROUTE_AGAIN.
+
+    Raises:
+        CommandError: a command that cannot be divided has keys in several shards.
+    """
+    router = session.state.router
+    shard_count = router.shard_count
+    if len(shards) == 1:
+        reply = yield from awaited(partial(send, session, watched, commands, min(shards)))
+        is_split = was_split(reply) and router.shard_count != shard_count
+        return ROUTE_AGAIN if is_split and may_span_shards(session) else reply
+    division = _Division(session.shards, sorted(shards))
+    for _ in division.adding(watched, commands):
+        yield None
+        if router.shard_count != shard_count:
+            return ROUTE_AGAIN
+    parts = yield from division.encoding()
+    execute = session.state.transactions.execute
+    reply = yield from awaited(lambda waiter: execute(session.origin, parts, waiter, shard_count))
+    if reply.__class__ is not list:
+        return reply
+    for at, part in enumerate(parts.values()):
+        if part[-1] is ATTACHED:
+            reply[at] = all_delivered(session, reply[at])
+    return error_of(reply, False) or (yield from division.merging(reply))
+
+
+@final
+class _Division:
+    """Divides a transaction's watches and commands among shards, and merges the shards' replies."""
+
+    def __init__(self, shard_of_slot: Sequence[int], shards: list[int]) -> None:
+        self._shard_of_slot = shard_of_slot
+        self._watches: dict[int, list[Watch]] = {it: [] for it in shards}
+        self._commands: dict[int, list[list[bytes]]] = {it: [] for it in shards}
+        self._sources: list[_Source] = []
+
+    def adding(self, watched: Watched, commands: list[list[bytes]]) -> Iterator[None]:
+        """Give each watch and command to its shard, and yield after each step of that work."""
+        for at, watch in enumerate(watched.items(), 1):
+            self._watches[self._shard_of_slot[slot_of(watch[0])]].append(watch)
+            if at % SCHEDULER_STEP_ITEMS == 0:
+                yield
+        work = 0
+        for args in commands:
+            name = args[0].upper()
+            if len(args) > SCHEDULER_STEP_ITEMS and name in DIVISIBLE:
+                pieces = []
+                for at in range(1, len(args), SCHEDULER_STEP_ITEMS):
+                    pieces.append(self._add([name, *args[at : at + SCHEDULER_STEP_ITEMS]]))
+                    yield
+                self._sources.append((pieces, _joined if name == b"MGET" else merge_of(name, args)))
+                continue
+            self._sources.append(self._add(args))
+            work += STORE_COMMAND_ITEMS + len(args)
+            if work >= SCHEDULER_STEP_ITEMS:
+                work = 0
+                yield
+
+    def _add(self, args: list[bytes]) -> _Source:
+        """Give a command to the shards of its keys. A script without keys goes to the first one."""
+        if args[0] == DONE:  # it stands for a script that cannot run, and holds only the error
+            return [], lambda _: unpack(args[2])
+        command = KNOWN[args[0].upper()]
+        numbers = [self._shard_of_slot[slot_of(key)] for key in keys_of(command, args)]
+        first = numbers[0] if numbers else next(iter(self._commands))
+        if numbers.count(first) == len(numbers):
+            self._commands[first].append(args)
+            return first
+        if command.name not in DIVISIBLE:
+            raise CommandError(CROSSSLOT)
+        parts, merge = by_shard(command.name, args, numbers)
+        for number, part in parts:
+            self._commands[number].append(part)
+        return [number for number, _ in parts], merge
+
+    def encoding(self) -> Steps[dict[int, list[bytes]]]:
+        """Return each shard's part as the coordinator needs it."""
+        parts = {}
+        for number, commands in self._commands.items():
+            parts[number] = yield from encoding_part(self._watches[number], commands)
+        return parts
+
+    def merging(self, replies: list[list[Reply]]) -> Steps[Reply]:
+        """Turn the replies to the shards' parts into one reply for each command, in steps."""
+        left = dict(zip(self._commands, map(iter, replies), strict=True))
+        merged: list[Reply] = []
+        work = 0
+        for source in self._sources:
+            if isinstance(source, int):
+                merged.append(next(left[source]))
+            else:
+                merged.append((yield from _merging(source, left)))
+            work += len(merged[-1]) + 1 if merged[-1].__class__ is list else 1
+            if work >= SCHEDULER_STEP_ITEMS:
+                work = 0
+                yield None
+        return merged
+
+
+def _merging(source: tuple[list[_Source], Merge], left: dict[int, Iterator[Reply]]) -> Steps[Reply]:
+    """Take the replies to the parts of one command from those that are left, and merge them."""
+    replies = []
+    for part in source[0]:
+        if isinstance(part, int):
+            replies.append(next(left[part]))
+        else:
+            replies.append((yield from _merging(part, left)))
+            yield None
+    return source[1](replies)
+
+
+def _joined(replies: list[Reply]) -> Reply:
+    """Join the replies to consecutive pieces of a long MGET."""
+    return error_of(replies, False) or list(chain.from_iterable(replies))

@@ -1,0 +1,118 @@
+"""Serves MSETNX, LMOVE and RPOPLPUSH, whose effect on one key depends on another key.
+
+Within one shard, each is an ordinary command. Across shards, it is a transaction with conditions
+(`machine/conditions.py`). MSETNX is an MSET on the condition that no key exists. A move reads its
+element, and then pops and pushes on the condition that this element is still next. If it is not,
+another client has changed that end of the list, and the move begins again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final, TypeAlias
+
+from ringleader.runtime.base.replies import NULL_ARRAY, Reply, ReplyError
+from ringleader.runtime.base.scheduler import Steps
+from ringleader.runtime.base.streams import whole_string
+from ringleader.runtime.config.slots import slot_of
+from ringleader.runtime.groups.routing import Origin, ReplyWaiter
+from ringleader.services.store.machine import commands, conditions
+from ringleader.services.store.machine.commands import check_level, check_sizes, keys_of
+from ringleader.services.store.machine.keys import WRONG_TYPE
+from ringleader.services.store.machine.lists import is_left
+from ringleader.services.store.redis.commands import atomic
+from ringleader.services.store.redis.dispatch import LocalCommand
+from ringleader.services.store.redis.session import RedisSession
+
+#: Runs a command whose keys are in several shards. It also gets their slots.
+_Across: TypeAlias = Callable[[RedisSession, list[bytes], set[int]], Steps[Reply]]
+
+
+def _msetnx(session: RedisSession, args: list[bytes], slots: set[int]) -> Steps[Reply]:
+    """Run MSETNX across shards."""
+    watched = dict.fromkeys(args[1::2], conditions.IS_MISSING)
+    reply = yield from atomic.running(session, watched, [[b"MSET", *args[1:]]], slots)
+    if reply is NULL_ARRAY:
+        return 0
+    return 1 if reply.__class__ is list else reply
+
+
+def _read(session: RedisSession, *args: bytes) -> Steps[Reply]:
+    """Return the reply to a linearizable read of one key, even on a READONLY connection."""
+    command, shard = commands.COMMANDS[args[0]], session.shards[slot_of(args[1])]
+    return atomic.awaited(
+        partial(session.state.router.execute, Origin(0.0), command, list(args), shard)
+    )
+
+
+def _move(session: RedisSession, args: list[bytes], slots: set[int]) -> Steps[Reply]:
+    """Run LMOVE or RPOPLPUSH across shards."""
+    source, destination = args[1:3]
+    from_end, to_end = args[3:] or (b"RIGHT", b"LEFT")
+    from_left, _ = is_left(from_end), is_left(to_end)
+    pop = [b"LTRIM", source, *((b"1", b"-1") if from_left else (b"0", b"-2"))]
+    while True:
+        found = yield from _read(session, b"LINDEX", source, b"0" if from_left else b"-1")
+        if found is None or found.__class__ is ReplyError:
+            return found
+        element = yield from whole_string(found)
+        watched = {
+            source: conditions.ends_with(element, from_left),
+            destination: conditions.IS_LIST_OR_MISSING,
+        }
+        push = [b"LIST.UNPOP", destination, to_end, element]  # a full memory does not refuse it
+        reply = yield from atomic.running(session, watched, [pop, push], slots)
+        if reply is not NULL_ARRAY:
+            return element if reply.__class__ is list else reply
+        if session.origin.is_closed:
+            return None
+        if (yield from _read(session, b"LLEN", destination)) == ReplyError(WRONG_TYPE):
+            # That is the reply only if the source has an element at the same moment.
+            lengths = [[b"LLEN", source], [b"LLEN", destination]]
+            reply = yield from atomic.running(session, {}, lengths, slots)
+            if reply.__class__ is not list:
+                return reply
+            if reply[0] != 0 and reply[1].__class__ is ReplyError:
+                return reply[1]
+
+
+ACROSS_SHARDS: Final[dict[bytes, _Across]] = {
+    b"MSETNX": _msetnx,
+    b"LMOVE": _move,
+    b"RPOPLPUSH": _move,
+}
+
+
+def _running(session: RedisSession, args: list[bytes], slots: set[int]) -> Steps[Reply]:
+    """Run one of the three commands in the shard of its keys, or else across their shards."""
+    command = commands.COMMANDS[args[0].upper()]
+    shard, *others = set(map(session.shards.__getitem__, slots))
+    if not others:
+        reply = yield from atomic.awaited(partial(session.execute, command, args, shard))
+        if not atomic.was_split(reply):
+            return reply
+    return (yield from ACROSS_SHARDS[command.name](session, args, slots))
+
+
+def _run(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run MSETNX, LMOVE or RPOPLPUSH."""
+    command = commands.COMMANDS[args[0].upper()]
+    check_level(command, session.state.cluster.level.active)
+    slots = set(map(slot_of, keys_of(command, args))) if atomic.may_span_shards(session) else set()
+    if len(slots) <= 1:
+        return session.route(command, args, waiter)
+    check_sizes(command, args)
+    return session.run_alone(atomic.answering(session, _running(session, args, slots), waiter))
+
+
+def attempt_move(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> None:
+    """Run BLMOVE or BRPOPLPUSH across shards without waiting, and pass the reply to `waiter`."""
+    steps = _move(session, args[:-1], set(map(slot_of, args[1:3])))
+    session.state.router.scheduler.add(atomic.answering(session, steps, waiter))
+
+
+COMMANDS: Final = tuple(
+    LocalCommand(command.name.decode(), command.arity, _run, " ".join(command.flags), command)
+    for command in map(commands.COMMANDS.__getitem__, ACROSS_SHARDS)
+)

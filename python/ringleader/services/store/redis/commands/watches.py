@@ -1,0 +1,87 @@
+"""Serves WATCH and UNWATCH.
+
+WATCH goes through the log of each shard of its keys, and returns a version. EXEC carries that
+version, and does nothing if a watched key was modified since. So a watch survives a change of
+leader, and a split.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from ringleader.limits import CLIENT_WATCHED_KEYS_MAX
+from ringleader.runtime.base.replies import OK, CommandError, Reply
+from ringleader.runtime.config.slots import slot_of
+from ringleader.runtime.groups.routing import Gather, MappedWaiter, ReplyWaiter
+from ringleader.services.store.machine.commands import INTERNAL, check_sizes
+from ringleader.services.store.machine.cross_shard import CROSSSLOT, by_shard
+from ringleader.services.store.redis.commands.atomic import may_span_shards
+from ringleader.services.store.redis.dispatch import LocalCommand
+from ringleader.services.store.redis.session import RedisSession
+from ringleader.services.store.redis.waiters import BLOCKED
+
+_WATCH: Final = INTERNAL[b"WATCH"]
+
+
+def check_watched_database(session: RedisSession) -> None:
+    """Refuse WATCH or EXEC if the connection watches keys in another database than its current one.
+
+    Raises:
+        CommandError: it does.
+    """
+    is_watching = session.watched or session.watches_in_flight
+    if is_watching and session.watched_database != session.database:
+        raise CommandError(
+            f"ERR a transaction cannot use two databases, and keys of database "
+            f"{session.watched_database} are watched: send UNWATCH when you SELECT another"
+        )
+
+
+def unwatch(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run UNWATCH: forget the connection's watched keys, once earlier watches are answered."""
+    if session.watches_in_flight:
+        return BLOCKED
+    session.watched = {}
+    return OK
+
+
+def watch(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run WATCH: register keys with their shards, so that EXEC fails if one is modified first."""
+    if session.transaction is not None:
+        raise CommandError("ERR WATCH inside MULTI is not allowed")
+    check_watched_database(session)
+    keys, shards = args[1:], session.shards
+    if len(session.watched) + len(keys) > CLIENT_WATCHED_KEYS_MAX:
+        raise CommandError(f"ERR too many keys are watched, {CLIENT_WATCHED_KEYS_MAX} at most")
+    numbers = [shards[slot_of(key)] for key in keys]
+    if not may_span_shards(session):
+        earlier = (shards[slot_of(key)] for key in session.watched)
+        if len({*numbers, *earlier}) > 1:
+            raise CommandError(CROSSSLOT)
+    check_sizes(_WATCH, args)  # before any part is begun
+    parts, merge = by_shard(b"WATCH", [b"WATCH", *keys], numbers)
+    mapped = MappedWaiter(waiter, partial(_watching, session, keys))
+    gather = Gather(mapped, len(parts), merge)
+    session.watched_database = session.database
+    session.watches_in_flight += 1
+    for at, (number, part) in enumerate(parts):
+        gather.put(at, session.execute(_WATCH, part, number, gather.part(at)))
+    return mapped.answer(gather.answer())
+
+
+def _watching(session: RedisSession, keys: list[bytes], versions: Reply) -> Reply:
+    """Record the version that the shards have returned for each of these keys, and return the
+    client's reply. Keys that were watched already keep their older version."""
+    session.watches_in_flight -= 1
+    if versions.__class__ is not list:
+        return versions
+    for key, version in zip(keys, versions, strict=True):
+        session.watched.setdefault(key, version)
+    return OK
+
+
+COMMANDS: Final = (
+    LocalCommand("WATCH", -2, watch, "fast immediate", _WATCH),
+    LocalCommand("UNWATCH", 1, unwatch, "fast"),
+)

@@ -1,0 +1,216 @@
+"""MULTI, WATCH, MSET, MSETNX and LMOVE across shards, on three nodes without processes."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from services.store.redis.conversation import Talk, replies_in
+from support.node_group import NAMES
+from support.resp import encoded
+from support.transaction_group import TransactionGroup, key
+
+from ringleader.runtime.datadir.level import Level
+from ringleader.services.store.machine.cross_shard import CROSSSLOT
+from ringleader.services.store.redis.commands import keyspace, transactions
+from ringleader.services.store.redis.commands.table import TABLE
+from ringleader.services.store.redis.session import RedisSession
+from ringleader.services.store.redis.state import ServerState
+
+#: In the lines of these tests, X, Y and Z stand for keys of the shards 0, 1 and 2.
+KEYS = {"X": key(0), "Y": key(1), "Z": key(2)}
+OK, QUEUED = b"OK", b"QUEUED"
+
+
+class Cluster(TransactionGroup):
+    def __init__(self) -> None:
+        self.states: dict[str, ServerState[RedisSession]] = {}
+        self.clients: list[Client] = []
+        super().__init__()
+        for name in NAMES:
+            node: Any = SimpleNamespace(name=name, level=Level(5))
+            state = self.states[name] = ServerState(self[name].router, node, TABLE)
+            self.coordinators[name] = state.transactions
+
+    def tick(self, count: int = 1) -> None:
+        for _ in range(count):
+            for state in self.states.values():
+                state.blocking.tick()
+            for client in self.clients:
+                client.session.drain()
+                client.data += client.session.take()
+            super().tick()
+
+    def ask(self, lines: str, node: str = "c") -> list[Any]:
+        return Client(self, node).ask(lines)
+
+
+class Client:
+    def __init__(self, cluster: Cluster, node: str) -> None:
+        self.cluster = cluster
+        self.session = RedisSession(cluster.states[node], lambda session: None)
+        self.data = b""
+        cluster.clients.append(self)
+
+    def send(self, lines: str) -> Client:
+        """Send commands that are separated by semicolons, as one pipeline."""
+        commands = [[KEYS.get(word, word) for word in line.split()] for line in lines.split(";")]
+        self.session.receive(b"".join(encoded(*args) for args in commands))
+        return self
+
+    def replies(self) -> list[Any]:
+        self.cluster.until(lambda: not self.session.unanswered_count, 2000)
+        data, self.data = self.data + self.session.take(), b""
+        return replies_in(data)
+
+    def ask(self, lines: str) -> list[Any]:
+        return self.send(lines).replies()
+
+
+@pytest.fixture
+def cluster() -> Cluster:
+    return Cluster()
+
+
+def test_a_transaction_keeps_its_place_in_a_pipeline(cluster: Cluster) -> None:
+    replies = cluster.ask(
+        "SET X 1;MULTI;INCR X;MSET Y 5 Z 6;MGET Z X Y;PING;EXISTS X Y Y;DEL Y Z;EXEC;GET X;GET Y"
+    )
+    assert replies == [
+        OK,
+        OK,
+        *[QUEUED] * 6,
+        [2, OK, [b"6", b"2", b"5"], b"PONG", 3, 2],
+        b"2",
+        None,
+    ]
+    assert cluster.coordinators["c"].committed == 1
+
+
+@pytest.mark.parametrize("changed", ["X", "Y", "other"])
+def test_a_watch_on_any_shard_stops_all_of_the_transaction(cluster: Cluster, changed: str) -> None:
+    client = Client(cluster, "a")
+    assert client.ask("WATCH X Y;MULTI;SET Y mine;SET Z mine") == [OK, OK, QUEUED, QUEUED]
+    cluster.ask(f"SET {changed} theirs")
+    expected = [[OK, OK], b"mine"] if changed == "other" else [None, None]
+    assert client.ask("EXEC;GET Z") == expected
+
+
+def test_scripts_run_in_their_shards_and_messages_are_sent_once() -> None:
+    talk = Talk()
+    listener = Talk(talk.router, state=talk.state)
+    listener.line("SUBSCRIBE news")
+    script = "redis.call('publish', 'news', KEYS[1]) return redis.call('incr', KEYS[1])"
+    talk.line("MULTI")
+    for args in (
+        ("EVAL", script, 1, "a"),
+        ("EVALSHA", "0" * 40, 0),
+        ("EVAL", "return 7", 0),
+        ("PUBLISH", "news", "done"),
+        ("EVAL", script, 1, "b"),
+    ):
+        assert talk.ask(*args) == QUEUED
+    assert listener.commit() == []
+    first, unknown, *others = talk.line("EXEC")
+    assert (first, unknown[:8], others) == (1, "NOSCRIPT", [7, 1, 1])
+    assert sorted(message[2] for message in listener.commit()) == [b"a", b"b", b"done"]
+
+
+def test_a_failed_transaction_publishes_nothing_and_messages_are_bounded(monkeypatch: Any) -> None:
+    monkeypatch.setattr(transactions, "TRANSACTION_MESSAGES_MAX", 1)
+    talk = Talk()
+    listener = Talk(talk.router, state=talk.state)
+    listener.line("SUBSCRIBE news")
+    lines = ("WATCH a", "SET a 1", "MULTI", "SET b 1", "PUBLISH news x", "EXEC")
+    assert [talk.line(line) for line in lines][-1] is None
+    lines = ("MULTI", "PUBLISH news x", "PUBLISH news y", "EXEC")
+    *_, refusal, outcome = (talk.line(line) for line in lines)
+    assert "at most 1 PUBLISH" in refusal
+    assert outcome.startswith("EXECABORT")
+    assert listener.commit() == []
+
+
+def test_commands_without_keys_run_afterwards(cluster: Cluster) -> None:
+    assert cluster.ask("MULTI;DBSIZE;SET X 1;SET Y 1;EXEC")[-1] == [2, OK, OK]
+    *_, refusal, size = cluster.ask("MULTI;FLUSHDB;SET X 2;SET Z 2;EXEC;DBSIZE")
+    assert (refusal[:9], size) == ("CROSSSLOT", 2)
+    assert cluster.ask("MULTI;GET X;GET Y;FLUSHDB;EXEC;DBSIZE")[-2:] == [[b"1", b"1", OK], 0]
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["MSETNX a 1 b 1", "LMOVE a b LEFT LEFT", "BRPOPLPUSH a b 0", "RENAME a b", "EVAL 1 2 a b"],
+)
+def test_what_cannot_be_divided_is_refused_when_it_is_queued(line: str) -> None:
+    talk = Talk()
+    assert [talk.line("MULTI"), talk.line("SET a 1")] == [OK, QUEUED]
+    assert talk.line(line.replace("EVAL 1", "EVAL return")).startswith("CROSSSLOT")
+    assert talk.line("EXEC").startswith("EXECABORT")
+
+
+def test_below_level_5_nothing_spans_shards() -> None:
+    talk = Talk()
+    talk.router.level = Level(4)
+    talk.state.transactions = None  # type: ignore[assignment]
+    assert talk.line("MSET a 1 b 1") == OK
+    assert talk.line("MSETNX a 1 b 1") == talk.line("WATCH a b") == CROSSSLOT
+    assert [talk.line(it) for it in ("MULTI", "GET a", "GET b")] == [OK, QUEUED, CROSSSLOT]
+    assert talk.line("DISCARD") == OK
+    assert [talk.line(it) for it in ("WATCH a", "MULTI", "GET b", "EXEC")][-1] == CROSSSLOT
+
+
+def test_long_commands_are_divided_and_merged_in_order() -> None:
+    talk = Talk()
+    keys = [b"k%d" % number for number in range(5000)]
+    assert talk.ask("MSET", *[word for each in keys for word in (each, each)]) == OK
+    talk.line("MULTI")
+    for name in ("MGET", "TOUCH", "UNLINK", "EXISTS"):
+        talk.ask(name, *keys, keys[0])
+    assert talk.line("EXEC") == [[*keys, keys[0]], 5001, 5000, 0]
+
+
+def test_an_mset_is_atomic_unless_it_is_too_large(cluster: Cluster, monkeypatch: Any) -> None:
+    monkeypatch.setattr(keyspace, "MSET_ATOMIC_KEYS_MAX", 2)
+    assert cluster.ask("MSET X 1 Y 1;MSET X 2 Y 2 Z 2;MGET X Y Z") == [OK, OK, [b"2"] * 3]
+    assert cluster.coordinators["c"].committed == 1
+
+
+def test_one_of_several_msetnx_wins(cluster: Cluster) -> None:
+    clients = [Client(cluster, name).send(f"MSETNX X {name} Y {name} Z {name}") for name in NAMES]
+    replies = [client.replies()[0] for client in clients]
+    assert sorted(replies) == [0, 0, 1]
+    assert cluster.ask("MGET X Y Z") == [[NAMES[replies.index(1)].encode()] * 3]
+    assert not any(cluster.store(shard).watched for shard in range(3))
+
+
+def test_competing_moves_each_get_an_element_of_their_own(cluster: Cluster) -> None:
+    cluster.ask("RPUSH X 0 1 1 2 3 4 5 6")
+    clients = [Client(cluster, name).send("LMOVE X Y LEFT RIGHT") for name in NAMES * 3]
+    moved = [client.replies()[0] for client in clients]
+    elements = b"0 1 1 2 3 4 5 6".split()
+    assert sorted(filter(None, moved)) == elements
+    assert cluster.ask("LRANGE Y 0 -1;EXISTS X") == [elements, 0]
+
+
+def test_a_move_to_a_key_of_another_type_changes_nothing(cluster: Cluster) -> None:
+    *_, empty, _, refusal, left = cluster.ask(
+        "SET Y 1;RPOPLPUSH X Y;RPUSH X e;RPOPLPUSH X Y;LLEN X"
+    )
+    assert (empty, refusal[:9], left) == (None, "WRONGTYPE", 1)
+
+
+def test_a_long_element_is_moved_whole(cluster: Cluster) -> None:
+    element = "e" * 2**21
+    assert cluster.ask(f"RPUSH X {element};RPOPLPUSH X Y;LPOP Y")[1:] == [element.encode()] * 2
+
+
+def test_blocked_moves_share_the_elements_and_one_times_out(cluster: Cluster) -> None:
+    clients = [Client(cluster, name).send("BLMOVE X Y LEFT RIGHT 0.5") for name in NAMES]
+    cluster.tick(5)
+    cluster.ask("MULTI;RPUSH X 1 2;SET Z 1;EXEC")
+    assert {client.replies()[0] for client in clients} == {b"1", b"2", None}
+    assert cluster.ask("LRANGE Y 0 -1") == [[b"1", b"2"]]
+    assert not any(
+        it.blocking.commands or it.blocking.unsettled_count for it in cluster.states.values()
+    )
