@@ -78,6 +78,7 @@ JSON: dict[str, Any] = {
     "backup manifest": backup_file.Manifest,
     "restored groups": restored.RestoredGroups,
     "backup policies": download._WithPolicies,
+    "backup pauses": download._WithPauses,
     "cluster outline": outline.Outline,
     "node status": console_gather.StatusSample,
 }

@@ -34,13 +34,15 @@ class GroupUnavailableError(Exception):
     """
 
 
-class _WithPolicies(msgspec.Struct, omit_defaults=True):
-    """What a node's reply to CLUSTER BACKUP LAYOUT has beside the outline.
-
-    `pauses` says that the snapshots of database 0's shards must be taken together.
-    """
+class _WithPolicies(msgspec.Struct):
+    """What a node's reply to CLUSTER BACKUP LAYOUT has beside the outline."""
 
     policies: Policies = Policies()
+
+
+class _WithPauses(_WithPolicies):
+    """That reply from level 5 on, when the shards of database 0 must be saved together."""
+
     pauses: bool = False
 
 
@@ -143,7 +145,7 @@ class Download:
         now = self._config
         return (now.layout, now.cell, self._pauses) != (before.layout, before.cell, paused)
 
-    async def _outline(self, node: NodeConfig) -> tuple[outline.Outline, _WithPolicies] | None:
+    async def _outline(self, node: NodeConfig) -> tuple[outline.Outline, _WithPauses] | None:
         """Ask one node for the groups, their replicas and policies. Return None if that fails.
 
         The failure is not reported here. If the backup needs a snapshot from this node, that
@@ -155,7 +157,7 @@ class Download:
                 asking = connection.call(b"CLUSTER", b"BACKUP", b"LAYOUT")
                 if isinstance(data := await asyncio.wait_for(asking, _LAYOUT_TIMEOUT_S), bytes):
                     found = outline.decode(data)
-                    return found, msgspec.json.decode(data, type=_WithPolicies)
+                    return found, msgspec.json.decode(data, type=_WithPauses)
         return None
 
     async def _open(self, name: str, seconds: float) -> RespConnection:

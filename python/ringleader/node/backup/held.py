@@ -35,6 +35,7 @@ from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
 from ringleader.services.store import pauses
 from ringleader.services.store.machine import two_phase
 from ringleader.services.store.machine.snapshots import StoreCut
+from ringleader.services.store.transactions.sender import Sender
 
 #: A replica that is not paused yet, or has a lock, asks its leader again after this time. The
 #: answer also tells a follower which entries are committed.
@@ -87,7 +88,7 @@ class BackupPauses:
     """Pauses and resumes all shards of database 0 for the clients of one node."""
 
     def __init__(self, router: Router, wake: Callable[[], None]) -> None:
-        self._router, self._wake = router, wake
+        self._router, self._sender, self._wake = router, Sender(router), wake
         self._loop = asyncio.get_running_loop()
         #: The pauses that this node has begun, and that no client has ended here.
         self._running: set[bytes] = set()
@@ -133,7 +134,7 @@ class BackupPauses:
         """Send a command to each of these shards, and pass each reply to `done`."""
         self._wake()
         for shard in shards:
-            pauses.send(self._router, shard, args, partial(done, shard))
+            self._sender.send(shard, args, partial(done, shard))
 
 
 @dataclass(slots=True)

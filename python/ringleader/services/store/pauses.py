@@ -8,14 +8,14 @@ the shard, or after `TRANSACTION_PAUSE_MS` of the log's time.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, NamedTuple, final
+from typing import Final, final
 
 from ringleader.limits import LOCK_STUCK_MS, TRANSACTION_PAUSE_MS
 from ringleader.runtime.base.replies import Reply
 from ringleader.runtime.groups.router import Router
-from ringleader.runtime.groups.routing import PENDING, Origin
 from ringleader.services.store.machine import two_phase
 from ringleader.services.store.machine.store import Store
+from ringleader.services.store.transactions.sender import Sender, ignore
 
 #: The feature level from which a cluster has transactions across shards.
 LEVEL: Final = 5
@@ -29,20 +29,6 @@ _GIVE_UP_MS: Final = 3000
 _RETRY_MS: Final = 10_000
 
 assert _OFFER_MS < _GIVE_UP_MS < TRANSACTION_PAUSE_MS < _RETRY_MS
-
-
-class _Callback(NamedTuple):
-    """Passes a command's reply to a function."""
-
-    resolve: Callable[[Reply], None]
-
-
-def send(router: Router, shard: int, args: list[bytes], done: Callable[[Reply], None]) -> None:
-    """Have a shard execute a pause or a resume, and call `done` once with the reply, maybe now."""
-    command = router.commands.find(args[0])
-    reply = router.execute(Origin(0.0), command, args, shard, _Callback(done))
-    if reply is not PENDING:
-        done(reply)
 
 
 def is_stuck(store: Store, now_ms: int) -> bool:
@@ -63,7 +49,7 @@ class SplitPauses:
     """
 
     def __init__(self, router: Router) -> None:
-        self._router = router
+        self._sender = Sender(router)
         #: The shards for which a pause or a resume is in flight.
         self._sending: set[int] = set()
         #: The shard and the generation of the last pause, and the log time at which it began.
@@ -94,7 +80,7 @@ class SplitPauses:
         """End a shard's pause if its split was called off, or has not begun in time."""
         paused_ms = self._paused_ms(shard, store)
         if paused_ms is not None and (not is_next or paused_ms > _GIVE_UP_MS):
-            self._send(shard, two_phase.resume_args(_SPLIT_PAUSE), lambda reply: None)
+            self._send(shard, two_phase.resume_args(_SPLIT_PAUSE), ignore)
 
     def _paused_ms(self, shard: int, store: Store) -> int | None:
         """Return for how long a shard has been paused for its split, or None if it is not."""
@@ -105,7 +91,7 @@ class SplitPauses:
 
     def _now_ms(self, shard: int, store: Store) -> int:
         """Return the time that the shard's next log entry would carry."""
-        replica = self._router.local_replicas[shard]
+        replica = self._sender.router.local_replicas[shard]
         return store.now if replica is None else replica.time_ms()
 
     def _send(self, shard: int, args: list[bytes], done: Callable[[Reply], None]) -> None:
@@ -117,4 +103,4 @@ class SplitPauses:
 
         if shard not in self._sending:
             self._sending.add(shard)
-            send(self._router, shard, args, answered)
+            self._sender.send(shard, args, answered)
