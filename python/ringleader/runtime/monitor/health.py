@@ -158,6 +158,29 @@ class ObjectsStatus(TypedDict):
     shards: list[ObjectShardStatus]
 
 
+class TransactionsStatus(TypedDict):
+    """The status of the transactions across shards on this node.
+
+    Attributes:
+        committed, retried: the transactions of its clients that have committed, and their attempts
+            that were aborted and repeated.
+        open: those that are unanswered, or may still hold a lock.
+        recovered: how often its leaders have committed or aborted one in place of its coordinator.
+        prepared, oldest_s: how many are prepared on the shards that it leads, and for how long the
+            oldest has been.
+        locked_shards, awaited_shards: as in `state.NodeState`.
+    """
+
+    committed: int
+    retried: int
+    open: int
+    recovered: int
+    prepared: int
+    oldest_s: float
+    locked_shards: list[int]
+    awaited_shards: list[int]
+
+
 class LocalNodeStatus(TypedDict, total=False):
     """The status that one node reports about itself at /status. Counters begin at 0 when the node
     starts, and never decrease.
@@ -187,6 +210,7 @@ class LocalNodeStatus(TypedDict, total=False):
         databases: all databases from 1 on. It is absent if there are none.
         locks: its replica of the lock service, or None.
         objects: its replicated objects, if it hosts any.
+        transactions: its transactions across shards, if it hosts the store.
         service_problems, service_warnings: as in `state.NodeState`.
         peers: by name: "connected", "rtt_ms" (or None), and counters such as "messages_dropped",
             "connects", "failures", "bytes_in", "bytes_out".
@@ -234,6 +258,7 @@ class LocalNodeStatus(TypedDict, total=False):
     databases: list[LocalDatabaseStatus]
     locks: LocksStatus | None
     objects: ObjectsStatus
+    transactions: TransactionsStatus
     service_problems: list[str]
     service_warnings: list[str]
     peers: dict[str, dict[str, Any]]
@@ -248,6 +273,7 @@ class LocalNodeStatus(TypedDict, total=False):
 
 def node_state(status: LocalNodeStatus) -> NodeState:
     """Convert the status of a node of any release into the `NodeState` that health checks use."""
+    transactions = status.get("transactions")
     return NodeState(
         ready=bool(status.get("ready")),
         failed=status.get("failed") or "",
@@ -278,6 +304,8 @@ def node_state(status: LocalNodeStatus) -> NodeState:
             )
             for it in status.get("databases", [])
         },
+        locked_shards=transactions["locked_shards"] if transactions else [],
+        awaited_shards=transactions["awaited_shards"] if transactions else [],
     )
 
 

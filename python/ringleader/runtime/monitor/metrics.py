@@ -164,6 +164,7 @@ class _Collector:
         yield from self._commands(status)
         yield from self._shards(status)
         yield from self._databases(status)
+        yield from self._transactions(status)
         yield from self._locks(status)
         yield from self._objects(status)
         yield from self._peers(status)
@@ -353,6 +354,24 @@ class _Collector:
             add("survives", survives.zones, database=database, loss="zone")
             add("survives", survives.dcs, database=database, loss="datacenter")
         yield from families.values()
+
+    def _transactions(self, status: LocalNodeStatus) -> Iterator[Metric]:
+        """Yield the metrics of transactions across shards, if this node hosts the store."""
+        counts: dict[str, Any] = dict(status.get("transactions") or {})
+        if not counts:
+            return
+        for key, words in (
+            ("committed", "Transactions across shards of this node's clients that committed."),
+            ("retried", "Attempts of those transactions that were aborted and repeated."),
+            ("recovered", "Prepared transactions that this node's leaders resolved by queries."),
+        ):
+            yield CounterMetricFamily(f"ringleader_transactions_{key}", words, counts[key])
+        for key, name, words in (
+            ("open", "open", "Unfinished transactions across shards of this node's clients."),
+            ("prepared", "prepared", "Transactions prepared on the shards that this node leads."),
+            ("oldest_s", "oldest_seconds", "Time for which the oldest of them has been prepared."),
+        ):
+            yield _gauge(f"transactions_{name}", words, counts[key])
 
     def _locks(self, status: LocalNodeStatus) -> Iterator[Metric]:
         """Yield the metrics of the lock service, if this node has a replica of it."""

@@ -111,6 +111,8 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
         service_problems: sentences of a service that fail the health check, but not readiness.
         service_warnings: sentences of a service that fail no check.
         databases: the databases in its cluster map, by the number of their group.
+        locked_shards: the shards that it leads in which a transaction keeps slots locked.
+        awaited_shards: the other shards of those transactions, which do not answer.
     """
 
     ready: bool = True
@@ -133,6 +135,8 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
     service_problems: list[str] = []
     service_warnings: list[str] = []
     databases: dict[int, DatabaseState] = {}
+    locked_shards: list[int] = []
+    awaited_shards: list[int] = []
 
     @property
     def database_of(self) -> dict[int, int]:

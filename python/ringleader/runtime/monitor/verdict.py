@@ -194,6 +194,13 @@ def node_problems(
         severity, words = _FAULTS.get(fault.kind, (Severity.UNHEALTHY, "{groups} is {kind}"))
         text = words.format(groups=describe_groups(numbers, database_of), kind=fault.kind)
         found.append(Problem(severity, f"{text}: {fault.why}" if fault.why else text))
+    if state.locked_shards:
+        locked, awaited = map(describe_groups, (state.locked_shards, state.awaited_shards))
+        text = (
+            f"slots of {locked} stay locked, because a transaction gets no answer from {awaited}: "
+            "check that most of its replicas are up"
+        )
+        found.append(Problem(Severity.CLUSTER, text))
     found += [Problem(Severity.UNHEALTHY, text) for text in state.service_problems]
     found += [Problem(Severity.WARNING, text) for text in state.service_warnings]
     return sorted([*found, *_shortages(state)], key=lambda problem: -problem.severity)

@@ -245,10 +245,10 @@ class StoreService(Service):
     # --- reports --------------------------------------------------------------------------------
 
     def status(self) -> LocalNodeStatus:
-        """Return the counters of Redis clients, for the node's status."""
+        """Return the counters of Redis clients and transactions, for the node's status."""
         state = self.server.state
         return LocalNodeStatus(
-            clients=views.clients(state), refused={"client: no RESP": state.protocol_errors}
+            clients=views.clients(state), transactions=views.transactions(state.transactions), refused={"client: no RESP": state.protocol_errors}
         )
 
     def topology(self) -> Topology:
@@ -257,7 +257,7 @@ class StoreService(Service):
 
     def info(self) -> dict[str, dict[str, Any]]:
         """Return the sections of the INFO command that describe the node and its shards."""
-        return views.info(self.runtime)
+        return views.info(self.runtime, self.server.state.transactions)
 
     def raise_level(self, to: int) -> list[str]:
         """Raise the feature level of the whole cluster. Return the obstacles, or [] on success."""

@@ -10,10 +10,12 @@ from ringleader import __version__
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.groups.routing import NodeView, ShardView, Topology
+from ringleader.runtime.monitor.health import TransactionsStatus
 from ringleader.runtime.monitor.metrics import resident_bytes
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.service import ServiceContext
 from ringleader.services.store.redis.state import ServerState
+from ringleader.services.store.transactions.coordinator import Coordinator
 
 
 def node_id(cluster_id: bytes, name: str) -> str:
@@ -63,11 +65,12 @@ def term_of(router: Router, number: int) -> int:
     return router.claimed_term(number)
 
 
-def info(runtime: ServiceContext) -> dict[str, dict[str, Any]]:
+def info(runtime: ServiceContext, coordinator: Coordinator) -> dict[str, dict[str, Any]]:
     """Return the sections of the INFO command that describe the node and its shards."""
     config, router, shards, wal = runtime.config, runtime.router, runtime.shards, runtime.wal
     led = [replica for replica in shards if replica.leads]
     stores = [replica.machine for replica in shards if not replica.restoring]
+    prepared, oldest_s = coordinator.recovery.prepared()
     return {
         "Server": {
             "ringleader_version": __version__,
@@ -104,6 +107,14 @@ def info(runtime: ServiceContext) -> dict[str, dict[str, Any]]:
                 for status in (replica.status(),)
             },
         },
+        "Transactions": {
+            "transactions_committed": coordinator.committed,
+            "transactions_retried": coordinator.retried,
+            "transactions_open": len(coordinator.open),
+            "transactions_recovered": coordinator.recovery.recovered,
+            "transactions_prepared": prepared,
+            "transactions_oldest_ms": round(oldest_s * 1000),
+        },
         "Keyspace": _keyspace(runtime),
     }
 
@@ -120,6 +131,22 @@ def _keyspace(runtime: ServiceContext) -> dict[str, str]:
         f"expires={sum(len(store.expires) for store in some)},avg_ttl=0"
         for number, some in sorted(stores.items())
     }
+
+
+def transactions(coordinator: Coordinator) -> TransactionsStatus:
+    """Return the counters of transactions across shards, for the node's status."""
+    recovery = coordinator.recovery
+    (prepared, oldest_s), (locked, awaited) = recovery.prepared(), recovery.blocked()
+    return TransactionsStatus(
+        committed=coordinator.committed,
+        retried=coordinator.retried,
+        open=len(coordinator.open),
+        recovered=recovery.recovered,
+        prepared=prepared,
+        oldest_s=oldest_s,
+        locked_shards=locked,
+        awaited_shards=awaited,
+    )
 
 
 def clients(state: ServerState[Any]) -> dict[str, Any]:

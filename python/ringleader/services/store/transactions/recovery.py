@@ -175,10 +175,10 @@ class Recovery:
                 oldest_ms = max(oldest_ms, replica.time_ms() - since_ms)
         return count, oldest_ms / 1000
 
-    def blocked(self) -> dict[int, list[int]]:
-        """Return the shards of this leader whose slots stay locked, each with the participants
-        that do not answer."""
-        found: dict[int, set[int]] = {}
+    def blocked(self) -> tuple[list[int], list[int]]:
+        """Return the shards led here whose slots stay locked, and the participants that they await."""
+        locked: set[int] = set()
+        awaited: set[int] = set()
         for replica, store in self._led():
             old_ms = replica.time_ms() - RECOVERY_OVERDUE_MS
             for key, record in store.transactions.prepared.items():
@@ -186,6 +186,6 @@ class Recovery:
                     break
                 inquiry = self._inquiries.get((replica.number, key, True))
                 if inquiry is not None and not outcome_of(inquiry.states.values()):
-                    silent = (shard for shard, state in inquiry.states.items() if not state)
-                    found.setdefault(replica.number, set()).update(silent)
-        return {shard: sorted(silent) for shard, silent in found.items()}
+                    locked.add(replica.number)
+                    awaited.update(shard for shard, state in inquiry.states.items() if not state)
+        return sorted(locked), sorted(awaited)
