@@ -248,7 +248,9 @@ class StoreService(Service):
         """Return the counters of Redis clients and transactions, for the node's status."""
         state = self.server.state
         return LocalNodeStatus(
-            clients=views.clients(state), transactions=views.transactions(state.transactions), refused={"client: no RESP": state.protocol_errors}
+            clients=views.clients(state),
+            transactions=views.transactions(state.transactions),
+            refused={"client: no RESP": state.protocol_errors},
         )
 
     def topology(self) -> Topology:

@@ -176,7 +176,7 @@ class Recovery:
         return count, oldest_ms / 1000
 
     def blocked(self) -> tuple[list[int], list[int]]:
-        """Return the shards led here whose slots stay locked, and the participants that they await."""
+        """Return the shards led here whose slots stay locked, and the shards that they await."""
         locked: set[int] = set()
         awaited: set[int] = set()
         for replica, store in self._led():

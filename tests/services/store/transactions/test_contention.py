@@ -1,0 +1,63 @@
+"""Transactions that need the same slots all finish."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from support.node_group import NAMES, Answer
+from support.transaction_group import TransactionGroup, key
+
+
+class Client(Answer):
+    """Runs the same transaction a number of times, one after another."""
+
+    def __init__(self, group: TransactionGroup, name: str, commands: Any, count: int) -> None:
+        super().__init__()
+        self.begin = lambda: group.begin(name, *commands, answer=self)
+        self.count = count
+        self.begin()
+
+    def resolve(self, reply: Any) -> None:
+        self.got.append(reply)
+        if len(self.got) < self.count:
+            self.begin()
+
+
+def finish(group: TransactionGroup, clients: list[Client]) -> None:
+    group.until(lambda: all(len(it.got) == it.count for it in clients), 50_000)
+    group.until(group.is_clean, 30)
+    assert [reply for it in clients for reply in it.got if type(reply) is not list] == []
+
+
+@pytest.mark.parametrize("count", [30, pytest.param(10_000, marks=pytest.mark.soak)])
+def test_two_clients_in_opposite_order_both_finish(count: int) -> None:
+    group = TransactionGroup()
+    commands = [[b"INCR", key(0)], [b"INCR", key(1)]]
+    clients = [Client(group, "a", commands, count), Client(group, "b", commands[::-1], count)]
+    finish(group, clients)
+    assert group.values(0, 1) == [2 * count] * 2
+    assert all(first == second for it in clients for first, second in it.got)
+
+
+def test_many_clients_on_a_few_keys_finish_with_few_retries() -> None:
+    group = TransactionGroup()
+    pairs = [[[b"INCR", key(it)], [b"INCR", key((it + 1) % 3)]] for it in range(3)]
+    finish(group, [Client(group, name, it, 2) for name in NAMES for it in pairs * 5])
+    assert group.values(0, 1, 2) == [60] * 3
+    assert sum(it.retried for it in group.coordinators.values()) < 4 * 90
+
+
+def test_transactions_of_thousands_of_keys_finish_among_short_ones() -> None:
+    group = TransactionGroup()
+    keys = [[key(shard, it) for it in range(1000)] for shard in range(3)]
+    clients = [
+        Client(group, "c", [[b"DEL", keys[0][it]], [b"GET", keys[1][it]]], 8) for it in (0, 1)
+    ]
+    for name in "ab":
+        commands = [
+            [b"MSET", *(it for key in some for it in (key, name.encode()))] for some in keys
+        ]
+        clients.append(Client(group, name, commands, 2))
+    finish(group, clients)
+    assert len({group.store(shard).data.get(keys[shard][-1]) for shard in range(3)}) == 1
