@@ -83,7 +83,7 @@ class StaleReader(GroupMember):
         self.stale_lag_s = 0.0
         self._budget = budget
         #: It is None for a machine without locks, whose `locked` stays empty.
-        self._lock_rules: Any = machine.lock_rules
+        self._lock_rules: Any = getattr(machine, "lock_rules", None)  # the map has no such field
         self._stale: list[_StaleRead] = []
         #: The connections of the reads in `_stale` that wait for a lock.
         self._locked_readers: set[Origin | None] = set()
