@@ -98,12 +98,12 @@ class _Numbers(click.ParamType[tuple[int, ...]]):
 )
 @click.option(
     "--machine",
-    type=click.Choice(("map", "store", "cell", "objects", "cluster", "queues")),
+    type=click.Choice(("map", "store", "cell", "objects", "cluster", "queues", "transactions")),
     default="map",
     show_default=True,
     help="What is replicated: a small map, a node's store, the lock service's cell, Python "
     "objects with their sessions, a whole cluster that grows, shrinks and splits, or task "
-    "queues in such a cluster.",
+    "queues or transactions across shards in such a cluster.",
 )
 @click.option(
     "--seeds",
@@ -242,7 +242,8 @@ def simulate(
     else:
         with working("comparing hash seeds"):
             compared = compare_run(settings, scenario, HASH_SEEDS)
-    states = () if machine in ("cluster", "queues") else FAMILIES[consensus].states
+    is_cluster = machine in ("cluster", "queues", "transactions")
+    states = () if is_cluster else FAMILIES[consensus].states
     states = (*states, *sorted(total.coverage.keys() - {*states}))
     out.quiet = as_json
     _show_total(out, total, wall_s, seed is not None)
@@ -299,6 +300,10 @@ def _scenario(machine: str) -> Subject | None:
         from ringleader.sim.scenarios.queues.scenario import QueueScenario
 
         return QueueScenario
+    if machine == "transactions":
+        from ringleader.sim.scenarios.transactions.scenario import TransactionScenario
+
+        return TransactionScenario
     from ringleader.sim.scenarios.store.scenario import StoreScenario
 
     return StoreScenario()

@@ -41,12 +41,12 @@ class OperatedCluster:
         self.count = settings.nodes or self.random.randint(3, len(profile.nodes))
         self.operator = Operator(site, min(self.count, self.random.choice((1, 2, 2, 3, 3, 3))))
 
-    def wait(self, reasons: Callable[[], Iterator[str]]) -> None:
-        """Run the simulation until `reasons` yields nothing. Fail the run after `TIMEOUT_US`."""
-        due_us = self.clock.now_us + TIMEOUT_US
+    def wait(self, reasons: Callable[[], Iterator[str]], timeout_us: int = TIMEOUT_US) -> None:
+        """Run the simulation until `reasons` yields nothing. Fail the run after `timeout_us`."""
+        due_us = self.clock.now_us + timeout_us
         while why := next(reasons(), ""):
             if self.clock.now_us > due_us:
-                self.checker.violate(12, f"after {TIMEOUT_US // 10**6} s without faults, {why}")
+                self.checker.violate(12, f"after {timeout_us // 10**6} s without faults, {why}")
             self.clock.run(self.clock.now_us + LOOK_US)
 
     def unfinished(self) -> Iterator[str]:

@@ -97,14 +97,14 @@ class BurstNemesis(ClusterNemesis):
 
     def _leap(self, decision: Decision, random: Random) -> None:
         """Move all wall clocks so far ahead that all sessions expire, with requests in flight."""
-
-        def leap(_: None) -> None:
-            self.workers.has_expired_sessions = True
-            for node in self.site.nodes.values():
-                node.wall_offset_ms += 2 * SESSION_IDLE_MS
-
         self._reset(decision, random)
-        self.site.clock.after(random.randrange(self._burst_us), leap)
+        self.site.clock.after(random.randrange(self._burst_us), self._expire_sessions)
+
+    def _expire_sessions(self, _: None) -> None:
+        """Move all wall clocks so far ahead that all sessions expire."""
+        self.workers.has_expired_sessions = True
+        for node in self.site.nodes.values():
+            node.wall_offset_ms += 2 * SESSION_IDLE_MS
 
     def _replace(self, random: Random) -> None:
         """Replace a random node, unless the nodes are changing already."""

@@ -97,7 +97,9 @@ class RedisProcess(Process):
     @property
     def is_busy(self) -> bool:
         """Return whether the node waits for the outcome of any command, even of a closed client."""
-        is_proposing = any(it.settled < it.sequence for it in self.shards.values())
+        is_proposing = any(
+            it.settled < it.sequence or it.holds.count for it in self.shards.values()
+        )
         is_waiting = self.state.blocking.unsettled_count or self.state.transactions.is_busy
         return bool(is_proposing or self.router.needs_ticks or is_waiting)
 

@@ -22,6 +22,7 @@ class RedisScenario(OperatedCluster):
     """
 
     clients: Clients
+    nemesis: BurstNemesis
     nemesis_type: type[BurstNemesis]
 
     def __init__(self, settings: Settings) -> None:
@@ -35,17 +36,21 @@ class RedisScenario(OperatedCluster):
         self.wait(self._unready)
         begun_us = self.clock.now_us
         decisions = [it._replace(at_us=begun_us + it.at_us) for it in self.settings.decisions()]
-        nemesis = self.nemesis_type(self.operator, clients, decisions)
+        self.nemesis = self.nemesis_type(self.operator, clients, decisions)
         clients.start(self.settings.clients)
         self.clock.run(begun_us + self.settings.end_us)
         self.checker.note("all is healed")
         site.is_healed = clients.is_stopped = True
-        nemesis.heal()
+        self.nemesis.heal()
         for node in site.nodes.values():
             node.start(node.boot)
         self.clock.run(self.clock.now_us + site.election_us // 2)
-        self.wait(self._unsettled)
+        self.settle()
         self.check()
+
+    def settle(self) -> None:
+        """Wait until the healed cluster has answered all calls, and has no work left."""
+        self.wait(self._unsettled)
 
     def _unready(self) -> Iterator[str]:
         """Prepare the cluster for its clients, and yield a reason if they cannot begin yet."""
