@@ -274,6 +274,18 @@ def test_only_the_commit_wakes_blocked_commands_and_fails_watches() -> None:
     assert (shard(check), events[1:]) == (NULL_ARRAY, ["woken", "unlocked"])
 
 
+def test_flushdb_in_a_transaction_locks_every_slot() -> None:
+    shard, failed = Shard(), scripts.done_args([], ReplyError("NOSCRIPT"))
+    shard("SET b 1")
+    check = exec_args([(b"b", shard("WATCH b"))], [])
+    reply = shard(prepare(1, "FLUSHDB", failed, "INCR a"))
+    assert (reply, shard("GET c")) == ([PREPARED, ["OK", ReplyError("NOSCRIPT"), 1]], LOCKED)
+    assert shard.batch(txn.commit_args(id_of(1)), check, "KEYS *")[1:] == [NULL_ARRAY, [b"a"]]
+    for unlockable in ("DBSIZE", scripts.done_args([parsed("SET a 1")], 1)):
+        with pytest.raises(CommandError):
+            prepare(2, unlockable)
+
+
 @pytest.mark.parametrize("commits", [True, False])
 def test_locked_keys_that_are_due_hold_up_no_others(commits: bool) -> None:
     shard, many = Shard(), EXPIRED_KEYS_MAX + 10
@@ -396,6 +408,7 @@ def test_a_large_transaction_runs_in_steps() -> None:
     for args in (prepare(1, mset), mset, txn.commit_args(id_of(1))):
         counts = [shard.store.count for _ in shard.store.applying(1, encode_batch(1, [args]))]
         assert len(counts) > 5
+        shard.store.restore(BytesSource(shard.store.snapshot()))
     assert (len(set(counts)) > 10, shard.store.count) == (True, len(keys))
 
 
@@ -416,7 +429,7 @@ def test_the_bytes_of_a_prepare_and_of_the_snapshot_part_stay_the_same() -> None
     fields = first, age, f"03000000{first}", "00 01000000 873c", "90", get
     assert prepare(1, "GET a") == [b"TXN.PREPARE", *map(bytes.fromhex, fields)]
     part = bytes.fromhex(
-        f"02 81c40170cd1771 dd00000001 c423{second} cd03e8 c42703000000{second}"
+        f"81c40170cd1771 dd00000001 c423{second} cd03e8 c42703000000{second}"
         f"dd00000001 c423{first} cd03e8 c42703000000{first} c411{age} c402873c 01 c60000000a{get}"
         "01 81c40161c400 81c40161cd03e9"
     )

@@ -2,22 +2,32 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from mmap import ACCESS_COPY, mmap
 from typing import Annotated, Final, TypeAlias
 
 import msgspec
 
 from ringleader.errors import FormatError
-from ringleader.limits import BATCH_COMMANDS_MAX, CLOCK_MS_MAX, STORE_STEP_BYTES, STORE_STEP_ITEMS
+from ringleader.limits import (
+    BATCH_COMMANDS_MAX,
+    CLOCK_MS_MAX,
+    STORE_FEW_ARGS,
+    STORE_STEP_BYTES,
+    STORE_STEP_ITEMS,
+)
 
 Args: TypeAlias = Annotated[list[bytes], msgspec.Meta(min_length=1)]
 Commands: TypeAlias = Annotated[list[Args], msgspec.Meta(max_length=BATCH_COMMANDS_MAX)]
 Now: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=CLOCK_MS_MAX)]
+Joined: TypeAlias = bytes | mmap
 
 #: The errors that `decode_unwrapped` raises for an invalid batch.
 BAD_BATCH: Final = (msgspec.DecodeError, ValueError, RecursionError)
 
 _encode = msgspec.msgpack.Encoder().encode
+_encode_into = msgspec.msgpack.Encoder().encode_into
+_PIECE_BYTES: Final = STORE_STEP_BYTES // 2
 #: Decodes a batch like `decode_batch`, but raises `BAD_BATCH`.
 decode_unwrapped = msgspec.msgpack.Decoder(tuple[Now, Commands]).decode
 #: Decodes only the time of a batch, and leaves its commands encoded for `decoding_commands`.
@@ -56,7 +66,37 @@ def decode_batch(payload: bytes) -> tuple[int, list[list[bytes]]]:
         raise FormatError(f"invalid batch of commands: {error}") from None
 
 
-def decoding_commands(data: bytes | msgspec.Raw) -> Generator[None, None, Iterator[list[bytes]]]:
+def encoding_commands(commands: Sequence[Sequence[bytes]]) -> Generator[None, None, list[bytes]]:
+    """Encode a long list of commands in short steps, and return it in pieces of one step each."""
+    pieces, buffer = [], bytearray(b"\xdd" + len(commands).to_bytes(4))
+    for args in commands:
+        items: Sequence[object] = (args,)
+        if len(args) > STORE_FEW_ARGS:
+            items = args
+            buffer += b"\xdd" + len(args).to_bytes(4)
+        for item in items:
+            _encode_into(item, buffer, -1)
+            while len(buffer) >= _PIECE_BYTES:
+                pieces.append(bytes(buffer[:_PIECE_BYTES]))
+                del buffer[:_PIECE_BYTES]
+                yield
+    return [*pieces, bytes(buffer)]
+
+
+def joining(pieces: Iterable[bytes], size: int) -> Generator[None, None, Joined]:
+    """Join byte strings of `size` bytes in all, one in each step."""
+    if size <= STORE_STEP_BYTES:
+        return b"".join(pieces)
+    whole = mmap(-1, size, access=ACCESS_COPY)  # a bytearray is filled or moved in one long step
+    for piece in pieces:
+        whole.write(piece)
+        yield
+    return whole
+
+
+def decoding_commands(
+    data: Joined | msgspec.Raw,
+) -> Generator[None, None, Iterator[list[bytes]]]:
     """Validate an encoded list of commands in short steps, and return an iterator over them.
 
     Short commands are decoded again when the iterator reaches them. Keeping them would cost more,

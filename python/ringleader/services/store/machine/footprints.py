@@ -22,7 +22,6 @@ READS_ALL: Final = -2
 _slot_of = hashing.redis_slot
 #: The commands whose first argument is their only key, by name.
 _ONE_KEY: Final = frozenset(name for name, it in KNOWN.items() if it.first_key == it.last_key == 1)
-_KEYS_TOGETHER: Final = 4 * STORE_STEP_ITEMS
 _COMMANDS_TOGETHER: Final = STORE_STEP_ITEMS // 2
 
 
@@ -54,13 +53,13 @@ def _adding(slots: set[int], args: list[bytes]) -> Iterator[None]:
     name = command.name
     with suppress(*BAD_BATCH):
         if command.first_key:
-            yield from _adding_keys(slots, keys_of(command, args))
+            yield from two_phase.adding_slots(slots, keys_of(command, args))
         elif name == ONCE:
             yield from _adding(slots, args[2:])
         elif name == ONCE_ALL:
             yield from _adding_all(slots, (yield from decoding_commands(decode_time(args[2])[1])))
         elif name in (b"EXEC", scripts.EXEC):
-            yield from _adding_keys(slots, [key for key, _ in decode_watches(args[1])])
+            yield from two_phase.adding_slots(slots, [key for key, _ in decode_watches(args[1])])
             yield from _adding_all(slots, (yield from decoding_commands(args[2])))
         elif name == scripts.DONE:
             yield from _adding_all(slots, (yield from decoding_commands(args[1])))
@@ -70,13 +69,6 @@ def _adding(slots: set[int], args: list[bytes]) -> Iterator[None]:
             slots.add(WRITES_ALL)
         elif not command.is_write:
             slots.add(READS_ALL)
-
-
-def _adding_keys(slots: set[int], keys: list[bytes]) -> Iterator[None]:
-    for at in range(0, len(keys), _KEYS_TOGETHER):
-        if at:
-            yield
-        slots.update(map(_slot_of, keys[at : at + _KEYS_TOGETHER]))
 
 
 def _adding_all(slots: set[int], commands: Iterable[list[bytes]]) -> Iterator[None]:

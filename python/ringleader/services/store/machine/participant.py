@@ -37,7 +37,7 @@ from ringleader.runtime.groups.request_ids import (
     SPLIT,
 )
 from ringleader.services.store.machine import scripts, two_phase
-from ringleader.services.store.machine.batches import BAD_BATCH, decoding_commands
+from ringleader.services.store.machine.batches import BAD_BATCH, Joined, decoding_commands, joining
 from ringleader.services.store.machine.footprints import WRITES_ALL, finding_slots, only_slot
 from ringleader.services.store.machine.internal import SUMMARY, decode_watches, is_unchanged
 from ringleader.services.store.machine.keys import HIDE_NONE, SLOTS, Keys
@@ -48,6 +48,7 @@ from ringleader.services.store.machine.two_phase import (
     ABORTED,
     COMMITTED,
     GONE,
+    IN_PIECES,
     KEY_BYTES,
     LOCKED,
     PAUSED,
@@ -202,7 +203,6 @@ def _preparing(store: Participant, args: list[bytes]) -> Steps:
             store.records.keep(id, store.now, pack([ABORTED, admitted]))
             return [ABORTED, admitted]
         transactions.lock(prepared := admitted)
-        transactions.prepared_count += 1
     if not store.answering:
         return None
     _, replies = yield from _running(store, prepared, store.data.copy(), True)
@@ -232,11 +232,14 @@ def _admitting(
         return PAUSED
     if not transactions.locked.keys().isdisjoint(slots):
         return LOCKED
-    if len(args) > PREPARE_ARGS:
+    commands: Joined = args[6]
+    if commands == IN_PIECES:
+        commands = yield from joining(args[PREPARE_ARGS:], sum(map(len, args[PREPARE_ARGS:])))
+    elif len(args) > PREPARE_ARGS:
         is_refused = len(args) == PREPARE_ARGS + 1
         return ReplyError(args[-1].decode(errors="replace") if is_refused else scripts.NOT_RUN)
     _, key_count = SUMMARY.unpack_from(args[4])
-    new = Prepared(args[1], store.now, args[3], args[2], slots, key_count, args[6])
+    new = Prepared(args[1], store.now, args[3], args[2], slots, key_count, commands)
     if not new.is_valid:
         return _MALFORMED
     if error := transactions.bound_met_by(new):

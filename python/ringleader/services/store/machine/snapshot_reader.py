@@ -82,11 +82,16 @@ class Reader:
         """Read a byte string, in several steps if it is long."""
         size = self.number(BYTES, self.left)
         parts = []
-        for at in range(0, size, _READ_BYTES):
-            parts.append(self.take(min(size - at, _READ_BYTES)))
+        for part in self.pieces(size):
+            parts.append(part)
             if size > STORE_RESTORE_BYTES:
                 yield
         return b"".join(parts)
+
+    def pieces(self, size: int) -> Iterator[bytes]:
+        """Consume exactly `size` bytes, and yield them in pieces."""
+        for at in range(0, size, _READ_BYTES):
+            yield self.take(min(size - at, _READ_BYTES))
 
     def items(
         self,

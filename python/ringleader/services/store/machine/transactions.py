@@ -23,12 +23,14 @@ from ringleader.limits import (
     TRANSACTION_PAUSES_MAX,
     UNREPORTED_COMMITS_MAX,
 )
-from ringleader.runtime.base.replies import INT64_MAX, ReplyError
+from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.groups.request_ids import REQUEST_ID
+from ringleader.services.store.machine.batches import Joined, joining
 from ringleader.services.store.machine.keys import SLOTS
 from ringleader.services.store.machine.prepared_splits import keys_of
 from ringleader.services.store.machine.snapshot_reader import (
     ARRAY,
+    BYTES,
     MAP,
     NUMBER,
     Reader,
@@ -53,7 +55,7 @@ class Prepared(NamedTuple):
         participants: all of its shards, for `two_phase.unpack_participants`.
         age: decides which of two transactions waits for the other (`two_phase.age_of`).
         key_count: the keys of its commands and watches, with duplicates.
-        commands: its encoded commands.
+        commands: its encoded commands, which never change.
     """
 
     id: bytes
@@ -62,7 +64,7 @@ class Prepared(NamedTuple):
     age: bytes
     slots: tuple[int, ...]
     key_count: int
-    commands: bytes
+    commands: Joined
 
     @property
     def size(self) -> int:
@@ -109,7 +111,6 @@ class Transactions:
         suspended: for a prepared transaction, the keys in its slots that have become due, with
             their expiries. The store holds them without an expiry until the locks are released.
         pauses: the log time at which each pause ends. Some may have ended.
-        prepared_count: the number of transactions that were ever prepared.
         key_count: the keys of the prepared transactions.
         size: the approximate memory of the prepared and the committed transactions, in bytes.
     """
@@ -120,7 +121,6 @@ class Transactions:
         "locked",
         "pauses",
         "prepared",
-        "prepared_count",
         "size",
         "suspended",
     )
@@ -131,7 +131,7 @@ class Transactions:
         self.locked: dict[int, Prepared] = {}
         self.suspended: dict[bytes, keyspace.Keyspace] = {}
         self.pauses: dict[bytes, int] = {}
-        self.prepared_count = self.key_count = self.size = 0
+        self.key_count = self.size = 0
 
     def is_paused(self, now_ms: int, pause: bytes | None = None) -> bool:
         """Return whether this pause, or else any, is in force at the log time `now_ms`."""
@@ -218,13 +218,12 @@ class Transactions:
         other.prepared, other.committed = self.prepared.copy(), self.committed.copy()
         other.locked, other.pauses = self.locked.copy(), self.pauses.copy()
         other.suspended = {key: kept.copy() for key, kept in self.suspended.items()}
-        other.prepared_count, other.key_count = self.prepared_count, self.key_count
-        other.size = self.size
+        other.key_count, other.size = self.key_count, self.size
         return other
 
     def pieces(self, size: int) -> Iterator[bytes]:
         """Yield the encoded pauses and transactions, a transaction or less at a time."""
-        yield _encode(self.prepared_count) + _encode(self.pauses)
+        yield _encode(self.pauses)
         yield b"\xdd" + len(self.committed).to_bytes(4)
         for commit in self.committed.values():
             yield b"".join(map(_encode, commit))
@@ -243,20 +242,20 @@ class Transactions:
 def read_transactions(reader: Reader) -> Generator[None, None, Transactions]:
     """Read what `Transactions.pieces` wrote, in short steps."""
     found = Transactions()
-    found.prepared_count = reader.number(NUMBER, INT64_MAX)
     for _ in range(reader.number(MAP, TRANSACTION_PAUSES_MAX)):
         pause = yield from reader.string()
         if pause in found.pauses or len(pause) > TRANSACTION_NAME_BYTES_MAX:
             raise invalid("the id of a pause is too long, or occurs twice")
         found.pauses[pause] = reader.number(NUMBER, CLOCK_MS_MAX + TRANSACTION_PAUSE_MS)
-    for _ in range(reader.number(ARRAY, min(found.prepared_count, UNREPORTED_COMMITS_MAX))):
+    for _ in range(reader.number(ARRAY, UNREPORTED_COMMITS_MAX)):
         found.remember((yield from _read_head(reader, found)))
-    for _ in range(reader.number(ARRAY, min(found.prepared_count, PREPARED_MAX))):
+    for _ in range(reader.number(ARRAY, PREPARED_MAX)):
         head = yield from _read_head(reader, found)
         age, slots = (yield from reader.string()), (yield from reader.string())
         if len(slots) % 2 or len(slots) > 2 * SLOTS:
             raise invalid("the slots of a transaction are malformed")
-        key_count, commands = reader.number(NUMBER), (yield from reader.string())
+        key_count, size = reader.number(NUMBER), reader.number(BYTES, reader.left)
+        commands = yield from joining(reader.pieces(size), size)
         new = Prepared(*head, age, unpack_slots(slots), key_count, commands)
         if not new.is_valid or not found.locked.keys().isdisjoint(new.slots):
             raise invalid("a transaction is malformed, or a slot is locked twice")

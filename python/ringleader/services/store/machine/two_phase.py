@@ -12,23 +12,27 @@ A *participant* is a shard with the request id (`runtime.groups.request_ids`) th
 has there. `participant.py` runs the commands, and docs/formats/log.md describes their bytes.
 
 A prepare with scripts ends with an attachment, like SCRIPT.EXEC, until its leader has replaced the
-scripts by their writes. A prepare that its leader has `refused` ends with the error instead.
+scripts by their writes. A prepare that its leader has `refused` ends with the error instead. Long
+`commands` follow in pieces, so that no step has to copy them all.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Generator, Iterable, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from typing import Final
 
 from ringleader.kernels import hashing
-from ringleader.limits import STORE_COMMAND_ITEMS, STORE_STEP_ITEMS
+from ringleader.limits import STORE_COMMAND_ITEMS, STORE_STEP_BYTES, STORE_STEP_ITEMS
 from ringleader.runtime.base.replies import CommandError, ReplyError
 from ringleader.runtime.base.scheduler import finish
+from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.runtime.groups.request_ids import REQUEST_ID
 from ringleader.services.store.machine import scripts
+from ringleader.services.store.machine.batches import encoding_commands
 from ringleader.services.store.machine.commands import KNOWN, find, keys_of
-from ringleader.services.store.machine.internal import GROWS, PUSHES, SUMMARY, TWO_PHASE
+from ringleader.services.store.machine.internal import GROWS, PUSHES, SUMMARY, TWO_PHASE, exec_args
+from ringleader.services.store.machine.keys import SLOTS
 
 PREPARE, COMMIT, ABORT, QUERY, FORGET, PAUSE, RESUME = TWO_PHASE
 #: The commands that need no lock, and must not wait behind those that do.
@@ -51,8 +55,13 @@ WATCH_FAILED: Final = ReplyError("ERR a watched key was modified")
 
 #: The bytes at the start of a request id that are the same in all attempts.
 KEY_BYTES: Final = 24
-#: The number of arguments of a prepare that has neither an attachment nor a refusal.
+#: The number of arguments of a prepare that has no attachment, refusal or pieces.
 PREPARE_ARGS: Final = 7
+#: Stands for the commands of a prepare if they follow in pieces. MessagePack never uses this byte.
+IN_PIECES: Final = b"\xc1"
+_KEYS_TOGETHER: Final = 4 * STORE_STEP_ITEMS
+#: The start of a SCRIPT.DONE without writes, which stands for a script that could not be queued.
+_ONLY_A_REPLY: Final = scripts.done_args([], None)[:2]
 PARTICIPANT: Final = struct.Struct(f"<I{REQUEST_ID.size}s")
 _AGE: Final = struct.Struct(">QQ")
 _NO_KEYS: Final = "ERR a command without keys cannot be part of a transaction across shards"
@@ -84,28 +93,44 @@ def encoding_part(
     """Encode one shard's watches and commands for `prepare_args`, in short steps.
 
     Raises:
-        CommandError: a command other than a script has no keys, so no lock could cover it.
+        CommandError: a command reads all keys, or needs none and is not a script.
     """
     watches = list(watches)
-    keys = [key for key, _ in watches]
-    flags = work = 0
+    slots = {hashing.redis_slot(key) for key, _ in watches}
+    key_count, flags, work, size, has_scripts = len(watches), 0, 0, 0, False
     for args in commands:
         command = KNOWN.get(args[0]) or find(args[0])
-        if command is None or not command.first_key:
+        if command is not None and command.name == b"FLUSHDB":
+            slots.update(range(SLOTS))
+        elif command is None or not (command.first_key or args[:2] == _ONLY_A_REPLY):
             raise CommandError(_NO_KEYS)
-        keys += keys_of(command, args)
+        keys = keys_of(command, args)
+        key_count += len(keys)
+        yield from adding_slots(slots, keys)
         if command.denyoom:
             flags |= GROWS | PUSHES * ("push" in command.flags)
-        if (work := work + STORE_COMMAND_ITEMS) > STORE_STEP_ITEMS:
+        has_scripts |= args[-1] is ATTACHED
+        size += len(args) + (sum(map(len, args)) if len(args) < STORE_STEP_BYTES else 0)
+        if (work := work + STORE_COMMAND_ITEMS + len(keys)) > STORE_STEP_ITEMS:
             work = 0
             yield
-    slots: set[int] = set()
-    for at in range(0, len(keys), 8 * STORE_STEP_ITEMS):
+    summary = SUMMARY.pack(flags, key_count) + struct.pack(f"<{len(slots)}H", *sorted(slots))
+    if has_scripts or size < STORE_STEP_BYTES:
+        return [summary, *scripts.transaction_args(watches, commands)[1:]]
+    return [
+        summary,
+        exec_args(watches, [])[1],
+        IN_PIECES,
+        *(yield from encoding_commands(commands)),
+    ]
+
+
+def adding_slots(slots: set[int], keys: list[bytes]) -> Iterator[None]:
+    """Add the slots of keys to a set, in short steps."""
+    for at in range(0, len(keys), _KEYS_TOGETHER):
         if at:
             yield
-        slots.update(map(hashing.redis_slot, keys[at : at + 8 * STORE_STEP_ITEMS]))
-    summary = SUMMARY.pack(flags, len(keys)) + struct.pack(f"<{len(slots)}H", *sorted(slots))
-    return [summary, *scripts.transaction_args(watches, commands)[1:]]
+        slots.update(map(hashing.redis_slot, keys[at : at + _KEYS_TOGETHER]))
 
 
 def encode_part(
