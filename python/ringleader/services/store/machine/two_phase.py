@@ -31,7 +31,14 @@ from ringleader.runtime.groups.request_ids import REQUEST_ID
 from ringleader.services.store.machine import scripts
 from ringleader.services.store.machine.batches import encoding_commands
 from ringleader.services.store.machine.commands import KNOWN, find, keys_of
-from ringleader.services.store.machine.internal import GROWS, PUSHES, SUMMARY, TWO_PHASE, exec_args
+from ringleader.services.store.machine.internal import (
+    GROWS,
+    PUSHES,
+    SUMMARY,
+    TWO_PHASE,
+    Watch,
+    exec_args,
+)
 from ringleader.services.store.machine.keys import SLOTS
 
 PREPARE, COMMIT, ABORT, QUERY, FORGET, PAUSE, RESUME = TWO_PHASE
@@ -60,8 +67,6 @@ PREPARE_ARGS: Final = 7
 #: Stands for the commands of a prepare if they follow in pieces. MessagePack never uses this byte.
 IN_PIECES: Final = b"\xc1"
 _KEYS_TOGETHER: Final = 4 * STORE_STEP_ITEMS
-#: The start of a SCRIPT.DONE without writes, which stands for a script that could not be queued.
-_ONLY_A_REPLY: Final = scripts.done_args([], None)[:2]
 PARTICIPANT: Final = struct.Struct(f"<I{REQUEST_ID.size}s")
 _AGE: Final = struct.Struct(">QQ")
 _NO_KEYS: Final = "ERR a command without keys cannot be part of a transaction across shards"
@@ -88,7 +93,7 @@ def unpack_participants(packed: bytes) -> list[tuple[int, bytes]]:
 
 
 def encoding_part(
-    watches: Iterable[tuple[bytes, int]], commands: Sequence[list[bytes]]
+    watches: Iterable[Watch], commands: Sequence[list[bytes]]
 ) -> Generator[None, None, list[bytes]]:
     """Encode one shard's watches and commands for `prepare_args`, in short steps.
 
@@ -102,7 +107,7 @@ def encoding_part(
         command = KNOWN.get(args[0]) or find(args[0])
         if command is not None and command.name == b"FLUSHDB":
             slots.update(range(SLOTS))
-        elif command is None or not (command.first_key or args[:2] == _ONLY_A_REPLY):
+        elif command is None or not command.first_key:
             raise CommandError(_NO_KEYS)
         keys = keys_of(command, args)
         key_count += len(keys)
@@ -133,9 +138,7 @@ def adding_slots(slots: set[int], keys: list[bytes]) -> Iterator[None]:
         slots.update(map(hashing.redis_slot, keys[at : at + _KEYS_TOGETHER]))
 
 
-def encode_part(
-    watches: Iterable[tuple[bytes, int]], commands: Sequence[list[bytes]]
-) -> list[bytes]:
+def encode_part(watches: Iterable[Watch], commands: Sequence[list[bytes]]) -> list[bytes]:
     """Do what `encoding_part` does, without a pause."""
     part: list[bytes] = finish(encoding_part(watches, commands))
     return part
