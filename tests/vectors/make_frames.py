@@ -257,6 +257,7 @@ def repairs(first: int, term: int) -> list[tuple[int, str, dict[str, Any]]]:
 
 def main() -> None:
     hello = [1, "orders", "paxos", "eu-1", "ü" * 20, 2**62 - 1, 1_700_000_000_000]
+    write, ordered = [1, 7, "write", [b"SET", b"k", b"\xff"], 5000, 3], [2, 0, "ordered", [], 0, 0]
     vectors = [
         {
             # As the first release says it: it is read, and no longer written.
@@ -283,11 +284,16 @@ def main() -> None:
             [[b"\x09" * 32], [b"\xff" * 64]],
         ),
         other("proof", PROOF, "////" * 21 + "/w==", b"\xff" * 64),
-        other(
-            *("requests", REQUESTS),
-            [[1, 7, "write", ["U0VU", "aw==", "/w=="], 5000, 3], [2, 0, "ordered", [], 0, 0]],
-            [[1, 7, "write", [b"SET", b"k", b"\xff"], 5000, 3], [2, 0, "ordered", [], 0, 0]],
-        ),
+        {
+            # As releases up to level 4 send them, without a connection.
+            **other(
+                *("requests", REQUESTS),
+                [[1, 7, "write", ["U0VU", "aw==", "/w=="], 5000, 3, 0], [*ordered, 0]],
+                [write, ordered],
+            ),
+            "again": sealed(REQUESTS, msgpack([[*write, 0], [*ordered, 0]])),
+        },
+        other("request with a connection", REQUESTS, [[*ordered, 300]], [[*ordered, 300]]),
         other(
             *("responses", RESPONSES),
             [[1, "done", "ok9L", ""], [2, "refused", "", "us-1"], [3, "unknown", "", ""]],

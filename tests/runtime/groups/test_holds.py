@@ -9,7 +9,8 @@ import pytest
 from support.node_group import NAMES, Answer, NodeGroup
 
 from ringleader.runtime.base.replies import OK
-from ringleader.runtime.groups import holds
+from ringleader.runtime.base.timers import Timers
+from ringleader.runtime.groups import holds, requests
 from ringleader.runtime.groups.holds import BEHIND_LOCKED, LOCKED, STALE_LOCKED, TOO_MANY_HELD
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.request_ids import NONCE, OPEN, REQUEST_ID
@@ -19,6 +20,7 @@ from ringleader.services.store.machine import two_phase
 from ringleader.services.store.machine.commands import find
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.two_phase import ABORTED, COMMITTED, PREPARED
+from ringleader.services.store.redis import key_waits
 
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 #: The client's node is the leader, or forwards to it.
@@ -126,6 +128,26 @@ def test_a_request_waits_and_shares_its_wait_with_no_other_connection(node: str)
     assert (transaction, locked) == ([[b"1", b"1"]], [2])
 
 
+def test_a_held_request_does_not_use_up_its_session(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(requests, "SESSION_RESULTS_MAX", 4)
+    shard = Shard()
+    shard.lock(1, "x")
+    held = shard.run("c", exec_args([], [[b"INCR", b"x"]]))
+    assert [shard.run("c", "LPOP none") for _ in range(8)] == [[None]] * 8
+    shard.commit(1)
+    assert held == [[2]]
+
+
+def test_a_blocked_pop_does_not_find_a_locked_list_empty() -> None:
+    shard = Shard()
+    waits = key_waits.KeyWaits(shard.group["a"].router, Timers(shard.group["a"].time.now_s))
+    shard.lock(1, "b")
+    answers: list[Any] = []
+    for keys in ([b"f"], [b"f", b"b"]):  # both have slots of this shard
+        waits._on_wait(shard.leader, [b"ticket", b"0", b"0", b"1", b"list", *keys], answers.append)
+    assert answers == [key_waits.EMPTY, 1]
+
+
 @pytest.mark.parametrize("is_proposed", [False, True])
 def test_a_prepare_in_flight_counts_as_a_lock(is_proposed: bool) -> None:
     shard = Shard()
@@ -197,8 +219,8 @@ def test_the_leased_reader_is_withheld_while_anything_is_locked() -> None:
     assert shard.send("a", "GET y") == [None]
     shard.commit(1)
     assert shard.leader.leased_reader() is not None
-    assert not shard.leader.holds.is_active or shard.run("a", "SET y 1") == [OK]
-    assert not shard.leader.holds.is_active
+    assert shard.run("a", "SET y 1") == [OK]
+    assert not shard.leader.holds.is_active, "later batches are no longer examined"
 
 
 def test_a_readonly_read_on_a_follower_waits_in_order() -> None:
@@ -209,8 +231,8 @@ def test_a_readonly_read_on_a_follower_waits_in_order() -> None:
     assert shard.run("b", "GET y", readonly()) == [None]
     assert [*reads, count] == [[], [], []]
     assert shard.replica("b").read_stale([b"GET", b"x"], None, 0.5) is PENDING
-    shard.lock(2, "z")
-    shard.commit(1)
+    shard.send("a", two_phase.commit_args(shard.id(1)))
+    shard.lock(2, "x")  # a later transaction does not make them wait again
     shard.wait(6)
     assert [*reads, count] == [[b"1"], [None], [1]]
 

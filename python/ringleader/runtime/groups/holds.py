@@ -328,6 +328,10 @@ class Holds:
 
     def time_out(self, now_s: float, timeout_s: float) -> None:
         """Move the commands that have waited for too long to `failed`."""
+        while self._new and now_s - self._new[0][1] > timeout_s:
+            self.failed.append((self._new.popleft()[0][1], LOCKED))
+            self._finding = None
+            self.count -= 1
         for connection, commands in list(self.connections.items()):
             kept: deque[_Held] = deque()
             for held in commands:

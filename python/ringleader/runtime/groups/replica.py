@@ -711,6 +711,7 @@ class Replica(StaleReader):
             self._queue_held()
         else:
             self.holds.time_out(now_s, timeout_s)
+        if self.holds.failed:
             self._answer_failed()
         if self._commands or self.holds.is_due:
             self.on_dirty(self)

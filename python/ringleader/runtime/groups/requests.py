@@ -426,10 +426,12 @@ class Requests:
                     request.on_reserved(None)
         finally:
             session.is_sending = False
+        if waiting and 2 * len(session.unsettled) < SESSION_RESULTS_MAX:
+            self._retire(session, waiting[0].shard)  # a few requests lag, as they wait for locks
 
     def _retire(self, session: _Session, shard: int) -> None:
-        """Give a shard's later requests another session, because an overdue request holds this
-        one's watermark. They could otherwise wait for room for as long as the shard is down."""
+        """Give a shard's later requests another session, because a slow request holds this one's
+        watermark. They could otherwise wait for room for as long as that request does."""
         if self._sessions.get(shard) is session:
             del self._sessions[shard]
         while session.waiting:

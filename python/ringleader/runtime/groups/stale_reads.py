@@ -3,7 +3,7 @@
 A read is answered only from a state that has every write acknowledged more than `lag_max_s` ago.
 The replica learns its age by occasional reads through the leader (*probes*): a read index requested
 at time t covers every write acknowledged before t. An acknowledged transaction may be only prepared
-in that state, so a read also waits while a slot that it needs is locked.
+in that state, so a read also waits for the transactions that have locked its slots.
 """
 
 from __future__ import annotations
@@ -38,7 +38,8 @@ class _StaleRead:
     """A READONLY read that waits for a probe or a lock.
 
     Attributes:
-        found: for a read of all keys, the transactions that it has found prepared.
+        found: the transactions whose locks it met when the state was first recent enough, or None
+            before that. Later ones are within its bound, and could keep it waiting for ever.
         is_locked: whether it waits for a lock, or behind a read that does.
     """
 
@@ -47,7 +48,7 @@ class _StaleRead:
     lag_max_s: float
     since_s: float
     origin: Origin | None
-    found: list[bytes] | None = None
+    found: set[bytes] | None = None
     is_locked: bool = False
 
 
@@ -131,18 +132,20 @@ class StaleReader(GroupMember):
         need = finish(self._lock_rules.finding_need(args))
         return need.reads_all or any(map(self.machine.locked.__contains__, need.slots))
 
+    def _holders_for(self, args: Args) -> set[bytes]:
+        """Return the transactions that have locked a slot which a read needs."""
+        rules = self._lock_rules
+        need = finish(rules.finding_need(args))
+        if need.reads_all:
+            return set(rules.holders())
+        return {holder.name for holder in map(rules.holder, need.slots) if holder is not None}
+
     def _must_wait(self, read: _StaleRead) -> bool:
         """Return whether a READONLY read must wait for a lock now, and note it if so."""
-        rules = self._lock_rules
-        if read.origin is not None and read.origin in self._locked_readers:
-            read.is_locked = True
-        elif not (self.machine.locked and self._meets_lock(read.args)):
-            read.is_locked = False
-        elif finish(rules.finding_need(read.args)).reads_all:
-            read.found = read.found or list(rules.holders())
-            read.is_locked = any(map(rules.is_prepared, read.found))
-        else:
-            read.is_locked = True
+        if read.found is None:
+            read.found = self._holders_for(read.args) if self.machine.locked else set()
+        is_behind = read.origin is not None and read.origin in self._locked_readers
+        read.is_locked = is_behind or any(self._lock_rules.is_prepared(it) for it in read.found)
         if read.is_locked and read.waiter is not None:
             self._locked_readers.add(read.origin)
         return read.is_locked
