@@ -38,6 +38,7 @@ LACKING = {
     "cluster": no_load,
     "locks": no_load,
     "databases": no_load,
+    "transactions": no_load,
     "wan": lambda: no_load() or wan.missing(),
 }
 

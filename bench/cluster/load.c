@@ -4,8 +4,9 @@
  *   load PROTOCOL ENDPOINTS CONNECTIONS 0     probe     VALUE_BYTES KEYS
  *   load PROTOCOL ENDPOINTS CONNECTIONS RATE  steady    VALUE_BYTES KEYS RANGES
  *
- * PROTOCOL   grpc, zookeeper, resp, readonly (resp after a READONLY), or wait (resp with a WAIT 1
- *            after each pipeline of puts, which count only when a replica has them)
+ * PROTOCOL   grpc, zookeeper, resp, readonly (resp after a READONLY), wait (resp with a WAIT 1
+ *            after each pipeline of puts, which count only when a replica has them), or multi (resp
+ *            with endpoints in pairs: a put is a transaction that sets a key of each of the two)
  * ENDPOINTS  a.b.c.d:port, with commas; connections are dealt out to them in turn.  An endpoint with
  *            ranges of slots, as in a.b.c.d:port/0-99/200-299, gets only the keys of those slots
  * COUNT      requests in all, or the seconds for which requests are sent, as in 0.5s
@@ -50,7 +51,7 @@ enum { IN_BYTES = 1 << 16, OUT_BYTES = 1 << 20, VALUE_BYTES_MAX = 4096 };
 enum { KEY_BYTES = 12, SILENCE_S = 30 };
 enum { SLOTS = 16384, LATE_S = 10, WAITING_MAX = 1 << 20, POOL_MAX = 1024 };
 
-typedef enum { GRPC, ZOOKEEPER, RESP, READONLY, WAIT } protocol_t;
+typedef enum { GRPC, ZOOKEEPER, RESP, READONLY, WAIT, MULTI } protocol_t;
 typedef enum { PUT, GET, LOCAL, FILL, PROBE, STEADY } operation_t;
 
 /* A request of a steady load. */
@@ -281,11 +282,19 @@ static void request_key(connection_t *c, int is_put, uint32_t number) {
 
 static int is_writing(void) { return operation == PUT || operation == FILL || operation == PROBE; }
 
+static uint32_t next_key(int endpoint) {
+    uint64_t number = operation == FILL ? filled[endpoint]++ : next_random() % key_count_of[endpoint];
+    return keys_of[endpoint] ? keys_of[endpoint][number] : (uint32_t)number;
+}
+
 static void request(connection_t *c) {
-    const uint32_t *own = keys_of[c->endpoint];
-    uint64_t number =
-        operation == FILL ? filled[c->endpoint]++ : next_random() % key_count_of[c->endpoint];
-    request_key(c, is_writing(), own ? own[number] : (uint32_t)number);
+    if (protocol == MULTI) put_text(c, "*1\r\n$5\r\nMULTI\r\n");
+    request_key(c, is_writing(), next_key(c->endpoint));
+    if (protocol != MULTI) return;
+    uint32_t second = next_key(c->endpoint ^ 1);
+    value_of(second);
+    request_resp(c, 1, key_of(second));
+    put_text(c, "*1\r\n$4\r\nEXEC\r\n");
 }
 
 /* Bring the requests in flight up to `depth`. */
@@ -548,6 +557,18 @@ static long take_resp(connection_t *c, const uint8_t *p, size_t size) {
     return (long)used;
 }
 
+static long take_transaction(connection_t *c, const uint8_t *p, size_t size) {
+    static const char committed[] = "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n+OK\r\n";
+    size_t whole = sizeof committed - 1;
+    if (memcmp(p, committed, size < whole ? size : whole)) {
+        fprintf(stderr, "%.*s\n", (int)size, (const char *)p);
+        die("a transaction failed");
+    }
+    if (size < whole) return 0;
+    done(c, 1);
+    return (long)whole;
+}
+
 /* 0 when the connection is lost. */
 static int take(connection_t *c) {
     ssize_t got = recv(c->fd, c->in + c->in_size, IN_BYTES - c->in_size, 0);
@@ -558,9 +579,10 @@ static int take(connection_t *c) {
     while (at < c->in_size) {
         const uint8_t *p = c->in + at;
         size_t size = c->in_size - at;
-        long used = protocol == GRPC        ? take_grpc(c, p, size)
-                    : protocol == ZOOKEEPER ? take_zookeeper(c, p, size)
-                                            : take_resp(c, p, size);
+        long used = protocol == GRPC                ? take_grpc(c, p, size)
+                    : protocol == ZOOKEEPER         ? take_zookeeper(c, p, size)
+                    : protocol == MULTI && c->ready ? take_transaction(c, p, size)
+                                                    : take_resp(c, p, size);
         if (used < 0) return 0;
         if (!used) break;
         at += (size_t)used;
@@ -726,6 +748,7 @@ int main(int argc, char **argv) {
                : !strcmp(argv[1], "zookeeper") ? ZOOKEEPER
                : !strcmp(argv[1], "readonly")  ? READONLY
                : !strcmp(argv[1], "wait")      ? WAIT
+               : !strcmp(argv[1], "multi")     ? MULTI
                                                : RESP;
     key_count = (uint32_t)atoi(argv[7]);
     for (char *at = strtok(argv[2], ","); at; at = strtok(NULL, ",")) {
@@ -751,6 +774,7 @@ int main(int argc, char **argv) {
     if (!endpoint_count || connections < 1 || value_size > VALUE_BYTES_MAX || !key_count || !depth ||
         depth > DEPTH_MAX || value_size < KEY_BYTES)
         die("arguments");
+    if (protocol == MULTI && (endpoint_count % 2 || operation != PUT)) die("arguments");
     memset(value, 'x', sizeof value);
     epoll_fd = epoll_create1(0);
     if (operation == STEADY) {

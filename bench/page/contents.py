@@ -118,6 +118,7 @@ SECTIONS = (
     ),
     Section("Replicated objects", ("objects",), lists_all=True),
     Section("Datacenters apart", ("wan/latency", "wan/cut_off[80]"), lists_all=True),
+    Section("Transactions across shards", ("transactions",)),
 )
 
 #: Other forms of ours that get a row of their own, by the case.

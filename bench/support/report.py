@@ -51,6 +51,7 @@ SERVICES = {
     "wan": "Datacenters apart",
     "databases": "Databases with a home datacenter",
     "queues": "The commands of task queues",
+    "transactions": "Transactions across shards",
 }
 #: In the order in which they run.
 SUITES = (*TITLES, *SERVICES)
