@@ -73,6 +73,7 @@ def test_the_cluster_loses_a_datacenter_and_no_write(
     assert 0 < store["acknowledged"] < store["writes"]
     assert (store["checked"], store["lost"]) == (60 + store["acknowledged"], 0)
     assert len(store["pauses_s"]) == 6
+    assert store["transaction_ms"] > 0
     assert list(store["database_write_ms"]) == ["before", "after"]
     assert {dc: list(kinds) for dc, kinds in store["latency_ms"].items()} == {
         dc: ["write", "linearizable_read", "readonly_read"] for dc in ("eu", "us", "ap")

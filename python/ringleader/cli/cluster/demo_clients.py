@@ -200,6 +200,27 @@ async def write_latency_ms(address: Address, database: int, rounds: int) -> floa
     return await _retried(address, measure)
 
 
+async def transaction_ms(address: Address, keys: Sequence[Sequence[bytes]]) -> float:
+    """Write each group of keys in one transaction at one node, and return the median latency.
+
+    Raises:
+        LocalClusterError: a transaction still fails after `RETRY_SECONDS`.
+    """
+
+    async def measure(connection: RespConnection) -> float:
+        seconds = []
+        for group in keys:
+            begun = time.perf_counter()
+            writes = [(b"SET", key, b"x") for key in group]
+            *_, reply = await asyncio.gather(*connection.send([(b"MULTI",), *writes, (b"EXEC",)]))
+            if reply != [b"OK"] * len(group):
+                raise RespError(str(reply))
+            seconds.append(time.perf_counter() - begun)
+        return median(seconds) * 1e3
+
+    return await _retried(address, measure)
+
+
 async def _median_ms(
     connection: RespConnection, keys: Sequence[bytes], name: bytes, *value: bytes
 ) -> float:

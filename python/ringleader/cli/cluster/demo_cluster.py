@@ -14,7 +14,7 @@ import signal
 import socket
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -30,6 +30,7 @@ from ringleader.cli.cluster.demo_clients import (
     Writers,
     latency_ms,
     pipeline,
+    transaction_ms,
 )
 from ringleader.cli.cluster.demo_growth import grow
 from ringleader.cli.files.atomic import signals_unwind
@@ -65,6 +66,7 @@ class DemoOutcome:
         loaded: the keys and values that were stored before the clients began.
         checked: the number of acknowledged writes that the last check read back.
         lost: the keys that any check found missing, or with a wrong value.
+        transaction_ms: the latency of a transaction over all shards, from the leaders' datacenter.
         database_write_ms: the latency of a write to a database, before and after its leader moved
             to the writer's datacenter.
         pauses_s: for each shard, the seconds from the kill until it acknowledged a new write.
@@ -73,6 +75,7 @@ class DemoOutcome:
     loaded: dict[bytes, bytes] = field(default_factory=dict)
     timeline: Timeline = field(default_factory=Timeline)
     latency_ms: dict[str, dict[str, float]] = field(default_factory=dict)
+    transaction_ms: float = 0.0
     database_write_ms: dict[str, float] = field(default_factory=dict)
     pauses_s: list[float] = field(default_factory=list)
     checked: int = 0
@@ -90,6 +93,7 @@ class DemoOutcome:
         """Return the demo's measurements as the object that --json prints."""
         return {
             "latency_ms": self.latency_ms,
+            "transaction_ms": self.transaction_ms,
             "database_write_ms": self.database_write_ms,
             "pauses_s": self.pauses_s,
             "writes": len(self.timeline.writes),
@@ -130,6 +134,7 @@ def run(out: Console, paths: Sequence[bytes], nodes_per_dc: int) -> DemoOutcome:
             with Writers({dc: _address(config, dc) for dc in DCS}) as writers:
                 outcome.timeline = writers.timeline
                 outcome.latency_ms = _measure(out, config)
+                outcome.transaction_ms = _transact(out, config)
                 _heading(out, f"4. A database gets its leader near its users in {AWAY}")
                 outcome.database_write_ms = demo_database.move_leader(
                     out, cluster, AWAY, _address(config, AWAY), ROUNDS
@@ -247,6 +252,19 @@ def _measure(out: Console, config: ClusterConfig) -> dict[str, dict[str, float]]
     eu, us, ap = (found[dc]["write"] for dc in DCS)
     out.print(f"That takes {eu:.0f} ms from eu, {us:.0f} ms from us and {ap:.0f} ms from ap.")
     return found
+
+
+def _transact(out: Console, config: ClusterConfig) -> float:
+    """Measure the latency of a transaction that writes a key in every shard."""
+
+    def keys_of(shard: int) -> Iterator[bytes]:
+        keys = (b"transaction:%d" % at for at in itertools.count())
+        return (key for key in keys if config.layout.shard_of_slot[redis_slot(key)] == shard)
+
+    groups = itertools.islice(zip(*map(keys_of, range(config.shards)), strict=True), ROUNDS)
+    took = asyncio.run(transaction_ms(_address(config, HOME), list(groups)))
+    out.print(f"From {HOME}, a transaction over all {config.shards} shards takes {took:.0f} ms.")
+    return took
 
 
 def _keys_held(config: ClusterConfig, dc: str) -> list[bytes]:
