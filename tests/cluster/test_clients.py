@@ -57,10 +57,11 @@ def everywhere(cluster: Cluster) -> Iterator[RedisCluster]:
         yield connected
 
 
-def test_the_python_of_the_manual(cluster: Cluster) -> None:
+@pytest.mark.parametrize("name", ["howto/redis-clients.md", "reference/commands.md"])
+def test_the_python_of_the_manual(cluster: Cluster, name: str) -> None:
     """Each `print` gives what its comment shows. Django's settings need a process of their own."""
     pytest.importorskip("django")
-    page = (Path(__file__).parents[2] / "docs/howto/redis-clients.md").read_text(encoding="utf-8")
+    page = (Path(__file__).parents[2] / "docs" / name).read_text(encoding="utf-8")
     source = "".join(re.findall(r"^```python\n(.*?)^```$", page, re.M | re.S))
     command = [sys.executable, "-c", source.replace("7000", str(cluster.nodes["eu-1"].port))]
     done = subprocess.run(command, capture_output=True, encoding="utf-8", timeout=120, check=False)
