@@ -211,10 +211,14 @@ def test_contention_across_datacenters(record: Record, far: Sharded) -> None:
 
 
 def test_backup_across_datacenters(record: Record, far: Sharded) -> None:
-    """The longest wait includes the time that the transaction takes after the pause."""
+    """The longest wait includes the time that the transaction takes after the pause.
+
+    The backup reads from the clients' node, because only messages between nodes are delayed.
+    """
     cluster = far.running
     path = cluster.directory / "bench.backup"
     backup = [sys.executable, "-m", "ringleader", "backup", path, "--config", cluster.config]
+    backup += ["--prefer", far.node]
 
     def longest_wait_ms() -> float:
         path.unlink(missing_ok=True)
