@@ -9,7 +9,8 @@ from functools import partial
 from typing import Any
 
 from ringleader.consensus.driver import Recovered
-from ringleader.limits import COORDINATOR_BACKOFF_S_MIN, COORDINATOR_DRAIN_S
+from ringleader.limits import COORDINATOR_BACKOFF_S_MIN, COORDINATOR_DEFER_S, COORDINATOR_DRAIN_S
+from ringleader.runtime.base.deadline import Deadline
 from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.routing import Backups, Topology
@@ -56,6 +57,8 @@ class StoreService(Service):
         #: The logs of the new shards that a split has prepared, until their replicas start.
         self._split_logs: dict[int, SplitLog] = {}
         self._timer: asyncio.TimerHandle | None = None
+        #: The bytes that clients had sent when the first of the deferred commits was deferred.
+        self._deferred_at_bytes = 0
         self._sandbox = Sandbox(lambda line: self.runtime.logger.info("script log", line=line))
 
     # --- shards ---------------------------------------------------------------------------------
@@ -141,6 +144,16 @@ class StoreService(Service):
         self.server.state.scripts.sandbox = self._sandbox
         self.server.state.pubsub.links, self.server.state.pubsub.wake = runtime.peers, runtime.wake
         self.server.state.blocking.timers.request_run = self._set_timer
+        self._commits_due = Deadline(runtime.loop, self._send_commits)
+        self.server.state.transactions.sender.on_deferred = self._await_command
+
+    def _await_command(self) -> None:
+        """Have the deferred commits sent when any client sends something, or after a short time."""
+        self._deferred_at_bytes = self.server.state.bytes_in
+        self._commits_due.set(COORDINATOR_DEFER_S)
+
+    def _send_commits(self) -> None:
+        self.server.state.transactions.sender.send_deferred()
 
     def _set_timer(self, delay_s: float) -> None:
         """Have the timers of blocking commands run after this time."""
@@ -191,18 +204,21 @@ class StoreService(Service):
         await self.server.stop()
 
     def close(self) -> None:
-        """Stop the timers of blocking commands."""
+        """Stop the timers of blocking commands and of commits."""
+        self._commits_due.clear()
         if self._timer is not None:
             self._timer.cancel()
 
     def before_turn(self) -> None:
         """Wake the clients that wait for modified keys, so that their pops leave in this turn.
-        Retry the transactions that are due."""
+        Retry the transactions that are due, and let deferred commits join clients' commands."""
         state = self.server.state
         if state.blocking.waits.changed:  # this spares most turns a call
             state.blocking.flush()
         if state.transactions.sleeping:
             state.transactions.tick()
+        if state.transactions.sender.deferred and state.bytes_in != self._deferred_at_bytes:
+            self._send_commits()
 
     def needs_ticks(self) -> bool:
         """Return whether a transaction waits for its retry."""

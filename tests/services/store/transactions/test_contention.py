@@ -8,6 +8,8 @@ import pytest
 from support.node_group import NAMES, Answer
 from support.transaction_group import TransactionGroup, key
 
+from ringleader.services.store.transactions import coordinator
+
 
 class Client(Answer):
     """Runs the same transaction a number of times, one after another."""
@@ -40,7 +42,11 @@ def test_two_clients_in_opposite_order_both_finish(count: int) -> None:
     assert all(first == second for it in clients for first, second in it.got)
 
 
-def test_many_clients_on_a_few_keys_finish_with_few_retries() -> None:
+@pytest.mark.parametrize("woken", [2, 256])
+def test_many_clients_on_a_few_keys_finish_with_few_retries(
+    monkeypatch: pytest.MonkeyPatch, woken: int
+) -> None:
+    monkeypatch.setattr(coordinator, "COORDINATOR_WOKEN_MAX", woken)
     group = TransactionGroup()
     pairs = [[[b"INCR", key(it)], [b"INCR", key((it + 1) % 3)]] for it in range(3)]
     finish(group, [Client(group, name, it, 2) for name in NAMES for it in pairs * 5])
@@ -61,3 +67,20 @@ def test_transactions_of_thousands_of_keys_finish_among_short_ones() -> None:
         clients.append(Client(group, name, commands, 2))
     finish(group, clients)
     assert len({group.store(shard).data.get(keys[shard][-1]) for shard in range(3)}) == 1
+
+
+def test_deferred_commits_share_a_log_entry_with_the_next_prepares() -> None:
+    group = TransactionGroup()
+    own = group.coordinators["a"]
+    group.count("a", 0, 1)
+    group.until(group.is_clean, 30)
+    own.sender.on_deferred = lambda: None
+    applied, got = group.store(1).applied, []
+    for _ in range(5):
+        got += [group.count("a", 0, 1)]
+        group.settle()
+    assert got == [[[[it], [it]]] for it in range(2, 7)]
+    assert (group.store(1).applied - applied, own.retried, group.values(0, 1)) == (5, 0, [5, 5])
+    own.sender.send_deferred()
+    group.until(group.is_clean, 30)
+    assert group.values(0, 1) == [6, 6]

@@ -43,6 +43,10 @@ class Owner(Protocol):
     age: bytes
     parts: Mapping[int, list[bytes]]
 
+    @property
+    def is_contended(self) -> bool:
+        """Return whether the transaction was retried, so that others may wait for its locks."""
+
     def on_commit(self, replies: list[Reply]) -> None:
         """Handle the news that all shards have prepared, with the replies of each."""
 
@@ -82,6 +86,8 @@ class Attempt:
 
     def begin(self) -> None:
         """Reserve the request ids. The prepares follow when all are there."""
+        if self.sender.deferred:  # the prepares would otherwise meet those transactions' locks
+            self.sender.send_deferred()
         reserve = self.sender.router.requests.reserve
         for branch in self.branches:
             reserve(branch)
@@ -248,8 +254,12 @@ class _Branch(Reservation):
     def finish(self, is_repeat: bool = False) -> None:
         """Send the commit or the abort."""
         attempt, id = self._attempt, self.id()
-        args = commit_args(id, True) if attempt.outcome == COMMITTED else abort_args(id)
-        attempt.sender.send(self.shard, args, self._finish_answered, is_repeat)
+        if attempt.outcome != COMMITTED:
+            attempt.sender.send(self.shard, abort_args(id), self._finish_answered, is_repeat)
+        elif is_repeat or attempt.owner.is_contended:
+            attempt.sender.send(self.shard, commit_args(id, True), self._finish_answered, is_repeat)
+        else:
+            attempt.sender.defer(self.shard, commit_args(id, True), self._finish_answered)
 
     def _finish_answered(self, reply: Reply) -> None:
         """Handle the reply to a commit or an abort."""

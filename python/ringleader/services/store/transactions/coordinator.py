@@ -28,6 +28,7 @@ from ringleader.limits import (
     COORDINATOR_BACKOFF_S_MIN,
     COORDINATOR_GRACE_S,
     COORDINATOR_QUICK_RETRIES,
+    COORDINATOR_WOKEN_MAX,
     POLL_PERIOD_S,
     TRANSACTION_PAUSE_MS,
 )
@@ -191,6 +192,11 @@ class _Transaction:
         self._waits = 0
         self._was_paused = False
 
+    @property
+    def is_contended(self) -> bool:
+        """See `attempt.Owner`."""
+        return self._waits > 0
+
     # --- before an attempt ----------------------------------------------------------------------
 
     def start(self) -> None:
@@ -226,7 +232,8 @@ class _Transaction:
             self.start()
 
     def _sleep(self) -> None:
-        """Resume after a time that grows with each wait."""
+        """Let others use the slots, and resume after a time that grows with each wait."""
+        self._release()
         coordinator = self._coordinator
         router = coordinator.router
         doublings = min(max(0, self._waits - COORDINATOR_QUICK_RETRIES), 16)
@@ -273,7 +280,7 @@ class _Transaction:
         else:
             self._sleep()
         if self._attempt is None:
-            self._release()
+            self._release()  # it may now wait for an older transaction
 
     def time_out(self, now_s: float) -> None:
         """Answer the client after the deadline, as soon as the outcome is known or overdue."""
@@ -296,8 +303,12 @@ class _Transaction:
             if claims.get(slot) is self:
                 del claims[slot]
         if self._followers:
-            followers, self._followers = self._followers, []
-            for follower in sorted(followers, key=attrgetter("age")):
+            followers, self._followers = sorted(self._followers, key=attrgetter("age")), []
+            for count, follower in enumerate(followers, 1):
+                if count >= COORDINATOR_WOKEN_MAX and follower._waiter is not None:
+                    follower._followers += followers[count:]
+                    follower.resume()
+                    break
                 follower.resume()
 
     def _answer(self, reply: Reply) -> None:

@@ -44,12 +44,17 @@ class Sender:
     Attributes:
         unanswered: the number of commands that have no reply yet.
         reports: for each shard, the ids of the commits that it may forget and was not told of.
+        deferred: the commits that wait for this node's next command, to share its log entry.
+        on_deferred: is called when `deferred` gets its first commit, and must see to a
+            `send_deferred` soon. While it is None, commits leave at once.
     """
 
     def __init__(self, router: Router) -> None:
         self.router = router
         self.unanswered = 0
         self.reports: defaultdict[int, list[bytes]] = defaultdict(list)
+        self.deferred: list[tuple[int, list[bytes], Callable[[Reply], None]]] = []
+        self.on_deferred: Callable[[], None] | None = None
 
     def has_leader(self, shard: int) -> bool:
         """Return whether this node knows the leader of a shard, and is connected to it."""
@@ -76,6 +81,24 @@ class Sender:
             router.park(pending)
         else:
             router.submit(pending)
+
+    def defer(self, shard: int, args: list[bytes], done: Callable[[Reply], None]) -> None:
+        """Send a commit together with the next command of a client, if that comes soon.
+
+        Sent alone, the commit would make that command wait for a whole round of replication.
+        """
+        if self.on_deferred is None:
+            self.send(shard, args, done)
+            return
+        self.deferred.append((shard, args, done))
+        if len(self.deferred) == 1:
+            self.on_deferred()
+
+    def send_deferred(self) -> None:
+        """Send the commits that were deferred."""
+        deferred, self.deferred = self.deferred, []
+        for shard, args, done in deferred:
+            self.send(shard, args, done)
 
     def report(self, shard: int, id: bytes) -> None:
         """Tell a shard soon that no participant of a committed transaction is still prepared."""
