@@ -13,8 +13,8 @@ Rules, besides those of docs/design/transactions.md:
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Callable, Generator, Iterable
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Generator, Iterable, Mapping
+from typing import TYPE_CHECKING, Any, Final
 
 from ringleader.limits import (
     SESSION_RESULTS_MAX,
@@ -91,7 +91,7 @@ class Participant(Keys):
         self.faults = self.generation = 0
         self.records = Records()
         self.transactions = Transactions()
-        self.locked = self.transactions.locked
+        self.locked: Mapping[int, Any] = self.transactions.locked
         self.on_unlock: Callable[[], None] = lambda: None
 
     @abstractmethod
