@@ -104,6 +104,8 @@ SHARD_QUEUE_COMMANDS_MAX: Final = 2**17
 SHARD_HELD_COMMANDS_MAX: Final = 2**15
 #: A leader checks the locks of this many commands between two looks at the clock.
 SHARD_HOLD_STEP_COMMANDS: Final = 256
+#: Held commands of one shard that time out in one turn. Further ones do so at the next poll.
+SHARD_HOLD_TIMEOUTS_MAX: Final = 2**13
 #: A forwarded command stops waiting for a lock this long before its sender would give it up.
 SHARD_HOLD_MARGIN_S: Final = 0.5
 #: A shard takes a snapshot when its log has at least this many bytes, and at least 1/DIVISOR of the

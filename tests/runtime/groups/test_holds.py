@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from random import Random
 from typing import Any
 
 import msgspec
 import pytest
 from support.node_group import NAMES, Answer, NodeGroup
+from support.scale import seeds
 
 from ringleader.runtime.base.replies import OK
 from ringleader.runtime.base.timers import Timers
@@ -379,3 +381,52 @@ def test_released_versions_read_a_request_with_a_connection() -> None:
 
     sent = msgspec.msgpack.encode(PeerRequest(1, 2, "write", [b"SET"], 3, 4, connection=5))
     assert msgspec.msgpack.decode(sent, type=Released) == Released(1, 2, "write", [b"SET"], 3, 4)
+
+
+@both
+@pytest.mark.parametrize("seed", seeds([1, 2], 50))
+def test_random_commands_keep_their_order_and_never_meet_a_lock(consensus: str, seed: int) -> None:
+    """Each connection counts in a key of its own, between commands on keys that are often locked.
+    A reply from the state machine's own guard would show that the leader has missed a lock."""
+    shard, random = Shard(consensus), Random(seed)
+    clients = [(random.choice(NAMES), Origin(0.0), f"n{at}", []) for at in range(4)]
+    expected: list[tuple[list[Any], Any]] = []
+    prepares: dict[int, list[Any]] = {}
+    ages = random.sample(range(1, 1000), 300)
+
+    def end_some(share: float) -> None:
+        for number, got in list(prepares.items()):
+            if got and random.random() < share:
+                assert got == DIED or got[0][0] == PREPARED
+                end = random.choice((two_phase.commit_args, two_phase.abort_args))
+                shard.send(random.choice(NAMES), end(shard.id(number)))
+                del prepares[number]
+
+    for number in ages:
+        node, origin, own, counts = random.choice(clients)
+        action = random.random()
+        if action < 0.15:
+            args = shard.prepare(number, *random.sample("xyz", 2))
+            prepares[number] = shard.send(random.choice(NAMES), args)
+        elif action < 0.35:
+            expected.append((shard.send(node, f"SET {random.choice('xyz')} 1", origin), OK))
+        elif action < 0.5:
+            expected.append((shard.send(node, f"HLEN {{{random.choice('xyz')}}}h", origin), 0))
+        elif action < 0.7:
+            counts.append(1)
+            expected.append((shard.send(node, f"APPEND {own} .", origin), len(counts)))
+        elif action < 0.85:
+            expected.append((shard.send(node, f"STRLEN {own}", origin), len(counts)))
+        elif action < 0.92:
+            shard.group[random.choice(NAMES)].turn()
+        elif action < 0.99:
+            shard.wait(random.randrange(2))
+        else:
+            shard.group.lead(random.choice(NAMES))
+        end_some(0.2)
+    for _ in range(30):
+        end_some(1)
+        shard.wait(1)
+    assert [got for got, _ in expected] == [[reply] for _, reply in expected]
+    assert not prepares
+    assert not any(shard.replica(it).holds.count for it in NAMES)

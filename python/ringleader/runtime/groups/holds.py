@@ -21,6 +21,7 @@ from ringleader.limits import (
     SHARD_HELD_COMMANDS_MAX,
     SHARD_HOLD_MARGIN_S,
     SHARD_HOLD_STEP_COMMANDS,
+    SHARD_HOLD_TIMEOUTS_MAX,
     SHARD_QUEUE_COMMANDS_MAX,
 )
 from ringleader.runtime.base.replies import ReplyError
@@ -327,25 +328,25 @@ class Holds:
     # --- ending without the log -----------------------------------------------------------------
 
     def time_out(self, now_s: float, timeout_s: float) -> None:
-        """Move the commands that have waited for too long to `failed`."""
-        while self._new and now_s - self._new[0][1] > timeout_s:
-            self.failed.append((self._new.popleft()[0][1], LOCKED))
-            self._finding = None
-            self.count -= 1
+        """Move commands that have waited for too long to `failed`, each connection's in order."""
+        failed, before = self.failed, len(self.failed)
+        most = before + SHARD_HOLD_TIMEOUTS_MAX
         for connection, commands in list(self.connections.items()):
-            kept: deque[_Held] = deque()
-            for held in commands:
+            first = commands[0]
+            while commands and len(failed) < most:
+                held = commands[0]
                 if now_s - held.since_s <= min(timeout_s, held.wait_s):
-                    kept.append(held)
-                    continue
-                is_locked = held is commands[0] and held.error is BEHIND_LOCKED
-                self.failed.append((held.queued[1], LOCKED if is_locked else held.error))
-                self.count -= 1
-                self._is_released = self.is_due = True
-            if kept:
-                self.connections[connection] = kept
-            else:
+                    break
+                is_locked = held is first and held.error is BEHIND_LOCKED
+                failed.append((commands.popleft().queued[1], LOCKED if is_locked else held.error))
+            if not commands:
                 del self.connections[connection]
+        while self._new and len(failed) < most and now_s - self._new[0][1] > timeout_s:
+            failed.append((self._new.popleft()[0][1], LOCKED))
+            self._finding = None
+        if len(failed) > before:
+            self.count -= len(failed) - before
+            self._is_released = self.is_due = True
 
     def take_all(self) -> list[Queued]:
         """Remove and return all commands that are kept here, in order of arrival."""
