@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import Callable, Collection
 from contextlib import closing, suppress
@@ -25,6 +26,8 @@ from ringleader.runtime.config.layout import ShardLayout
 
 _PAUSE_S = 0.2
 _LAYOUT_TIMEOUT_S = 3.0
+#: Nodes count as equally near if their round trips exceed the shortest by no more than this.
+_NEAR_S = 0.005
 
 
 class GroupUnavailableError(Exception):
@@ -81,6 +84,8 @@ class Download:
         self._tls = tls(config.tls.ca if config.tls.clients else None)
         #: Nodes are tried in the order of their ranks, lowest first. A failure raises the rank.
         self._ranks = dict.fromkeys(prefer, -1)
+        #: The time that each node took to describe the layout.
+        self._round_trips_s: dict[str, float] = {}
         self._restored: bytes | None = None
         self._has_layout = self._has_policies = self._pauses = False
         self.paused_s: float | None = None
@@ -154,8 +159,10 @@ class Download:
         with suppress(OSError, RespError, FormatError, msgspec.DecodeError):
             connection = await self._open(node.name, _LAYOUT_TIMEOUT_S)
             with closing(connection):
+                asked_s = time.monotonic()
                 asking = connection.call(b"CLUSTER", b"BACKUP", b"LAYOUT")
                 if isinstance(data := await asyncio.wait_for(asking, _LAYOUT_TIMEOUT_S), bytes):
+                    self._round_trips_s[node.name] = time.monotonic() - asked_s
                     found = outline.decode(data)
                     return found, msgspec.json.decode(data, type=_WithPauses)
         return None
@@ -215,7 +222,7 @@ class Download:
             held = HeldShards(shards, partial(self._open, seconds=self._answer_s), self._checked)
             try:
                 with closing(held):
-                    await held.choose(self._order)
+                    await held.choose(self._nearest_first)
                     await held.hold()
                     for spec in shards:
                         report()
@@ -256,6 +263,14 @@ class Download:
         """Return the nodes of a group in the order in which they are tried."""
         names = spec.replicas[::-1]  # the likely leader comes last: it has the most to do
         return sorted(names, key=lambda it: self._ranks.get(it, 0))
+
+    def _nearest_first(self, spec: ShardLayout) -> list[str]:
+        """Return a shard's nodes like `_order`, but near ones first, which shortens the pause."""
+        times_s = {name: self._round_trips_s.get(name, math.inf) for name in spec.replicas}
+        near_s = min(times_s.values()) + _NEAR_S
+        return sorted(
+            self._order(spec), key=lambda it: (self._ranks.get(it, 0), max(near_s, times_s[it]))
+        )
 
     def _demote(self, names: Collection[str]) -> None:
         """Try these nodes later than before, because they have failed."""

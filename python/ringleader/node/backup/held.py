@@ -50,6 +50,7 @@ _NO_REPLICA: Final = ReplyError("TRYAGAIN this node runs no replica of that grou
 _NOT_CURRENT: Final = ReplyError("TRYAGAIN no leader confirms that it is current")
 _NOT_PAUSED: Final = ReplyError("TRYAGAIN its pause has not begun, or has ended early")
 _LOCKED: Final = ReplyError("TRYAGAIN a transaction across shards still holds a lock")
+_REPLACED: Final = ReplyError("ERR CLUSTER BACKUP cannot be pipelined")
 _NO_LEADER: Final = ReplyError("TRYAGAIN its leader does not answer")
 
 
@@ -189,11 +190,13 @@ class HeldSnapshots:
 
         def look(replica: Replica, step: _Step) -> None:
             store: Any = replica.machine
-            if not store.transactions.is_paused(store.now, id):
+            if origin.is_closed or self._held.get(origin) is not held:
+                step.answer(replica.number, _REPLACED)
+            elif not store.transactions.is_paused(store.now, id):
                 step.missing[replica.number] = _NOT_PAUSED
             elif store.locked:
                 step.missing[replica.number] = _LOCKED
-            elif self._held.get(origin) is held:
+            else:
                 description = self._describe(replica)
                 held.cuts[replica.number] = store.cut(), description
                 step.answer(replica.number, description)

@@ -76,8 +76,8 @@ class BackupSource:
 
     def _shard(self, number: int) -> Replica | None:
         """Return the running replica of a shard of database 0, or None."""
-        is_shard = any(it.number == number for it in self._config.layout.slot_shards)
-        return self._groups.get(number) if is_shard else None
+        shards = self._config.layout.shards
+        return self._groups.get(number) if number < len(shards) and shards[number].slots else None
 
     def layout(self) -> bytes:
         """Return the encoded placement of all groups, from which the client chooses its sources."""
@@ -150,7 +150,7 @@ class BackupSource:
         machine: Any = replica.machine
         cluster = self._config.identity().cluster_id
         has_cell = int(self._locks.lock_membership.is_bootstrapped)
-        index = replica.status().applied
+        index = replica.applied_index
         generation = 0 if replica.number == CELL_GROUP else machine.generation
         return [cluster, self._restored, has_cell, index, machine.count, generation]
 
