@@ -38,6 +38,8 @@ MAPPED: Final = 4
 DATABASES: Final = 5
 #: From this level on, nodes send each other the messages of PUBLISH.
 PUBSUB: Final = 5
+#: From this level on, a transaction may have keys in several shards.
+TRANSACTIONS: Final = 5
 
 
 class Level:

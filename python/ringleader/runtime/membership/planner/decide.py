@@ -646,8 +646,10 @@ class _Draft:
                     f"commands that wait over {self.observed.patience_ms} ms get -CLUSTERDOWN: to "
                     f"prevent that, first raise limits.patience_ms to {advised_ms} on all nodes"
                 )
+            is_new = self.map.head.level >= level.TRANSACTIONS
+            fails = "a script or RENAME" if is_new else "a MULTI or MSETNX"
             self.notes.append(
-                "after the split, a MULTI or MSETNX may fail if its keys have no common {tag}"
+                f"after the split, {fails} may fail if its keys have no common {{tag}}"
             )
             widths = [len(shard.slots) for shard in self.map.slot_shards]
             # All shards are equal when each is as narrow as the narrowest is now, and after each
