@@ -11,11 +11,12 @@ from collections.abc import Callable
 from typing import Final, final
 
 from ringleader.limits import LOCK_STUCK_MS, TRANSACTION_PAUSE_MS
+from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.replies import Reply
 from ringleader.runtime.groups.router import Router
 from ringleader.services.store.machine import two_phase
 from ringleader.services.store.machine.store import Store
-from ringleader.services.store.transactions.sender import Sender, ignore
+from ringleader.services.store.transactions.sender import Sender
 
 #: The feature level from which a cluster has transactions across shards.
 LEVEL: Final = 5

@@ -197,7 +197,7 @@ class StoreService(Service):
             async with asyncio.timeout(COORDINATOR_DRAIN_S):
                 while transactions.is_busy:  # or other nodes would have to recover its transactions
                     await asyncio.sleep(COORDINATOR_BACKOFF_S_MIN)
-                    transactions.send_reports()
+                    transactions.sender.send_reports()
 
     async def stop(self) -> None:
         """Close the connections of the Redis clients that are left after `drain`."""

@@ -27,19 +27,20 @@ class Client(Answer):
 
 
 def finish(group: TransactionGroup, clients: list[Client]) -> None:
-    group.until(lambda: all(len(it.got) == it.count for it in clients), 50_000)
+    group.until(lambda: all(len(it.got) == it.count for it in clients), 500)
     group.until(group.is_clean, 30)
     assert [reply for it in clients for reply in it.got if type(reply) is not list] == []
 
 
-@pytest.mark.parametrize("count", [30, pytest.param(10_000, marks=pytest.mark.soak)])
-def test_two_clients_in_opposite_order_both_finish(count: int) -> None:
+@pytest.mark.parametrize("rounds", [1, pytest.param(400, marks=pytest.mark.soak)])
+def test_two_clients_in_opposite_order_both_finish(rounds: int) -> None:
     group = TransactionGroup()
     commands = [[b"INCR", key(0)], [b"INCR", key(1)]]
-    clients = [Client(group, "a", commands, count), Client(group, "b", commands[::-1], count)]
-    finish(group, clients)
-    assert group.values(0, 1) == [2 * count] * 2
-    assert all(first == second for it in clients for first, second in it.got)
+    for _ in range(rounds):
+        clients = [Client(group, "a", commands, 25), Client(group, "b", commands[::-1], 25)]
+        finish(group, clients)
+        assert all(first == second for it in clients for first, second in it.got)
+    assert group.values(0, 1) == [50 * rounds] * 2
 
 
 @pytest.mark.parametrize("woken", [2, 256])

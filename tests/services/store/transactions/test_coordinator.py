@@ -9,6 +9,7 @@ from support.node_group import NAMES, Answer
 from support.transaction_group import TransactionGroup, key
 
 from ringleader.limits import SESSION_IDLE_MS
+from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.replies import NULL_ARRAY
 from ringleader.runtime.groups import requests
 from ringleader.runtime.groups.pending import UNCERTAIN
@@ -17,7 +18,7 @@ from ringleader.runtime.groups.routing import Origin
 from ringleader.runtime.peers.codec import PeerResponse
 from ringleader.services.store.machine import two_phase
 from ringleader.services.store.transactions import coordinator
-from ringleader.services.store.transactions.sender import Sender, ignore
+from ringleader.services.store.transactions.sender import Sender
 
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 

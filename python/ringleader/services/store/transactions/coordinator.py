@@ -128,10 +128,6 @@ class Coordinator:
             self.recovery.poll()
             self.sender.send_reports()
 
-    def send_reports(self) -> None:
-        """Send the gathered reports now, because the node is stopping."""
-        self.sender.send_reports()
-
     @property
     def is_busy(self) -> bool:
         """Return whether a transaction, a command of the recovery or a report is unfinished."""

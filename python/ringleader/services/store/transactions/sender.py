@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import final
 
 from ringleader.limits import COORDINATOR_REPORT_IDS
+from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.replies import Reply
 from ringleader.runtime.groups.pending import UNCERTAIN, PendingCommand
 from ringleader.runtime.groups.router import Router
@@ -31,10 +32,6 @@ class _Call:
         if reply is UNCERTAIN:
             self._sender.router.uncertain -= 1  # no client gets this reply
         self._done(reply)
-
-
-def ignore(reply: Reply) -> None:
-    """Drop the reply to a command whose loss the recovery makes up for."""
 
 
 @final
@@ -108,7 +105,7 @@ class Sender:
             self.send(shard, forget_args(self.reports.pop(shard)), ignore)
 
     def send_reports(self) -> None:
-        """Send all reports that have gathered."""
+        """Send all reports that have gathered. The recovery makes up for any that is lost."""
         while self.reports:
             shard, ids = self.reports.popitem()
             self.send(shard, forget_args(ids), ignore)
