@@ -27,12 +27,14 @@ assert slot_of(b"b") < MIDDLE <= slot_of(b"a")
 
 
 class Client:
-    def __init__(self, group: NodeGroup, name: str) -> None:
-        cluster: Any = SimpleNamespace(name=name, level=SimpleNamespace(active=4))
+    def __init__(self, group: Splitting, name: str) -> None:
+        level = SimpleNamespace(active=max(4, group.level))
+        cluster: Any = SimpleNamespace(name=name, level=level)
         self.group = group
         self.session = RedisSession(
             ServerState(group[name].router, cluster, TABLE), lambda session: None
         )
+        group.states.append(self.session.state)
 
     def send(self, *lines: str) -> None:
         for words in map(str.split, lines):
@@ -42,7 +44,7 @@ class Client:
     def replies(self) -> str:
         """Those to all that was sent, on one line."""
         out = b""
-        for _ in range(300):
+        for _ in range(1000):
             self.session.drain()
             out += self.session.take()
             if not self.session.unanswered_count:
@@ -58,8 +60,11 @@ class Client:
 class Splitting(NodeGroup):
     """Shard 0, led by "a"; and the steps of its split."""
 
-    def __init__(self, holders: tuple[str, ...] = NAMES, consensus: str = "raft") -> None:
-        super().__init__([holders], consensus)
+    def __init__(
+        self, holders: tuple[str, ...] = NAMES, consensus: str = "raft", level: int = 1
+    ) -> None:
+        self.states: list[ServerState[RedisSession]] = []
+        super().__init__([holders], consensus, level)
         self.hosts = [holders, holders]
         self.parent: Any = self.lead("a")
         for node in self.nodes.values():
@@ -67,6 +72,15 @@ class Splitting(NodeGroup):
             node.router.local_replicas.append(None)
             node.router.timeout_s = 10.0
         self.links: dict[tuple[str, str], deque[Callable[[], None]]] = defaultdict(deque)
+
+    def tick(self, count: int = 1) -> None:
+        self._tick_states()
+        super().tick(count)
+
+    def _tick_states(self) -> None:
+        for state in self.states:
+            state.transactions.tick()
+            state.blocking.tick()
 
     def propose(self) -> None:
         entry = split_entries.split_entry(
@@ -95,6 +109,7 @@ class Splitting(NodeGroup):
 
     def stir(self, random: Random) -> None:
         """A little of what could happen next.  Each link keeps its order."""
+        self._tick_states()
         for node in self.nodes.values():
             node.time.pass_s(TICK_S / 2)
             node.time.catch_up()
@@ -127,15 +142,27 @@ COMMANDS = (
     "EXISTS {x} {y}",
     "MULTI;APPEND {x} {n};GET {x};EXEC",
 )
+#: These need level 5 once the split has come between their keys.
+ACROSS_SHARDS = (
+    "MULTI;APPEND {x} {n};MGET {x} {y};APPEND {y} {n};EXEC",
+    "WATCH {x} {y};APPEND {y} {n};MULTI;DEL {x};EXEC",
+    "WATCH {x}w {y}w;MULTI;APPEND {x} {n};EXEC",
+    "MSETNX {x} {n} {y} {n}",
+    "RPUSH {x}l {n};LMOVE {x}l {y}l LEFT RIGHT;LRANGE {y}l 0 -1",
+    "RPUSH {x}l {n};BRPOPLPUSH {x}l {y}l 0;LLEN {x}l",
+)
 OVER_ALL_KEYS = ("DBSIZE", "FLUSHDB", "KEYS {x}", "CLUSTER COUNTKEYSINSLOT {slot}")
 
 
-@pytest.mark.sampled(6)
+@pytest.mark.sampled(10)
+@pytest.mark.parametrize("level", [1, 5])
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("seed", range(12))
-def test_pipelines_get_the_replies_of_a_shard_that_is_not_split(seed: int, consensus: str) -> None:
+def test_pipelines_get_the_replies_of_a_shard_that_is_not_split(
+    seed: int, consensus: str, level: int
+) -> None:
     random = Random(seed)
-    group = Splitting(NAMES if seed % 4 else ("a", "b"), consensus)
+    group = Splitting(NAMES if seed % 4 else ("a", "b"), consensus, level)
     is_alone = seed % 2
     clients = {name: Client(group, name) for name in ([NAMES[seed % 3]] if is_alone else NAMES)}
     steps = [group.propose, *(partial(group.tell, name) for name in NAMES)]
@@ -143,12 +170,14 @@ def test_pipelines_get_the_replies_of_a_shard_that_is_not_split(seed: int, conse
     if seed % 5 < 2:
         due.setdefault(next(iter(due)) + random.randint(1, 6), partial(group.parent.transfer, "b"))
     sent: dict[str, list[str]] = defaultdict(list)
-    for turn in range(2000):
+    for turn in range(20_000):
         due.get(turn, group.prepare_split)()
         for name, client in clients.items():
             for _ in range(random.randint(0, 2) if turn < 90 else 0):
                 x, y = (f"{{{random.choice((LOW, HIGH))}}}{name}" for _ in range(2))
-                form = random.choice(COMMANDS + OVER_ALL_KEYS * is_alone)
+                form = random.choice(
+                    COMMANDS + OVER_ALL_KEYS * is_alone + ACROSS_SHARDS * (level == 5)
+                )
                 lines = form.format(x=x, y=y, n=turn, slot=slot_of(x.encode())).split(";")
                 sent[name] += lines
                 client.send(*lines)
@@ -158,7 +187,7 @@ def test_pipelines_get_the_replies_of_a_shard_that_is_not_split(seed: int, conse
             break
     for name, client in clients.items():
         assert group[name].router.shard_count == 2
-        assert client.replies() == Client(Splitting(), "a").ask(*sent[name])
+        assert client.replies() == Client(Splitting(level=level), "a").ask(*sent[name])
 
 
 @pytest.fixture
@@ -253,6 +282,33 @@ def test_what_cannot_be_atomic_any_more_does_nothing(
     group.split()
     assert error in client.ask(after)
     assert client.ask("DBSIZE") == ":2"
+
+
+@pytest.mark.parametrize("name", ["a", "c"])
+@pytest.mark.parametrize(
+    ("lines", "expected"),
+    [
+        ("MULTI;SET a 1;SET b 2;EXEC;MGET a b", "*2 +OK +OK *2 $1 1 $1 2"),
+        ("MULTI;SET a 1;SET b 2;DBSIZE;EXEC", "*3 +OK +OK :3"),
+        ("WATCH a b;SET a 1;MULTI;SET b 2;EXEC;GET b", "*-1 $-1"),
+        ("MSET a 1 b 2;MGET a b", "+OK *2 $1 1 $1 2"),
+        ("MSETNX a 1 b 2;MGET a b", ":1 *2 $1 1 $1 2"),
+        ("RPOPLPUSH {a}list b;LPOP b", "$1 e $1 e"),
+    ],
+)
+def test_from_level_5_a_split_between_the_keys_is_invisible(
+    name: str, lines: str, expected: str
+) -> None:
+    """The client's node sends the command to the old shard, and hears of the split only then."""
+    group = Splitting(level=5)
+    client = Client(group, name)
+    client.ask("RPUSH {a}list e")
+    group.split(told=tuple(set(NAMES) - {name}))
+    client.send(*lines.split(";"))
+    group.tick(3)
+    group.tell(name)
+    assert client.replies().endswith(expected)
+    assert client.session.state.transactions.committed == (not lines.startswith("WATCH"))
 
 
 @pytest.mark.parametrize("steps", range(7))

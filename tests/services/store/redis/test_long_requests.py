@@ -255,6 +255,13 @@ def test_handles_keep_their_format_and_bad_ones_are_refused() -> None:
             relay.open_remote("b", [], Random(size).randbytes(size) + b"+")
 
 
+@pytest.fixture
+def no_atomic_mset(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make a long MSET too large for a transaction."""
+    monkeypatch.setattr("ringleader.services.store.redis.commands.keyspace.MSET_ATOMIC_KEYS_MAX", 9)
+
+
+@pytest.mark.usefixtures("no_atomic_mset")
 def test_a_long_write_gives_a_shard_its_keys_at_once_and_outlives_its_client() -> None:
     router = FakeRouter(deferred=True)
     due: list[Callable[[], None]] = []
@@ -269,6 +276,7 @@ def test_a_long_write_gives_a_shard_its_keys_at_once_and_outlives_its_client() -
     assert sum(store.count for store in router.stores) == 20_000
 
 
+@pytest.mark.usefixtures("no_atomic_mset")
 def test_a_long_write_says_whether_anything_happened() -> None:
     talk = Talk()
     assert talk.ask("MSET", *range(10_000), "k" * 2**17, 1).startswith("ERR key exceeds")

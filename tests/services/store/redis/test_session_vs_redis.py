@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import random
 import socket
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,7 +13,10 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from services.store.redis.conversation import Talk
 from services.store.redis.fake_router import FakeRouter
+from services.store.redis.nodes import KEYS, Client, Cluster
+from support import random_commands
 from support.resp import encoded
+from support.scale import seeds
 from support.store_parts import redis_server
 
 
@@ -149,3 +153,53 @@ class TestSequences:
                 return
         data = b"".join(commands)
         assert of_session(data, deferred) == of_redis(redis_path, data)
+
+
+#: The commands whose replies do not depend on the order within a hash.
+_GRAMMARS = {
+    **random_commands.FAMILIES["lists"],
+    **random_commands.OTHERS,
+    **dict.fromkeys(("DEL", "TOUCH", "UNLINK"), "key key?"),
+    "HGETALL": "key",
+    "HSET": "key F item",
+    "HSETNX": "key F item",
+    "HINCRBY": "key F 1",
+    "MSET": "key,item+",
+    "ZADD": "key 1|2 item",
+    "ZSCORE": "key item",
+}
+_OUTSIDE_MULTI = ("LMOVE", "RPOPLPUSH", "MSETNX")
+
+
+def random_transactions(seed: int) -> bytes:
+    """Return transactions and single commands, whose three keys are in three shards."""
+    source = random.Random(seed)
+    keys = dict(zip((b"k", b"l", b"m"), KEYS.values(), strict=True))
+
+    def some(names: list[str], most: int) -> bytes:
+        data = b""
+        for name in source.choices(names, k=source.randint(0, most)):
+            args = random_commands.command(source, name, _GRAMMARS.get(name, "key key?"))
+            if name != "MSET" or len(args) % 2:  # Redis finds a missing value only at EXEC
+                data += encoded(*[keys.get(arg, arg) for arg in args])
+        return data
+
+    inside = [name for name in _GRAMMARS if name not in _OUTSIDE_MULTI] + ["DEL", "RPUSH"] * 5
+    outside = [*_OUTSIDE_MULTI, "MSET", "RPUSH", "RPUSH", "DEL", "WATCH"]
+    return b"".join(
+        some(outside, 4) + encoded("MULTI") + some(inside, 6) + encoded("EXEC") for _ in range(25)
+    )
+
+
+@pytest.mark.parametrize("seed", seeds(range(4), 20))
+def test_transactions_across_three_shards(redis_path: Path, seed: int) -> None:
+    data = encoded("HELLO", 2 + seed % 2) + encoded("ECHO", "start") + random_transactions(seed)
+    cluster = Cluster()
+    client = Client(cluster, "abc"[seed % 3])
+    client.session.receive(data)
+    ours, theirs = (
+        it.partition(b"start")[2].split(b"\r\n")
+        for it in (client.take(), of_redis(redis_path, data))
+    )
+    assert ours == theirs
+    assert cluster.coordinators["abc"[seed % 3]].committed >= 5
