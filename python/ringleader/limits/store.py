@@ -265,6 +265,8 @@ LUA_VARARG_PARAMETERS_MAX: Final = 4
 SCRIPT_SECONDS_MAX: Final = 2.0
 #: The messages that a script publishes, which are all sent in one turn.
 SCRIPT_MESSAGES_MAX: Final = 2**12
+#: The steps of one dry run for a script across shards, which all take place in one turn.
+SCRIPT_TRY_STEPS_MAX: Final = 16
 #: A batch whose scripts have run for this long takes no more commands.
 SCRIPT_BATCH_SECONDS: Final = 0.01
 #: A leader renews its trial copy after this time. It copies this many watches, and shares more.

@@ -5,16 +5,19 @@ from __future__ import annotations
 from collections import defaultdict, deque
 from collections.abc import Callable
 from functools import partial
+from itertools import permutations
 from random import Random
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from services.store.redis.fake_router import SANDBOX
 from support.node_group import NAMES, TICK_S, NodeGroup
 
 from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.config.slots import SLOTS, slot_of
 from ringleader.services.store.machine import split_entries
+from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.redis import cursors
 from ringleader.services.store.redis.commands.table import TABLE
 from ringleader.services.store.redis.session import RedisSession
@@ -71,6 +74,7 @@ class Splitting(NodeGroup):
             node.router.use_map([holders], [0] * SLOTS, [0])
             node.router.local_replicas.append(None)
             node.router.timeout_s = 10.0
+            self.add_lua(node.name, 0)
         self.links: dict[tuple[str, str], deque[Callable[[], None]]] = defaultdict(deque)
 
     def tick(self, count: int = 1) -> None:
@@ -78,9 +82,17 @@ class Splitting(NodeGroup):
         super().tick(count)
 
     def _tick_states(self) -> None:
+        if self.level >= 5:  # a coordinator begins nothing on a shard whose leader is unknown
+            for node, peer in permutations(self.nodes.values(), 2):
+                node.router.learn_claims(peer.name, peer.router.claims())
         for state in self.states:
             state.transactions.tick()
             state.blocking.tick()
+
+    def add_lua(self, name: str, number: int) -> None:
+        replica: Any = self[name].router.local_replicas[number]
+        if replica is not None:
+            replica.machine.trial = Trial(replica.machine, SANDBOX.run, lambda *args: None)
 
     def propose(self) -> None:
         entry = split_entries.split_entry(
@@ -98,6 +110,7 @@ class Splitting(NodeGroup):
                 child: Any = node._shard(1)
                 child.machine.adopt(parent.machine.child_state)
                 node.router.add(child)
+                self.add_lua(node.name, 1)
 
     def split(self, told: tuple[str, ...] = NAMES) -> None:
         self.propose()
@@ -148,6 +161,7 @@ ACROSS_SHARDS = (
     "WATCH {x} {y};APPEND {y} {n};MULTI;DEL {x};EXEC",
     "WATCH {x}w {y}w;MULTI;APPEND {x} {n};EXEC",
     "MSETNX {x} {n} {y} {n}",
+    "EVAL return(redis.call('append',KEYS[1],redis.call('strlen',KEYS[2]))) 2 {x} {y}",
     "RPUSH {x}l {n};LMOVE {x}l {y}l LEFT RIGHT;LRANGE {y}l 0 -1",
     "RPUSH {x}l {n};BRPOPLPUSH {x}l {y}l 0;LLEN {x}l",
 )
@@ -164,6 +178,8 @@ def test_pipelines_get_the_replies_of_a_shard_that_is_not_split(
     random = Random(seed)
     group = Splitting(NAMES if seed % 4 else ("a", "b"), consensus, level)
     is_alone = seed % 2
+    for name in NAMES:
+        Client(group, name)  # its state serves the waits of blocking commands
     clients = {name: Client(group, name) for name in ([NAMES[seed % 3]] if is_alone else NAMES)}
     steps = [group.propose, *(partial(group.tell, name) for name in NAMES)]
     due = dict(zip(random.sample(range(10, 35), len(steps)), steps, strict=True))
@@ -293,6 +309,7 @@ def test_what_cannot_be_atomic_any_more_does_nothing(
         ("WATCH a b;SET a 1;MULTI;SET b 2;EXEC;GET b", "*-1 $-1"),
         ("MSET a 1 b 2;MGET a b", "+OK *2 $1 1 $1 2"),
         ("MSETNX a 1 b 2;MGET a b", ":1 *2 $1 1 $1 2"),
+        ("EVAL return(redis.call('del',KEYS[1],KEYS[2])) 2 b {a}list;DBSIZE", ":1 :0"),
         ("RPOPLPUSH {a}list b;LPOP b", "$1 e $1 e"),
     ],
 )

@@ -144,7 +144,7 @@ def test_a_script_that_keeps_other_writes_waiting_is_stopped() -> None:
     stopped = ask(group, "a", ENDLESS)
     group["a"].turn()
     group.settle()
-    assert "other writes waited" in stopped[0].text
+    assert "it ran for more than" in stopped[0].text
     assert group.values() == {None}
 
 

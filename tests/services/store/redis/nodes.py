@@ -6,11 +6,13 @@ from types import SimpleNamespace
 from typing import Any
 
 from services.store.redis.conversation import replies_in
+from services.store.redis.fake_router import SANDBOX
 from support.node_group import NAMES
 from support.resp import encoded
 from support.transaction_group import TransactionGroup, key
 
 from ringleader.runtime.datadir.level import Level
+from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.redis.commands.table import TABLE
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.state import ServerState
@@ -27,6 +29,8 @@ class Cluster(TransactionGroup):
         for name in NAMES:
             node: Any = SimpleNamespace(name=name, dc="eu", level=Level(5))
             state = self.states[name] = ServerState(self[name].router, node, TABLE)
+            for replica in self[name].shards:
+                replica.machine.trial = Trial(replica.machine, SANDBOX.run, lambda *args: None)
             self.coordinators[name] = state.transactions
 
     def tick(self, count: int = 1) -> None:
@@ -53,6 +57,10 @@ class Client:
         """Send commands that are separated by semicolons, as one pipeline."""
         commands = [[KEYS.get(word, word) for word in line.split()] for line in lines.split(";")]
         self.session.receive(b"".join(encoded(*args) for args in commands))
+        return self
+
+    def eval(self, script: str, *keys: str) -> Client:
+        self.session.receive(encoded("EVAL", script, len(keys), *map(KEYS.get, keys, keys)))
         return self
 
     def take(self) -> bytes:

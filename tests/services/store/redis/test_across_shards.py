@@ -81,9 +81,11 @@ def test_a_failed_transaction_publishes_nothing_and_messages_are_bounded(monkeyp
 
 def test_commands_without_keys_run_afterwards(cluster: Cluster) -> None:
     assert cluster.ask("MULTI;DBSIZE;SET X 1;SET Y 1;EXEC")[-1] == [2, OK, OK]
-    *_, refusal, size = cluster.ask("MULTI;FLUSHDB;SET X 2;SET Z 2;EXEC;DBSIZE")
-    assert (refusal[:9], size) == ("CROSSSLOT", 2)
-    assert cluster.ask("MULTI;GET X;GET Y;FLUSHDB;EXEC;DBSIZE")[-2:] == [[b"1", b"1", OK], 0]
+
+
+def test_flushdb_keeps_its_place_and_empties_all_shards(cluster: Cluster) -> None:
+    replies = cluster.ask("MSET X 1 Y 1 Z 1;MULTI;GET X;FLUSHDB;SET Y 2;EXEC;MGET X Y Z")
+    assert replies[-2:] == [[b"1", OK, OK], [None, b"2", None]]
 
 
 @pytest.mark.parametrize(
@@ -162,3 +164,57 @@ def test_blocked_moves_share_the_elements_and_one_times_out(cluster: Cluster) ->
     assert not any(
         it.blocking.commands or it.blocking.unsettled_count for it in cluster.states.values()
     )
+
+
+def test_a_script_across_shards_sees_its_own_writes(cluster: Cluster) -> None:
+    script = """
+        redis.call('mset', KEYS[1], 1, KEYS[2], 2)
+        redis.call('incr', KEYS[2])
+        redis.call('rpush', '{' .. KEYS[1] .. '}list', 'a', 'b')
+        return {
+            redis.call('mget', KEYS[2], KEYS[1]),
+            redis.call('lrange', '{' .. KEYS[1] .. '}list', 0, -1),
+            redis.pcall('lpop', KEYS[1]).err:sub(1, 9),
+        }"""
+    (reply,) = Client(cluster, "c").eval(script, "X", "Y").replies()
+    assert reply == [[b"3", b"1"], [b"a", b"b"], b"WRONGTYPE"]
+    assert cluster.ask("MGET X Y;DBSIZE") == [[b"1", b"3"], 3]
+
+
+def test_competing_scripts_and_writes_lose_no_update(cluster: Cluster) -> None:
+    script = """
+        local sum = redis.call('get', KEYS[1]) + 1
+        redis.call('set', KEYS[1], sum)
+        return redis.call('rpush', KEYS[2], sum)"""
+    cluster.ask("SET X 0")
+    clients = [Client(cluster, name).eval(script, "X", "Y") for name in NAMES * 2]
+    for _ in range(10):
+        cluster.ask("INCRBY X 100")
+    assert sorted(client.replies()[0] for client in clients) == [1, 2, 3, 4, 5, 6]
+    total, sums = cluster.ask("GET X;LRANGE Y 0 -1")
+    assert (total, [int(it) % 100 for it in sums]) == (b"1006", [1, 2, 3, 4, 5, 6])
+    assert not any(state.last_on_slot for state in cluster.states.values())
+
+
+@pytest.mark.parametrize(
+    ("call", "error"),
+    [
+        ("redis.pcall('rename', KEYS[1], KEYS[2])", "call RENAME with keys in several shards"),
+        ("redis.pcall('xadd', KEYS[2], '*', 'f', 1)", "call XADD with *"),
+        ("redis.pcall('lrange', KEYS[2], 0, -1)", "too much work"),
+        ("while true do end", "was stopped"),
+    ],
+)
+def test_a_refused_script_across_shards_changes_nothing(call: str, error: str) -> None:
+    talk = Talk()
+    talk.ask("RPUSH", "b", *range(30_000))
+    assert error in talk.ask("EVAL", f"redis.call('set', KEYS[1], 1) {call}", 2, "a", "b")
+    assert talk.line("EXISTS a") == 0
+
+
+def test_a_script_across_shards_keeps_its_writes_after_an_ordinary_error() -> None:
+    talk = Talk()
+    script = "redis.call('set', KEYS[1], 1) redis.call('get', 'undeclared')"
+    assert "outside the slots" in talk.ask("EVAL", script, 2, "a", "b")
+    assert talk.line("GET a") == b"1"
+    assert "read-only" in talk.ask("EVAL_RO", script, 2, "a", "b")

@@ -16,7 +16,7 @@ from support.store_parts import redis_server
 from ringleader.runtime.base.replies import CommandError, ReplyError
 from ringleader.runtime.groups import attachments
 from ringleader.services.store.lua.sandbox import script_sha
-from ringleader.services.store.machine import script_calls
+from ringleader.services.store.machine import script_calls, scripts
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.redis.commands.known_scripts import COUNTERS
 
@@ -107,9 +107,8 @@ def test_a_database_lets_scripts_use_any_key_and_the_time_of_the_log(talk: Talk)
     assert talk.ask("EVAL", script, 0) == [[b"b"], [b"%d" % (NOW_MS // 1000), b"7000"]]
 
 
-def test_database_0_allows_only_the_declared_slots_of_one_shard() -> None:
+def test_database_0_allows_only_the_declared_slots() -> None:
     talk = Talk()
-    assert talk.ask("EVAL", INCR, 2, "a", "b").startswith("CROSSSLOT")
     assert talk.ask(*calling("MSET", "{a}1", 1, "{a}2", 2)) == b"OK"
     assert "outside the slots" in talk.ask(*calling("MSET", "{a}1", 9, "b", 9))
     assert "outside the slots" in talk.ask("EVAL", "return redis.call('get', 'a')", 0)
@@ -139,7 +138,7 @@ def test_a_stopped_script_changes_nothing(
 ) -> None:
     limits = {"BATCH_COMMANDS_MAX": 200, "TRANSACTION_BYTES_MAX": 2**16}
     for name, value in (limits | {"COMMAND_BYTES_MAX": 2**20, "LUA_REPLY_ITEMS_MAX": 2000}).items():
-        monkeypatch.setattr(script_calls, name, value)
+        monkeypatch.setattr(scripts if name.startswith("LUA") else script_calls, name, value)
     script = f"redis.call('set', 'w', 1) {rest}"
     talk.line("WATCH w")
     talk.send("EVAL", script, 0)
@@ -220,7 +219,7 @@ def test_the_deadline_holds_while_a_script_makes_no_calls() -> None:
 
     calls = script_calls.ScriptCalls(Store(), lambda command, args: None)
     args = [b"SCRIPT.RUN", b"", b"0", SHA, b"", b""]
-    with pytest.raises(CommandError, match="other writes waited"):
+    with pytest.raises(CommandError, match="it ran for more than"):
         list(calls.running(pausing, args, b"", iter(range(200)).__next__))
 
 

@@ -291,6 +291,7 @@ INTERNAL: Final = _table(
         scripts.not_run,
         scripts.declared_keys,
     ),
+    ("SCRIPT.TRY", -3, "read internal level5", 2, -1, 1, scripts.try_),
     ("SLOT.COUNT", 2, "read internal", 0, 0, 0, internal.slot_count),
     ("SLOT.KEYS", 3, "read internal", 0, 0, 0, internal.slot_keys),
     ("STREAM.LAST", -2, "read internal level5", 1, -1, 1, blocking.stream_last),

@@ -152,6 +152,10 @@ class Keys(ABC):
         """Find out whether a command needs a locked slot. `Store` implements this."""
 
     @abstractmethod
+    def running_on_copy(self, commands: Iterable[list[bytes]]) -> Generator[None, None, Reply]:
+        """Run a transaction in steps, without changing any key. `Store` implements this."""
+
+    @abstractmethod
     def running(
         self, commands: Iterable[list[bytes]], is_short: bool
     ) -> Generator[None, None, Reply]:

@@ -10,15 +10,12 @@ from ringleader.kernels import hashing
 from ringleader.limits import (
     BATCH_COMMANDS_MAX,
     COMMAND_BYTES_MAX,
-    LUA_MEMORY_BYTES_MAX,
-    LUA_REPLY_ITEMS_MAX,
     SCRIPT_MESSAGES_MAX,
     SCRIPT_SECONDS_MAX,
     STORE_KEY_BYTES_MAX,
     TRANSACTION_BYTES_MAX,
 )
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError, ReplyStream, Rows
-from ringleader.runtime.base.streams import ListingStream, ValueStream, held_bytes, shaped
 from ringleader.services.store.machine import scripts
 from ringleader.services.store.machine.arguments import check_channel
 from ringleader.services.store.machine.commands import (
@@ -30,6 +27,7 @@ from ringleader.services.store.machine.commands import (
     keys_of,
     seeded,
 )
+from ringleader.services.store.machine.scripts import stopped, whole
 from ringleader.services.store.machine.stepwise import Steps, resumed
 
 if TYPE_CHECKING:
@@ -79,17 +77,12 @@ TOO_LARGE: Final = (
 _ARGUMENT_BYTES: Final = 5
 
 
-def stopped(why: str) -> CommandError:
-    """Return the error that ends a script at a limit."""
-    return CommandError(
-        f"ERR The script was stopped and has changed nothing, because {why}. "
-        "Divide its work among several scripts."
-    )
-
-
 @final
 class ScriptCalls:
     """Runs one SCRIPT.RUN on a store.
+
+    Args:
+        begin: begins each checked call in place of the store.
 
     Attributes:
         writes: the commands that repeat the script's changes on the replicas.
@@ -98,6 +91,7 @@ class ScriptCalls:
     """
 
     __slots__ = (
+        "_begin_call",
         "_bytes",
         "_is_read_only",
         "_messages",
@@ -108,7 +102,10 @@ class ScriptCalls:
         "writes",
     )
 
-    def __init__(self, store: Store, refusal_of: Refusal) -> None:
+    def __init__(
+        self, store: Store, refusal_of: Refusal, begin: Callable[[list[bytes]], Reply] | None = None
+    ) -> None:
+        self._begin_call = begin or store.begin
         self._store = store
         self._refusal_of = refusal_of
         self._is_read_only = False
@@ -139,7 +136,7 @@ class ScriptCalls:
         try:
             while True:
                 if clock_s() > deadline_s:
-                    raise stopped(f"other writes waited for it for {SCRIPT_SECONDS_MAX:g} s")
+                    raise stopped(f"it ran for more than {SCRIPT_SECONDS_MAX:g} s")
                 call = script.send(reply)
                 if call is None:
                     reply = yield
@@ -149,7 +146,7 @@ class ScriptCalls:
                     if kind is GeneratorType:
                         reply = yield from resumed(store, reply)
                     if isinstance(reply, (ReplyStream, Rows)):
-                        reply = yield from _whole(reply)
+                        reply = yield from whole(reply)
                 if store.data.value_bytes > most_bytes:
                     raise stopped(f"it added more than {COMMAND_BYTES_MAX >> 20} MiB of data")
                 if not has_time():
@@ -186,7 +183,7 @@ class ScriptCalls:
             self._count(size + _ARGUMENT_BYTES * len(args))
             if self.refusal is None:
                 self.refusal = self._refusal_of(command, args)
-        return self._store.begin(args)
+        return self._begin_call(args)
 
     def _local(self, args: list[bytes]) -> Reply:
         """Answer a call that is no command on keys."""
@@ -217,29 +214,3 @@ class ScriptCalls:
         count = len(self.writes) + len(self._messages) // 2
         if self._bytes > TRANSACTION_BYTES_MAX or count > BATCH_COMMANDS_MAX:
             raise stopped(TOO_LARGE)
-
-
-def _whole(reply: Reply) -> Generator[None, None, Reply]:
-    """Read the streams in a reply in steps, and return it as an ordinary value.
-
-    Raises:
-        CommandError: it is too large for a script.
-    """
-    if isinstance(reply, Rows):
-        for at, item in enumerate(reply):
-            reply[at] = yield from _whole(item)
-        return reply
-    if not isinstance(reply, (ListingStream, ValueStream)):
-        return reply.whole() if isinstance(reply, ReplyStream) else reply
-    items: list[Reply] = []
-    size = 0
-    for part in reply.parts():
-        items += part
-        size += held_bytes(part)
-        if len(items) > LUA_REPLY_ITEMS_MAX or size > LUA_MEMORY_BYTES_MAX:
-            raise stopped(
-                f"one call returned more than {LUA_REPLY_ITEMS_MAX} elements or "
-                f"{LUA_MEMORY_BYTES_MAX >> 20} MiB"
-            )
-        yield
-    return shaped(items, reply.kind) if isinstance(reply, ValueStream) else items

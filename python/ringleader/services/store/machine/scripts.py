@@ -3,11 +3,14 @@
     SCRIPT.RUN mode count key ... argument ... sha1 text ATTACHED
     SCRIPT.EXEC watches commands digest texts ATTACHED
     SCRIPT.DONE writes reply [items ...]
+    SCRIPT.TRY commands key ...
 
 SCRIPT.EXEC is an EXEC with scripts among its commands. Their texts are moved to `texts`. Neither it
 nor SCRIPT.RUN enters the log: the leader runs each script, and logs SCRIPT.DONE in its place
 (`trial.py`). That applies the script's writes and returns its reply. A long array continues in
 further arguments, so that it is decoded in steps.
+
+SCRIPT.TRY is a read, which serves a script across shards (`redis/commands/spanning_scripts.py`).
 """
 
 from __future__ import annotations
@@ -18,9 +21,21 @@ from typing import Final
 
 import msgspec
 
-from ringleader.limits import STORE_STEP_BYTES
-from ringleader.runtime.base.replies import CommandError, Reply, pack, unpack
-from ringleader.runtime.base.streams import is_long, portions
+from ringleader.limits import (
+    LUA_MEMORY_BYTES_MAX,
+    LUA_REPLY_ITEMS_MAX,
+    SCRIPT_TRY_STEPS_MAX,
+    STORE_STEP_BYTES,
+)
+from ringleader.runtime.base.replies import CommandError, Reply, ReplyStream, Rows, pack, unpack
+from ringleader.runtime.base.streams import (
+    ListingStream,
+    ValueStream,
+    held_bytes,
+    is_long,
+    portions,
+    shaped,
+)
 from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.services.store.machine.batches import decode_commands, decoding_commands
 from ringleader.services.store.machine.internal import Watch, exec_args
@@ -29,6 +44,8 @@ from ringleader.services.store.machine.keys import Keys
 RUN: Final = b"SCRIPT.RUN"
 EXEC: Final = b"SCRIPT.EXEC"
 DONE: Final = b"SCRIPT.DONE"
+TRY: Final = b"SCRIPT.TRY"
+ONE_SHARD: Final = "Give its keys one {hash tag}, or use a database from 1 to 15"
 #: The letters of a mode: the script may not write, and it may use only the slots of its keys.
 READ_ONLY: Final = b"r"
 SHARDED: Final = b"s"
@@ -120,6 +137,67 @@ def _finishing(
     """Apply the remaining writes of a script in steps, and return its reply."""
     yield from store.running(writes, is_short)
     return reply
+
+
+def stopped(why: str) -> CommandError:
+    """Return the error that ends a script at a limit."""
+    return CommandError(
+        f"ERR The script was stopped and has changed nothing, because {why}. "
+        "Divide its work among several scripts."
+    )
+
+
+def whole(reply: Reply) -> Generator[None, None, Reply]:
+    """Read the streams in a reply in steps, and return it as an ordinary value.
+
+    Raises:
+        CommandError: it is too large for a script.
+    """
+    if isinstance(reply, Rows):
+        for at, item in enumerate(reply):
+            reply[at] = yield from whole(item)
+        return reply
+    if not isinstance(reply, (ListingStream, ValueStream)):
+        return reply.whole() if isinstance(reply, ReplyStream) else reply
+    items: list[Reply] = []
+    size = 0
+    for part in reply.parts():
+        items += part
+        size += held_bytes(part)
+        if len(items) > LUA_REPLY_ITEMS_MAX or size > LUA_MEMORY_BYTES_MAX:
+            raise stopped(
+                f"one call returned more than {LUA_REPLY_ITEMS_MAX} elements or "
+                f"{LUA_MEMORY_BYTES_MAX >> 20} MiB"
+            )
+        yield
+    return shaped(items, reply.kind) if isinstance(reply, ValueStream) else items
+
+
+def try_args(commands: list[list[bytes]], keys: list[bytes]) -> list[bytes]:
+    """Return the SCRIPT.TRY for these commands. `keys` are those of the last one."""
+    return [TRY, _encode(commands), *keys]
+
+
+def try_(store: Keys, args: list[bytes]) -> Reply:
+    """Run SCRIPT.TRY: run commands on a copy of the keys, and return the last reply, packed.
+
+    Raises:
+        CommandError: that takes too long for a read, which cannot pause.
+    """
+    steps = _trying(store, args[1])
+    try:
+        for _ in range(SCRIPT_TRY_STEPS_MAX):
+            next(steps)
+    except StopIteration as end:
+        return end.value
+    raise CommandError(
+        f"ERR The script does too much work across shards, and was not executed. {ONE_SHARD}"
+    )
+
+
+def _trying(store: Keys, payload: bytes) -> Generator[None, None, Reply]:
+    replies = yield from store.running_on_copy((yield from decoding_commands(payload)))
+    return pack((yield from whole(replies[-1]))) if replies.__class__ is list else replies
 
 
 def not_run(store: Keys, args: list[bytes]) -> Reply:

@@ -647,6 +647,12 @@ class Store(participant.Participant, ReplicaMachine):
         view.answering, view._is_recording = answering, False
         return view
 
+    def running_on_copy(self, commands: Iterable[list[bytes]]) -> stepwise.Steps:
+        """Run a transaction on a copy of the keys, at the time of the current read."""
+        view = self.view(self.data.copy(), self.clock, True)
+        view.has_time = lambda: True  # the caller counts the steps
+        return view.running_transaction(commands, False)
+
     def running_transaction(
         self, commands: Iterable[list[bytes]], is_short: bool
     ) -> stepwise.Steps:

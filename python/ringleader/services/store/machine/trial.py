@@ -33,8 +33,8 @@ from ringleader.services.store.machine.script_calls import (
     Refusal,
     Runner,
     ScriptCalls,
-    stopped,
 )
+from ringleader.services.store.machine.scripts import stopped
 
 if TYPE_CHECKING:
     from ringleader.runtime.groups.machine import ChainView, Rewriting

@@ -7,7 +7,7 @@ several shards, EXEC).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from typing import Any, Final, Generic, NamedTuple, Protocol, TypeAlias, TypeVar, final
 
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
@@ -48,19 +48,19 @@ class FanOut(NamedTuple):
         self,
         session: ShardExecutor,
         waiter: ReplyWaiter,
-        known: tuple[int, Reply] = (-1, None),
+        known: tuple[Container[int], Reply] = ((), None),
         old_count: int = 0,
     ) -> Reply:
         """Send the command to each shard, and return the merged reply or PENDING.
 
         Args:
-            known: a shard that has answered already, and its reply.
+            known: the shards that have answered already, and their reply.
             old_count: how many shards the cluster had when `shards` was chosen, if that was in an
                 earlier iteration of the event loop. A shard may have been split since.
         """
         gather = Gather(waiter, len(self.shards), self.merge)
         for at, number in enumerate(self.shards):
-            if number == known[0]:
+            if number in known[0]:
                 gather.put(at, known[1])
             else:
                 part = gather.part(at)

@@ -15,6 +15,7 @@ from ringleader.limits import (
     CLIENTS_BYTES_MAX,
     CLIENTS_MAX,
 )
+from ringleader.runtime.base.scheduler import DeferredReply
 from ringleader.runtime.config.password import plain
 from ringleader.runtime.groups.routing import ClusterInfo, CommandRouter
 from ringleader.services.store.redis import stats
@@ -72,6 +73,7 @@ class ServerState(Generic[S]):
         unauthenticated: the sessions that have not authenticated; oldest first.
         blocking: the blocking commands of all connections.
         transactions: coordinates and recovers the transactions across shards.
+        last_on_slot: for each slot, what its next optimistic command waits for (`atomic.in_order`).
         pubsub: the subscriptions of all connections.
         held_bytes: memory held for all clients, as of the last check.
         second_port: the port for Redis Cluster clients, on which KEYS and SCAN return no keys
@@ -124,6 +126,7 @@ class ServerState(Generic[S]):
         self.pubsub = PubSub()
         self.blocking = BlockedCommands(router, cluster.name, warn)
         self.transactions = Coordinator(router)
+        self.last_on_slot: dict[int, DeferredReply] = {}
         self.held_bytes = 0
         self.stats = stats.CommandStats(table, clock_s)
         self.reset_counts()

@@ -22,7 +22,7 @@ from ringleader.runtime.base.scheduler import DeferredReply, Job, Steps
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.runtime.groups.routing import PENDING, MappedWaiter, ReplyWaiter
-from ringleader.services.store.machine.commands import INTERNAL, KNOWN, keys_of
+from ringleader.services.store.machine.commands import INTERNAL, KNOWN, DataCommand, keys_of
 from ringleader.services.store.machine.cross_shard import (
     CROSSSLOT,
     DIVISIBLE,
@@ -33,14 +33,18 @@ from ringleader.services.store.machine.cross_shard import (
     merge_of,
 )
 from ringleader.services.store.machine.internal import Watch
-from ringleader.services.store.machine.scripts import DONE, transaction_args
+from ringleader.services.store.machine.scripts import DONE, transaction_args, unwrapped
 from ringleader.services.store.machine.two_phase import encoding_part
-from ringleader.services.store.redis.commands.scripts import all_delivered
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.transactions.coordinator import ROUTE_AGAIN
 
 #: The feature level from which a transaction may span shards.
 LEVEL: Final = 5
+#: Stands in place of a reply if a command's keys are in several shards.
+SEVERAL_SHARDS: Final = ReplyError(CROSSSLOT)
+_CROWDED: Final = (
+    "TRYAGAIN too many commands across shards wait for the same keys: this one was not executed"
+)
 #: Each watched key, with its version or a condition (`machine/conditions.py`).
 Watched: TypeAlias = Mapping[bytes, int | bytes]
 #: Says where a command's reply is: at one shard, or in several replies that a function merges.
@@ -74,9 +78,59 @@ def answering(session: RedisSession, steps: Steps[Reply], waiter: ReplyWaiter) -
     waiter.resolve(reply)
 
 
-def was_split(reply: Reply) -> bool:
+def _was_split(reply: Reply) -> bool:
     """Return whether the router has refused a command because its shard was split meanwhile."""
     return reply.__class__ is ReplyError and reply.text in (CROSSSLOT, SPLIT_MEANWHILE)
+
+
+def delivered(session: RedisSession, reply: Reply) -> Reply:
+    """Send the messages that a script has published, and return its own reply."""
+    reply, messages = unwrapped(reply)
+    for at in range(0, len(messages), 2):
+        session.state.pubsub.publish(messages[at], messages[at + 1])
+    return reply
+
+
+def _all_delivered(session: RedisSession, reply: Reply) -> Reply:
+    """Send the messages of a transaction's scripts, and return its reply without them."""
+    return [delivered(session, each) for each in reply] if reply.__class__ is list else reply
+
+
+def in_one_shard(
+    session: RedisSession, command: DataCommand, args: list[bytes], slots: Collection[int]
+) -> Steps[Reply]:
+    """Run a command if one shard has these slots until then. Otherwise return SEVERAL_SHARDS."""
+    router = session.state.router
+    shard_count = router.shard_count
+    shard, *others = set(map(session.shards.__getitem__, slots))
+    if others:
+        return SEVERAL_SHARDS
+    reply = yield from awaited(partial(session.execute, command, args, shard))
+    return SEVERAL_SHARDS if _was_split(reply) and router.shard_count != shard_count else reply
+
+
+def in_order(session: RedisSession, slots: Collection[int], steps: Steps[Reply]) -> Steps[Reply]:
+    """Run an optimistic command after this node's earlier ones on the same slots. If they ran
+    together, all but one would have to begin again.
+
+    Raises:
+        CommandError: the earlier ones have taken longer than the router's timeout.
+    """
+    router, last = session.state.router, session.state.last_on_slot
+    deadline_s = router.clock.now_s() + router.timeout_s
+    earlier = [last[slot] for slot in slots if slot in last]
+    own = {slot: DeferredReply() for slot in slots}
+    last.update(own)
+    try:
+        yield from earlier
+        if router.clock.now_s() > deadline_s:
+            raise CommandError(_CROWDED)
+        return (yield from steps)
+    finally:
+        for slot, ended in own.items():
+            if last.get(slot) is ended:
+                del last[slot]
+            ended.resolve(None)
 
 
 def send(
@@ -90,7 +144,7 @@ def send(
     args = transaction_args(watched.items(), commands)
     if args[0] == b"EXEC":
         return session.execute(INTERNAL[b"EXEC"], args, shard, waiter)
-    mapped = MappedWaiter(waiter, partial(all_delivered, session))
+    mapped = MappedWaiter(waiter, partial(_all_delivered, session))
     return mapped.answer(session.execute(INTERNAL[args[0]], args, shard, mapped))
 
 
@@ -121,7 +175,7 @@ def attempt(
     shard_count = router.shard_count
     if len(shards) == 1:
         reply = yield from awaited(partial(send, session, watched, commands, min(shards)))
-        is_split = was_split(reply) and router.shard_count != shard_count
+        is_split = _was_split(reply) and router.shard_count != shard_count
         return ROUTE_AGAIN if is_split and may_span_shards(session) else reply
     division = _Division(session.shards, sorted(shards))
     for _ in division.adding(watched, commands):
@@ -135,7 +189,7 @@ def attempt(
         return reply
     for at, part in enumerate(parts.values()):
         if part[-1] is ATTACHED:
-            reply[at] = all_delivered(session, reply[at])
+            reply[at] = _all_delivered(session, reply[at])
     return error_of(reply, False) or (yield from division.merging(reply))
 
 
@@ -178,6 +232,10 @@ class _Division:
         command = KNOWN[args[0].upper()]
         numbers = [self._shard_of_slot[slot_of(key)] for key in keys_of(command, args)]
         first = numbers[0] if numbers else next(iter(self._commands))
+        if command.name == b"FLUSHDB":
+            for commands in self._commands.values():
+                commands.append(args)
+            return list(self._commands), merge_of(command.name, args)
         if numbers.count(first) == len(numbers):
             self._commands[first].append(args)
             return first

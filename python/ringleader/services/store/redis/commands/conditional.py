@@ -48,6 +48,11 @@ def _read(session: RedisSession, *args: bytes) -> Steps[Reply]:
 
 def _move(session: RedisSession, args: list[bytes], slots: set[int]) -> Steps[Reply]:
     """Run LMOVE or RPOPLPUSH across shards."""
+    return atomic.in_order(session, [slot_of(args[1])], _moving(session, args, slots))
+
+
+def _moving(session: RedisSession, args: list[bytes], slots: set[int]) -> Steps[Reply]:
+    """Try to move the next element until that succeeds, or the source is empty."""
     source, destination = args[1:3]
     from_end, to_end = args[3:] or (b"RIGHT", b"LEFT")
     from_left, _ = is_left(from_end), is_left(to_end)
@@ -87,11 +92,9 @@ ACROSS_SHARDS: Final[dict[bytes, _Across]] = {
 def _running(session: RedisSession, args: list[bytes], slots: set[int]) -> Steps[Reply]:
     """Run one of the three commands in the shard of its keys, or else across their shards."""
     command = commands.COMMANDS[args[0].upper()]
-    shard, *others = set(map(session.shards.__getitem__, slots))
-    if not others:
-        reply = yield from atomic.awaited(partial(session.execute, command, args, shard))
-        if not atomic.was_split(reply):
-            return reply
+    reply = yield from atomic.in_one_shard(session, command, args, slots)
+    if reply is not atomic.SEVERAL_SHARDS:
+        return reply
     return (yield from ACROSS_SHARDS[command.name](session, args, slots))
 
 

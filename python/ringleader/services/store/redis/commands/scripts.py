@@ -2,6 +2,7 @@
 
 This node finds a script's text in its own cache, and sends it to the leader of the script's shard,
 which runs it (`machine/trial.py`). The reply brings the messages that the script has published.
+A script whose keys are in several shards runs on this node instead (`spanning_scripts.py`).
 Below feature level 5, only the scripts in `known_scripts.py` work.
 """
 
@@ -11,13 +12,13 @@ from functools import partial
 from typing import Final
 
 from ringleader.runtime.base.replies import OK, CommandError, Reply
+from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.routing import MappedWaiter, ReplyWaiter
 from ringleader.services.store.lua.sandbox import script_sha
 from ringleader.services.store.machine import scripts
-from ringleader.services.store.machine.commands import INTERNAL, DataCommand
-from ringleader.services.store.machine.cross_shard import CROSSSLOT
-from ringleader.services.store.redis.commands import known_scripts
+from ringleader.services.store.machine.commands import INTERNAL, DataCommand, check_sizes
+from ringleader.services.store.redis.commands import atomic, known_scripts, spanning_scripts
 from ringleader.services.store.redis.commands.known_scripts import NOSCRIPT, eval_keys
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands
 from ringleader.services.store.redis.session import RedisSession
@@ -85,34 +86,29 @@ def queued(session: RedisSession, args: list[bytes]) -> tuple[DataCommand, list[
         return INTERNAL[scripts.DONE], scripts.done_args([], error.reply)
 
 
-def delivered(session: RedisSession, reply: Reply) -> Reply:
-    """Send the messages that a script has published, and return its own reply."""
-    reply, messages = scripts.unwrapped(reply)
-    for at in range(0, len(messages), 2):
-        session.state.pubsub.publish(messages[at], messages[at + 1])
-    return reply
-
-
-def all_delivered(session: RedisSession, reply: Reply) -> Reply:
-    """Send the messages of a transaction's scripts, and return its reply without them."""
-    return [delivered(session, each) for each in reply] if reply.__class__ is list else reply
-
-
 def eval_(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run one of `EVALS` on the shard of its keys. Without keys, that is the first shard."""
     if not needs_lua(session, args):
         return known_scripts.eval_(session, args, waiter)
     keys, shards = _keys(args), session.shards
     run = _run_args(session, args, keys)
-    shard = shards[0]
-    if keys and not session.database:
-        shard, *others = {shards[slot_of(key)] for key in keys}
-        if others:
-            raise CommandError(CROSSSLOT)
+    slots = set() if session.database else set(map(slot_of, keys))
+    if len(slots) > 1:
+        check_sizes(_RUN, run)
+        return session.run_alone(atomic.answering(session, _running(session, run, slots), waiter))
+    shard = shards[slots.pop() if slots else 0]
     is_counter = run[-3] in known_scripts.COUNTERS
-    change = known_scripts.counted if is_counter else partial(delivered, session)
+    change = known_scripts.counted if is_counter else partial(atomic.delivered, session)
     mapped = MappedWaiter(waiter, change)
     return mapped.answer(session.execute(_RUN, run, shard, mapped))
+
+
+def _running(session: RedisSession, run: list[bytes], slots: set[int]) -> Steps[Reply]:
+    """Run a script with keys in several slots of database 0, whichever shards have those."""
+    reply = yield from atomic.in_one_shard(session, _RUN, run, slots)
+    if reply is atomic.SEVERAL_SHARDS:
+        reply = yield from spanning_scripts.running(session, run, slots)
+    return atomic.delivered(session, reply)
 
 
 def script_load(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:

@@ -4,9 +4,10 @@ The data commands that MULTI queues take effect together (`atomic.py`). Nothing 
 and after a crash all or none have taken effect. EXEC does nothing if a watched key was modified
 (`watches.py`).
 
-Two kinds of queued commands are not wholly atomic. A command that visits every shard, such as KEYS
-or FLUSHDB, runs after the transaction. Only if the transaction is within one shard does it run in
-its place there. A command that touches no data, such as PUBLISH, runs on this node afterwards.
+Some queued commands are not wholly atomic. If the transaction is within one shard, a command that
+visits every shard, such as KEYS or FLUSHDB, runs in its place there, and afterwards on the others.
+Across shards, FLUSHDB is part of the transaction, and the reads run afterwards. A command that
+touches no data, such as PUBLISH, always runs on this node afterwards.
 
 Each database has its own log. So a transaction and its watched keys must be in one database.
 """
@@ -60,10 +61,6 @@ _WITHOUT_WAITING: Final[dict[bytes, Run[RedisSession]]] = {
 }
 _ONE_DATABASE: Final = "ERR a transaction cannot use two databases: send SELECT before MULTI"
 _FLUSHES: Final = (b"FLUSHDB", b"FLUSHALL")
-_EARLY_FLUSH: Final = (
-    "CROSSSLOT a transaction across shards cannot use keys after FLUSHDB or FLUSHALL: "
-    "send that command before MULTI"
-)
 
 #: The requests to shards that a queued command such as KEYS needs, or its error, or None.
 _Plan: TypeAlias = FanOut | ReplyError | None
@@ -72,6 +69,11 @@ _Plan: TypeAlias = FanOut | ReplyError | None
 def _shards_of(session: RedisSession, slots: Iterable[int]) -> set[int]:
     """Return the shards that have these slots."""
     return set(map(session.shards.__getitem__, slots))
+
+
+def _is_inside(plan: FanOut, shards: set[int]) -> bool:
+    """Return whether a command such as KEYS is part of the transaction on these shards."""
+    return not shards.isdisjoint(plan.shards) and (len(shards) == 1 or plan.command.is_write)
 
 
 class Transaction:
@@ -84,7 +86,6 @@ class Transaction:
     __slots__ = (
         "_bytes",
         "_data",
-        "_flushes_early",
         "_has_keyless",
         "_has_slow_commands",
         "_message_count",
@@ -106,8 +107,8 @@ class Transaction:
         self._slots: set[int] = set()
         #: The names of the queued commands that choose their shards themselves, such as KEYS.
         self._planned: set[bytes] = set()
-        #: True if one of `_data` has no key, and if one of them follows FLUSHDB or FLUSHALL.
-        self._has_keyless = self._flushes_early = False
+        #: True if one of `_data` has no key, as a script may.
+        self._has_keyless = False
         #: True if the commands that are not in `_data` must run in steps.
         self._has_slow_commands = False
         self._bytes = self._message_count = 0
@@ -177,7 +178,6 @@ class Transaction:
         self._check_shards(command, slots)
         self._slots |= slots
         self._has_keyless |= not slots
-        self._flushes_early |= not self._planned.isdisjoint(_FLUSHES)
         self._data.append(args)
         self._order.append(None)
         return "QUEUED"
@@ -286,10 +286,9 @@ class Transaction:
                 shards = {session.shards[0]}
             if len(shards) > 1 and not atomic.may_span_shards(session):
                 raise CommandError(SPLIT_MEANWHILE)
-            if len(shards) > 1 and self._flushes_early:
-                raise CommandError(_EARLY_FLUSH)
-            shard = min(shards) if len(shards) == 1 else -1
-            commands, plans = yield from self._planning(shard)
+            if len(shards) > 1 and not self._planned.isdisjoint(_FLUSHES):
+                shards = set(router.slot_shards)
+            commands, plans = yield from self._planning(shards)
             if session.database or router.shard_count == shard_count:
                 reply = []
                 if commands or watched:
@@ -298,13 +297,12 @@ class Transaction:
             return reply
         if not plans:
             return self._merge(reply, DeferredReply())
-        return (yield from self._finishing(reply, plans, shard, shard_count))
+        return (yield from self._finishing(reply, plans, shards, shard_count))
 
-    def _planning(self, shard: int) -> Steps[tuple[list[list[bytes]], deque[_Plan]]]:
+    def _planning(self, shards: set[int]) -> Steps[tuple[list[list[bytes]], deque[_Plan]]]:
         """Return the commands that must run together, and the plan of each queued command.
 
-        `shard` is the transaction's only shard, or -1. There are no plans if the commands without
-        data can run in one step.
+        There are no plans if the commands without data can run in one step.
         """
         if not self._has_slow_commands:
             return self._data, deque()
@@ -314,13 +312,13 @@ class Transaction:
             plans.append(plan := self._plan(*queued) if queued else None)
             if queued is None:
                 commands.append(next(data))
-            elif isinstance(plan, FanOut) and shard in plan.shards:
+            elif isinstance(plan, FanOut) and _is_inside(plan, shards):
                 commands.append(plan.args)
             yield None
         return commands, plans
 
     def _finishing(
-        self, replies: list[Reply], plans: deque[_Plan], shard: int, shard_count: int
+        self, replies: list[Reply], plans: deque[_Plan], shards: set[int], shard_count: int
     ) -> Steps[Reply]:
         """Run what follows the committed transaction, and put those replies among its `replies`."""
         session = self._session
@@ -329,7 +327,7 @@ class Transaction:
         for queued in self._order:
             plan = plans.popleft()  # freeing all plans at once would take long
             if isinstance(plan, FanOut):
-                known = shard, next(left) if shard in plan.shards else None
+                known = (shards, next(left)) if _is_inside(plan, shards) else ((), None)
                 run = partial(plan.run, session, known=known, old_count=shard_count)
                 reply = yield from atomic.awaited(run)
             elif queued is not None and plan is None:

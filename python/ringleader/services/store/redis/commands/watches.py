@@ -54,20 +54,26 @@ def watch(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
     keys, shards = args[1:], session.shards
     if len(session.watched) + len(keys) > CLIENT_WATCHED_KEYS_MAX:
         raise CommandError(f"ERR too many keys are watched, {CLIENT_WATCHED_KEYS_MAX} at most")
-    numbers = [shards[slot_of(key)] for key in keys]
-    if not may_span_shards(session):
-        earlier = (shards[slot_of(key)] for key in session.watched)
-        if len({*numbers, *earlier}) > 1:
-            raise CommandError(CROSSSLOT)
+    if (
+        not may_span_shards(session)
+        and len({shards[slot_of(key)] for key in (*keys, *session.watched)}) > 1
+    ):
+        raise CommandError(CROSSSLOT)
     check_sizes(_WATCH, args)  # before any part is begun
-    parts, merge = by_shard(b"WATCH", [b"WATCH", *keys], numbers)
     mapped = MappedWaiter(waiter, partial(_watching, session, keys))
-    gather = Gather(mapped, len(parts), merge)
     session.watched_database = session.database
     session.watches_in_flight += 1
+    return mapped.answer(send_watch(session, keys, mapped))
+
+
+def send_watch(session: RedisSession, keys: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Have their shards watch these keys. Return the version of each, an error, or PENDING."""
+    numbers = [session.shards[slot_of(key)] for key in keys]
+    parts, merge = by_shard(b"WATCH", [b"WATCH", *keys], numbers)
+    gather = Gather(waiter, len(parts), merge)
     for at, (number, part) in enumerate(parts):
         gather.put(at, session.execute(_WATCH, part, number, gather.part(at)))
-    return mapped.answer(gather.answer())
+    return gather.answer()
 
 
 def _watching(session: RedisSession, keys: list[bytes], versions: Reply) -> Reply:

@@ -1,0 +1,152 @@
+"""Runs a script whose keys are in several shards, as an optimistic transaction.
+
+No leader has all its keys, so the script runs on the client's node:
+
+1. The node watches each key before the script first uses it.
+2. It sends each call to its shard as a *dry run* (SCRIPT.TRY). That runs the script's earlier
+   writes to that shard and then the call on a copy of the keys, and returns the call's reply.
+3. It commits the writes as one transaction with those watches, and then answers.
+
+If a watched key was modified, nothing has happened, and the script runs again.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from functools import partial
+from typing import Final, final
+
+from ringleader.limits import CLIENT_WATCHED_KEYS_MAX
+from ringleader.runtime.base.replies import NULL_ARRAY, CommandError, Reply, ReplyError, unpack
+from ringleader.runtime.base.scheduler import Steps
+from ringleader.runtime.base.streams import whole_string
+from ringleader.runtime.config.slots import slot_of
+from ringleader.runtime.groups.routing import Origin
+from ringleader.services.store.machine import scripts
+from ringleader.services.store.machine.commands import INTERNAL, KNOWN, keys_of
+from ringleader.services.store.machine.cross_shard import DIVISIBLE, by_shard
+from ringleader.services.store.machine.script_calls import ScriptCalls
+from ringleader.services.store.machine.store import Store
+from ringleader.services.store.redis.commands import atomic
+from ringleader.services.store.redis.commands.watches import send_watch
+from ringleader.services.store.redis.session import RedisSession
+
+_CONTENDED: Final = ReplyError(
+    "TRYAGAIN other clients kept modifying the keys of this script across shards, so it was not "
+    f"executed. {scripts.ONE_SHARD}"
+)
+
+
+class _AttemptError(Exception):
+    """Ends an attempt, which has changed nothing. Unlike a call's error, Lua cannot catch it."""
+
+    def __init__(self, reply: Reply) -> None:
+        self.reply = reply
+
+
+def _refusal(what: str) -> _AttemptError:
+    text = f"CROSSSLOT A script across shards cannot {what}, and was not executed. "
+    return _AttemptError(ReplyError(text + scripts.ONE_SHARD))
+
+
+def running(session: RedisSession, run: list[bytes], slots: set[int]) -> Steps[Reply]:
+    """Run a SCRIPT.RUN whose keys have these slots, and return its reply with its messages."""
+    router = session.state.router
+    deadline_s = router.clock.now_s() + router.timeout_s
+    return atomic.in_order(session, slots, _retrying(session, run, slots, deadline_s))
+
+
+def _retrying(
+    session: RedisSession, run: list[bytes], slots: set[int], deadline_s: float
+) -> Steps[Reply]:
+    """Make attempts until one commits or fails for good, or the deadline has passed."""
+    while session.state.router.clock.now_s() < deadline_s:
+        attempt = _Attempt(session)
+        try:
+            reply = yield from attempt.running(run)
+        except _AttemptError as error:
+            if error.reply is not None:
+                return error.reply
+            continue
+        outcome = yield from atomic.running(session, attempt.watched, attempt.writes, slots)
+        if outcome is not NULL_ARRAY:
+            return reply if outcome.__class__ is list else outcome
+    return _CONTENDED
+
+
+@final
+class _Attempt:
+    """Runs a script once without changing anything, and collects its watches and writes.
+
+    Its methods raise `_AttemptError`, with the reply None if another attempt should follow.
+    """
+
+    def __init__(self, session: RedisSession) -> None:
+        self.watched: dict[bytes, int] = {}
+        self.writes: list[list[bytes]] = []
+        self._session = session
+        self._shard_count = session.state.router.shard_count
+        self._writes_of_shard: dict[int, list[list[bytes]]] = defaultdict(list)
+
+    def running(self, run: list[bytes]) -> Steps[Reply]:
+        """Run the script, and return its reply with its messages."""
+        state = self._session.state
+        yield from self._watching(scripts.declared_keys(run))
+        empty = Store(has_time=lambda: False)  # it gives the script only its time
+        empty.now = state.router.clock.wall_ms()
+        calls = ScriptCalls(empty, lambda command, args: None, self._calling)
+        self.writes = calls.writes
+        runner, clock_s = state.scripts.sandbox.run, state.router.clock.now_s
+        return (yield from calls.running(runner, run, run[-2], clock_s))
+
+    def _check(self, reply: Reply) -> None:
+        """End the attempt if a shard was split, or has refused a watch or a dry run."""
+        if self._session.state.router.shard_count != self._shard_count:
+            raise _AttemptError(None)
+        if reply.__class__ is ReplyError:
+            raise _AttemptError(None if reply.text.startswith("UNCERTAIN") else reply)
+
+    def _watching(self, keys: list[bytes]) -> Steps[None]:
+        """Watch those of these keys that are not watched yet."""
+        fresh = [key for key in keys if key not in self.watched]
+        if len(self.watched) + len(fresh) > CLIENT_WATCHED_KEYS_MAX:
+            raise _refusal(f"use more than {CLIENT_WATCHED_KEYS_MAX} keys")
+        if fresh:
+            versions = yield from atomic.awaited(partial(send_watch, self._session, fresh))
+            self._check(versions)
+            self.watched.update(zip(fresh, versions, strict=True))
+
+    def _calling(self, args: list[bytes]) -> Steps[Reply]:
+        """Return the reply that one of the script's calls will have."""
+        command = KNOWN[args[0].upper()]
+        if command.name == b"XADD" and b"*" in args[2:]:
+            raise _refusal("call XADD with *")  # the id would depend on the time of the commit
+        keys = keys_of(command, args)
+        yield from self._watching(keys)
+        numbers = [self._session.shards[slot_of(key)] for key in keys]
+        if len(set(numbers)) == 1:
+            return (yield from self._trying(numbers[0], args))
+        if command.name not in DIVISIBLE:
+            raise _refusal(f"call {command.name.decode()} with keys in several shards")
+        parts, merge = by_shard(command.name, args, numbers)
+        replies = []
+        for shard, part in parts:
+            replies.append((yield from self._trying(shard, part)))
+        return merge(replies)
+
+    def _trying(self, shard: int, args: list[bytes]) -> Steps[Reply]:
+        """Return the reply to a dry run of a command on one shard."""
+        command, earlier = KNOWN[args[0].upper()], self._writes_of_shard[shard]
+        dry_run = scripts.try_args([*earlier, args], keys_of(command, args))
+        execute = self._session.state.router.execute
+        self._check(None)
+        packed = yield from atomic.awaited(
+            partial(execute, Origin(0.0), INTERNAL[scripts.TRY], dry_run, shard)
+        )
+        self._check(packed)
+        if command.is_write:
+            earlier.append(args)
+        try:
+            return unpack((yield from whole_string(packed)))
+        except CommandError as error:
+            raise _AttemptError(error.reply) from None
