@@ -141,6 +141,13 @@ class TestRedisPy:
             pipeline.set(f"{{{prefix}}}a", 1).incr(f"{{{prefix}}}a").get(f"{{{prefix}}}a")
             assert pipeline.execute() == [True, 2, b"2"]
 
+    def test_the_default_pipeline_spans_shards(self, client: redis.Redis, prefix: str) -> None:
+        keys = [f"{prefix}:{number}" for number in range(30)]
+        with client.pipeline() as pipeline:
+            for key in keys:
+                pipeline.incr(key)
+            assert pipeline.mget(keys).execute() == [*[1] * 30, [b"1"] * 30]
+
     def test_watch(self, client: redis.Redis, prefix: str) -> None:
         key = f"{prefix}:w"
         client.set(key, "1")
@@ -346,7 +353,7 @@ def test_a_database_is_created_by_its_first_write_and_takes_any_transaction(
     ):
         assert (other.get("key0"), other.dbsize()) == (None, 0)
         with pytest.raises(ResponseError, match="database from 1 to 15"):
-            default.pipeline().mset(keys).execute()
+            default.sunion(list(keys))
         slots = default.execute_command("CLUSTER", "SLOTS")
         assert first.pipeline().mset(keys).incr("n").execute() == [True, 1]
         assert other.mget(keys) == list(keys.values())
@@ -360,10 +367,11 @@ def test_a_database_is_created_by_its_first_write_and_takes_any_transaction(
         assert first.dbsize() == 0
 
 
-def test_djangos_set_many_works_in_a_database(cluster: Cluster) -> None:
+@pytest.mark.parametrize("database", [0, 1])
+def test_djangos_set_many(cluster: Cluster, database: int) -> None:
     backend = pytest.importorskip("django.core.cache.backends.redis")
     node = cluster.nodes["eu-3"]
-    cache = backend.RedisCache(f"redis://{node.host}:{node.port}/1", {})
+    cache = backend.RedisCache(f"redis://{node.host}:{node.port}/{database}", {})
     values = {f"page{at}": at for at in range(20)}
     try:
         assert cache.set_many(values, timeout=60) == []

@@ -36,11 +36,7 @@ ENVIRONMENT = Path(os.environ.get("RINGLEADER_FRAMEWORKS", ROOT / "build/venv-fr
 WITH_OLD_REDIS = {"arq", "limits", "saq"}
 #: The quick starts that fail, by database. docs/howto/redis-clients.md gives the reasons.
 FAILING = {
-    0: {
-        *("aiocache", "apscheduler", "arq", "celery", "channels_redis", "django", "django_redis"),
-        *("dogpile_cache", "dramatiq", "limits", "python_redis_lock", "redis", "rq", "saq"),
-        "taskiq",
-    },
+    0: {"channels_redis", "dramatiq", "limits", "python_redis_lock", "rq", "taskiq"},
     1: {"taskiq"},
 }
 SECONDS_MAX = 60

@@ -94,6 +94,8 @@ TRANSACTION_LOCAL_COMMANDS: Final = 4
 TRANSACTION_MESSAGES_MAX: Final = 2**12
 #: An MSET with more keys than this, or more than TRANSACTION_BYTES_MAX, is atomic only by shard.
 MSET_ATOMIC_KEYS_MAX: Final = 2**16
+#: The keys of an MSETNX across shards. Each shard checks its own in one step.
+MSETNX_KEYS_MAX: Final = 2**14
 #: Keys that one connection may watch.
 CLIENT_WATCHED_KEYS_MAX: Final = 2**12
 CLIENT_NAME_BYTES_MAX: Final = 2**10

@@ -9,6 +9,7 @@ from services.store.redis.conversation import Talk
 from services.store.redis.nodes import Client, Cluster
 from support.node_group import NAMES
 
+from ringleader.limits import MSETNX_KEYS_MAX
 from ringleader.runtime.datadir.level import Level
 from ringleader.services.store.machine.cross_shard import CROSSSLOT
 from ringleader.services.store.redis.commands import keyspace, transactions
@@ -132,6 +133,12 @@ def test_one_of_several_msetnx_wins(cluster: Cluster) -> None:
     assert sorted(replies) == [0, 0, 1]
     assert cluster.ask("MGET X Y Z") == [[NAMES[replies.index(1)].encode()] * 3]
     assert not any(cluster.store(shard).watched for shard in range(3))
+
+
+def test_a_too_large_msetnx_changes_nothing() -> None:
+    talk = Talk()
+    assert f"at most {MSETNX_KEYS_MAX} keys" in talk.ask("MSETNX", *range(2 * MSETNX_KEYS_MAX + 2))
+    assert talk.line("DBSIZE") == 0
 
 
 def test_competing_moves_each_get_an_element_of_their_own(cluster: Cluster) -> None:

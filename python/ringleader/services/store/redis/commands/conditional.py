@@ -12,7 +12,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeAlias
 
-from ringleader.runtime.base.replies import NULL_ARRAY, Reply, ReplyError
+from ringleader.limits import MSETNX_KEYS_MAX, TRANSACTION_BYTES_MAX
+from ringleader.runtime.base.replies import NULL_ARRAY, CommandError, Reply, ReplyError
 from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.base.streams import whole_string
 from ringleader.runtime.config.slots import slot_of
@@ -30,7 +31,16 @@ _Across: TypeAlias = Callable[[RedisSession, list[bytes], set[int]], Steps[Reply
 
 
 def _msetnx(session: RedisSession, args: list[bytes], slots: set[int]) -> Steps[Reply]:
-    """Run MSETNX across shards."""
+    """Run MSETNX across shards.
+
+    Raises:
+        CommandError: it is too large.
+    """
+    if len(args) // 2 > MSETNX_KEYS_MAX or sum(map(len, args)) > TRANSACTION_BYTES_MAX:
+        raise CommandError(
+            f"ERR an MSETNX across shards may have at most {MSETNX_KEYS_MAX} keys and "
+            f"{TRANSACTION_BYTES_MAX} bytes: send fewer, or give them one {{hash tag}}"
+        )
     watched = dict.fromkeys(args[1::2], conditions.IS_MISSING)
     reply = yield from atomic.running(session, watched, [[b"MSET", *args[1:]]], slots)
     if reply is NULL_ARRAY:
