@@ -647,7 +647,7 @@ class _Draft:
                     f"prevent that, first raise limits.patience_ms to {advised_ms} on all nodes"
                 )
             is_new = self.map.head.level >= level.TRANSACTIONS
-            fails = "a script or RENAME" if is_new else "a MULTI or MSETNX"
+            fails = "a command such as RENAME" if is_new else "a MULTI or MSETNX"
             self.notes.append(
                 f"after the split, {fails} may fail if its keys have no common {{tag}}"
             )
