@@ -12,6 +12,7 @@ import pytest
 
 from ringleader.runtime.config.cluster import Limits, Locks
 from ringleader.runtime.config.parse import load_config, parse_config
+from ringleader.runtime.monitor.health import TransactionsStatus
 from ringleader.runtime.monitor.metrics import Metrics
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
@@ -82,6 +83,7 @@ def test_metrics_of_the_table_exist(page: str) -> None:
         | {"refused": {"x": 1}},
         "locks": {"leader": "b"},
         "name": "a",
+        "transactions": dict.fromkeys(TransactionsStatus.__annotations__, 0),
         "databases": [
             dict.fromkeys(("group", "number", "is_open", "memory_bytes", "keys", "bytes"), 1)
             | {"replicas": {"a": ("eu", "")}, "leader": "a"}
