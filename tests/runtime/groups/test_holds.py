@@ -173,6 +173,19 @@ def test_a_prepare_that_aborts_releases_its_claim() -> None:
     assert (prepared, count) == ([[ABORTED, two_phase.WATCH_FAILED]], [1])
 
 
+def test_a_read_does_not_overtake_a_write_that_was_just_released() -> None:
+    shard, origin = Shard(), Origin(0.0)
+    shard.lock(1, "x")
+    shard.send("a", "SET x 2", origin)
+    shard.run("a", "SET y 2", origin)
+    for _ in range(3):
+        shard.run("a", "INCR other")  # these take the sequence numbers of the held writes
+    shard.send("a", two_phase.commit_args(shard.id(1)))
+    shard.group["a"].turn()
+    assert shard.leader.holds.count == 0
+    assert shard.run("a", "GET y", origin) == [b"2"]
+
+
 def test_waiters_and_the_next_prepare_share_the_entry_of_a_commit() -> None:
     shard = Shard()
     shard.lock(1, "x")
