@@ -15,6 +15,7 @@ from ringleader.consensus.membership import ConfChange, Membership, NodeId
 from ringleader.consensus.quorum import Majority
 from ringleader.consensus.survivor import is_makeshift, written_off
 from ringleader.errors import InvariantViolation
+from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.datadir.replica_ids import node_of
 from ringleader.runtime.membership.map.cluster_map import (
     EMPTY,
@@ -177,6 +178,11 @@ class ClusterChecker:
         """Return the node that was last elected to lead a group, or "" if none was."""
         leaders = self.groups[number].leaders if number in self.groups else {}
         return node_of(leaders[max(leaders)]) if leaders else ""
+
+    def shard_of(self, key: bytes) -> int:
+        """Return the number of the shard that now has a key of database 0."""
+        slot = slot_of(key)
+        return next(it.number for it in self.map.slot_shards if slot in it.slots)
 
     def reach(self, number: int, step: MoveStep, by: NodeId | None = None) -> None:
         """Record that the replica move of group `number` has reached a step, unless it has reached

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
-from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.membership.planner import requests
 from ringleader.sim.nemesis import Decision
 from ringleader.sim.scenarios.frontend.faults import BURST_CLIENTS, SPLIT_US, BurstNemesis
@@ -22,8 +21,7 @@ class QueueNemesis(BurstNemesis):
         self.workers.burst(random, BURST_CLIENTS, within_us, queue)
         if queue.database:
             return map.databases[queue.database].number
-        slot = slot_of(queue.key)
-        return next(it.number for it in map.slot_shards if slot in it.slots)
+        return self.site.checker.shard_of(queue.key)
 
     def _load(self, random: Random) -> None:
         """Begin a burst of calls for a random queue."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from random import Random
 from typing import Any, Final, TypeAlias
 
@@ -25,6 +25,10 @@ _WEIGHTS: Final = {
     Kind.MGET: 1,
     Kind.KEYS: 1,
 }
+#: Nodes with a shorter round trip are in one datacenter.
+NEAR_US: Final = 1000
+#: There, no call takes this long if nothing fails. The recovery ends a deadlock only later.
+CALM_REPLY_US: Final = 1_500_000
 #: This many calls of MSETNX or LMOVE compete for the same keys.
 RIVALS: Final = 3
 #: The share of the packets after which the client disappears.
@@ -96,6 +100,9 @@ class TransactionConnection(Connection[TransactionCall]):
         if call.is_ok:
             self._check_shape(call)
             self.clients.follow(call)
+        is_late = self.checker.clock.now_us > call.invoked_us + CALM_REPLY_US
+        if self.clients.expects_no_errors and (is_late or not call.is_ok):
+            self.checker.violate(7, f"{call} fails, or waits as long as in a deadlock")
         if call in self._watching[-1:]:
             self.node.later(self.clients.random.choice((0, 300, 30_000)), self._rewrite)
 
@@ -127,10 +134,11 @@ class TransactionConnection(Connection[TransactionCall]):
 class TransactionClients(Clients):
     """The transactional clients of a run. They use few slots, so that they often meet a lock."""
 
-    think_us = 600_000
-
     def __init__(self, site: Site) -> None:
         super().__init__(site)
+        #: With long round trips, a command may time out while it waits for a lock.
+        is_near = site.profile.rtt_max_us < NEAR_US
+        self.expects_no_errors = is_near and site.is_calm and "membership" not in site.faults.parts
         #: The keys of the latest MSET or MSETNX, and of the latest LMOVE.
         self._written: Sequence[str] = ()
         self._moved: Sequence[str] = ()
@@ -138,6 +146,8 @@ class TransactionClients(Clients):
         self._contested: list[list[str]] = []
         self._sources: list[str] = []
         self._key_count = 0
+        #: Gets the node and the written keys of each acknowledged transaction.
+        self.on_acknowledged: Callable[[Computer, list[str]], None] = lambda *_: None
 
     def connect(self, node: Computer, random: Random, subject: Any = None) -> TransactionConnection:
         """Open a connection."""
@@ -196,13 +206,13 @@ class TransactionClients(Clients):
         random, keys = self.random, [it.key for it in call.steps if it.value]
         if call.kind is Kind.SINGLE:
             self._sources += [key for key in keys if key.endswith("source")] * RIVALS
-        elif keys and not self.is_stopped and random.random() < FOLLOW_RATE:
-            self.read(random.choice(keys), random)
+        elif keys and call.reply and not self.is_stopped:
+            self.on_acknowledged(self.site.nodes[call.node], keys)
+            if random.random() < FOLLOW_RATE:
+                kind = random.choice((Kind.SINGLE, Kind.SINGLE, Kind.READONLY))
+                self.read(random.choice(self.nodes()), kind, random.choice(keys))
 
-    def read(self, key: str, random: Random) -> None:
+    def read(self, node: Computer, kind: Kind, key: str) -> None:
         """Read a key on a new connection, as soon as the read must see all acknowledged writes."""
-        if nodes := self.nodes():
-            connection = self.connect(random.choice(nodes), random)
-            kind = random.choice((Kind.SINGLE, Kind.SINGLE, Kind.READONLY))
-            delay_us = 1 + LAG_US * (kind is Kind.READONLY)
-            connection.node.later(delay_us, connection.send, [(kind, [Step(Verb.READ, key)])])
+        delay_us = 1 + LAG_US * (kind is Kind.READONLY)
+        node.later(delay_us, self.connect(node, self.random).send, [(kind, [Step(Verb.READ, key)])])

@@ -94,9 +94,12 @@ class TransactionProcess(RedisProcess):
         self._held_count = 0
 
     def tick(self, count: int) -> None:
-        """Do the node's periodic work, and count its retries and recoveries."""
+        """Do the node's periodic work, and count its retries, recoveries and waiting splits."""
         super().tick(count)
         coordinator, coverage = self.state.transactions, self.checker.coverage
+        for replica in self.shards.values():
+            if replica.machine.locked and replica.machine.transactions.pauses and replica.leads:
+                self.checker.count_once("splits put off", replica.number, replica.generation)
         if coordinator.retried or coordinator.recovery.recovered:
             coverage["transactions retried"] += coordinator.retried
             coverage["recoveries"] += coordinator.recovery.recovered

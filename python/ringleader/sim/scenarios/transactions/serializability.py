@@ -275,7 +275,10 @@ class _Graph:
         """Return the usual name of the anomaly that a cycle shows."""
         kinds = [it.kind for it in cycle]
         misses = [it for it in cycle if it.kind is _Kind.READ_WRITE]
-        is_lost = len(misses) == 1 and misses[0].value not in self._order(misses[0].key)
+        if len(misses) == 1 and misses[0].value not in self._order(misses[0].key):
+            appends = (it for it in misses[0].second.operations if isinstance(it, Append))
+            if any(value in self._order(key) for key, value in appends):
+                return "partial commit"
         if _Kind.CONNECTION in kinds:
             return "reordered pipeline"
         if _Kind.REAL_TIME in kinds:
@@ -290,4 +293,4 @@ class _Graph:
             return "write skew (G2)"
         if _Kind.WRITE_READ not in kinds and len({it.key for it in cycle}) == 1:
             return "lost update"
-        return "partial commit" if is_lost and len(cycle) == 2 else "read skew (G-single)"
+        return "read skew (G-single)"

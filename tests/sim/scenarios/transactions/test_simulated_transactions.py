@@ -1,0 +1,140 @@
+"""Transactions across shards in the simulator: their invariants hold, and each mistake is found."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from dataclasses import replace
+
+import pytest
+from sim.scenarios.transactions.transaction_mutants import CALM, MUTANTS, TABLE, settings
+from support.scale import seeds
+
+from ringleader.errors import InvariantViolation
+from ringleader.runtime.groups.replica import BUSY
+from ringleader.sim.runner import Report, Settings, Total, run
+from ringleader.sim.scenarios.transactions.calls import Kind, Verb
+from ringleader.sim.scenarios.transactions.scenario import TransactionScenario
+
+MUST_HAPPEN = (
+    "aborts after a prepare",
+    "batches voided",
+    "commands held",
+    "faults aimed at the coordinator of a transaction",
+    "faults aimed at the participant of a transaction",
+    "prepares aborted: a query or an abort came first",
+    "prepares aborted: a watch",
+    "prepares aborted: wait-die",
+    "prepares that find a prepare",
+    "prepares that find no record",
+    "queries that find a commit",
+    "queries that find a prepare",
+    "queries that find no record",
+    "recoveries",
+    "runs with lost reports",
+    "splits",
+    "transactions retried",
+)
+RARE = (
+    "jobs done: replace",
+    "jumps of one wall clock",
+    "prepares aborted: a pause",
+    "prepares aborted: a split",
+    "prepares that find a commit",
+    "queries that find an abort",
+    "splits put off",
+)
+
+
+def sound(chosen: Settings) -> Report:
+    report = run(chosen, scenario=TransactionScenario)
+    if failure := report.failure:
+        command = f"{chosen.command} --machine transactions"
+        pytest.fail("\n".join((*failure.story, failure.text, command)))
+    return report
+
+
+@pytest.mark.parametrize(
+    ("chosen", "events"),
+    [
+        (range(1, 7), MUST_HAPPEN),
+        pytest.param(seeds(range(1, 101), soak=200), MUST_HAPPEN + RARE, marks=pytest.mark.soak),
+    ],
+)
+def test_the_invariants_hold_and_everything_happens(chosen: range, events: tuple[str, ...]) -> None:
+    total = Total()
+    for seed in chosen:
+        total.add(sound(settings(seed)))
+    assert [name for name in events if not total.coverage[name]] == []
+    assert total.coverage["commits"] > 20 * total.runs
+
+
+@pytest.mark.parametrize("seed", seeds(range(1, 2), soak=60))
+def test_the_invariants_hold_under_all_faults(seed: int) -> None:
+    chosen = settings(seed, "all,failovers,pieces,rollback")
+    assert sound(replace(chosen, profile="wan-3dc")).coverage["operations checked"]
+
+
+@pytest.mark.parametrize("name", MUTANTS)
+def test_a_mistake_is_found(name: str) -> None:
+    assert not TABLE.check(name)
+
+
+@pytest.fixture(scope="module")
+def finished() -> TransactionScenario:
+    """Return a run without faults, in which no call may fail."""
+    scenario = TransactionScenario(replace(settings(1, CALM), clients=20))
+    scenario.run()
+    return scenario
+
+
+@pytest.fixture
+def scenario(finished: TransactionScenario) -> Iterator[TransactionScenario]:
+    """Lend that run to a test that changes its replies."""
+    replies = {call: call.reply for call in finished.clients.calls}
+    yield finished
+    for call, reply in replies.items():
+        call.reply = reply
+
+
+@pytest.mark.parametrize(
+    ("kind", "lie"),
+    [
+        (Kind.SINGLE, 0),
+        (Kind.MULTI, BUSY),
+        (Kind.WATCHED_MULTI, None),
+        (Kind.MSET, BUSY),
+        (Kind.MSETNX, 0),
+        (Kind.LMOVE, None),
+        (Kind.LMOVE, b"never pushed"),
+    ],
+)
+def test_a_false_reply_to_a_write_is_found(
+    scenario: TransactionScenario, kind: Kind, lie: object
+) -> None:
+    calls = (it for it in scenario.clients.calls if it.kind is kind and it.is_ok and it.reply)
+    writes = (it for it in calls if it.steps[0].verb in (Verb.APPEND, Verb.REWRITE))
+    next(it for it in writes if not it.steps[-1].key.endswith("source")).reply = lie
+    with pytest.raises(InvariantViolation, match="invariant 18 "):
+        scenario.check()
+
+
+@pytest.mark.parametrize("kind", [Kind.MGET, Kind.KEYS, Kind.READONLY])
+def test_a_read_that_misses_all_writes_is_found(scenario: TransactionScenario, kind: Kind) -> None:
+    for call in scenario.clients.calls:
+        if call.kind is kind and call.is_ok:
+            call.reply = [None] * len(call.steps) if kind is Kind.MGET else []
+    with pytest.raises(InvariantViolation, match="stale read"):
+        scenario.check()
+
+
+@pytest.mark.soak
+def test_the_command_replays_a_run_in_another_process() -> None:
+    chosen = settings(3)
+    command = [sys.executable, "-m", *chosen.command.split(), "--machine", "transactions"]
+    said = subprocess.check_output(
+        command, encoding="utf-8", env=os.environ | {"PYTHONHASHSEED": "7"}
+    )
+    assert f"digest {sound(chosen).digest}" in said
