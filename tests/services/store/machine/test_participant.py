@@ -274,8 +274,14 @@ def test_only_the_commit_wakes_blocked_commands_and_fails_watches() -> None:
     assert (shard(check), events[1:]) == (NULL_ARRAY, ["woken", "unlocked"])
 
 
-def test_a_command_that_no_lock_could_cover_is_refused() -> None:
-    for unlockable in ("FLUSHDB", scripts.done_args([parsed("SET a 1")], 1)):
+def test_flushdb_in_a_transaction_locks_every_slot() -> None:
+    shard = Shard()
+    shard("SET b 1")
+    check = exec_args([(b"b", shard("WATCH b"))], [])
+    reply = shard(prepare(1, "FLUSHDB", "INCR a"))
+    assert (reply, shard("GET c")) == ([PREPARED, ["OK", 1]], LOCKED)
+    assert shard.batch(txn.commit_args(id_of(1)), check, "KEYS *")[1:] == [NULL_ARRAY, [b"a"]]
+    for unlockable in ("DBSIZE", scripts.done_args([parsed("SET a 1")], 1)):
         with pytest.raises(CommandError):
             prepare(2, unlockable)
 

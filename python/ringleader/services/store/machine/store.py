@@ -641,7 +641,8 @@ class Store(participant.Participant, ReplicaMachine):
         view, due = Store.__new__(Store), data.next_due
         view.data, view.expires, view.now, view.clock = data, Expiries(data), now, now
         view.hide_ms = HIDE_NONE if due is None or due > now else now
-        view.watched, view.awaited = (self.watched, self.awaited) if data is self.data else ({}, {})
+        shared = (self.watched, self.watched_until, self.awaited) if data is self.data else None
+        view.watched, view.watched_until, view.awaited = shared or ({}, {}, {})
         view.watch_version, view.locked, view.faults = self.watch_version, {}, 0
         view.has_time, view.reply_bytes_max = self.has_time, self.reply_bytes_max
         view.answering, view._is_recording = answering, False

@@ -39,6 +39,7 @@ from ringleader.services.store.machine.internal import (
     Watch,
     exec_args,
 )
+from ringleader.services.store.machine.keys import SLOTS
 
 PREPARE, COMMIT, ABORT, QUERY, FORGET, PAUSE, RESUME = TWO_PHASE
 #: The commands that need no lock, and must not wait behind those that do.
@@ -97,14 +98,16 @@ def encoding_part(
     """Encode one shard's watches and commands for `prepare_args`, in short steps.
 
     Raises:
-        CommandError: a command other than a script has no keys, so no lock could cover it.
+        CommandError: a command reads all keys, or needs none and is not a script.
     """
     watches = list(watches)
     slots = {hashing.redis_slot(key) for key, _ in watches}
     key_count, flags, work, size, has_scripts = len(watches), 0, 0, 0, False
     for args in commands:
         command = KNOWN.get(args[0]) or find(args[0])
-        if command is None or not command.first_key:
+        if command is not None and command.name == b"FLUSHDB":
+            slots.update(range(SLOTS))
+        elif command is None or not command.first_key:
             raise CommandError(_NO_KEYS)
         keys = keys_of(command, args)
         key_count += len(keys)
