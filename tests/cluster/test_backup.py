@@ -71,6 +71,7 @@ def test_a_backup_survives_a_leader_and_opens_elsewhere(
             made = run("backup", file, "--config", old.config, "--prefer", leader)
         assert made["keys"] == len(DATA) + 1
         assert {part["node"] for part in made["parts"]} <= set(others)
+        assert made.pop("paused_ms") > 0
         assert run("backup", file, "--verify") == made
         later = old.client(*others).take("/later")
         call(old, others[0], "SET", "after", "v")
