@@ -177,8 +177,11 @@ class StoreService(Service):
         return self.runtime.config.protected_mode and is_new
 
     def use_map(self, map: ClusterMap) -> None:
-        """Update this node's datacenter, and the addresses to which Redis clients are redirected,
-        after the cluster map has changed."""
+        """Update this node's datacenter, the addresses to which Redis clients are redirected, and
+        the shards that will not be split soon, after the cluster map has changed."""
+        self.server.state.stable_shards = {
+            it.number for it in map.slot_shards if self.name in it.nodes and not it.is_next
+        }.difference(map.splitting)
         self.dc = self.runtime.config.node(self.name).dc
         self.server.state.redirects.use(self.runtime.config)
         self.databases.check()

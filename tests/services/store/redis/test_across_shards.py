@@ -6,12 +6,14 @@ from typing import Any
 
 import pytest
 from services.store.redis.conversation import Talk
+from services.store.redis.fake_router import FakeRouter
 from services.store.redis.nodes import Client, Cluster
 from support.node_group import NAMES
 
 from ringleader.limits import MSETNX_KEYS_MAX
+from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.datadir.level import Level
-from ringleader.services.store.machine.cross_shard import CROSSSLOT
+from ringleader.services.store.machine.cross_shard import CROSSSLOT, SPLIT_MEANWHILE
 from ringleader.services.store.redis.commands import keyspace, transactions
 
 OK, QUEUED = b"OK", b"QUEUED"
@@ -225,3 +227,36 @@ def test_a_script_across_shards_keeps_its_writes_after_an_ordinary_error() -> No
     assert "outside the slots" in talk.ask("EVAL", script, 2, "a", "b")
     assert talk.line("GET a") == b"1"
     assert "read-only" in talk.ask("EVAL_RO", script, 2, "a", "b")
+
+
+SEVERAL_SLOTS = [
+    "MULTI;SET a 1;SET b 1;EXEC",
+    "MSET a 1 b 1",
+    "MSETNX a 1 b 1",
+    "LMOVE a b LEFT LEFT",
+    "EVAL return 2 a b",
+]
+
+
+def begun_three_times(lines: str, stable_shards: set[int]) -> Talk:
+    talk = Talk(FakeRouter(1, deferred=True))
+    talk.state.stable_shards = stable_shards
+    for line in lines.split(";") * 3:
+        talk.send(*line.split())
+    return talk
+
+
+@pytest.mark.parametrize("lines", SEVERAL_SLOTS)
+def test_only_a_stable_shard_takes_a_pipeline_at_once(lines: str) -> None:
+    stable, other = begun_three_times(lines, {0}), begun_three_times(lines, set())
+    assert stable.read() + stable.commit() == other.read() + other.commit()
+    assert (stable.router.widest_count, other.router.widest_count) == (3, 1)
+
+
+@pytest.mark.parametrize("lines", SEVERAL_SLOTS)
+def test_a_split_that_overtakes_a_pipeline_asks_to_try_again(lines: str) -> None:
+    talk = begun_three_times(lines, {0})
+    talk.router.shard_count += 1
+    while talk.router.queues[0]:
+        talk.router.queues[0].pop(0)[1].resolve(ReplyError(CROSSSLOT))
+    assert (talk.read() + talk.commit()).count(SPLIT_MEANWHILE) == 3

@@ -74,6 +74,7 @@ class ServerState(Generic[S]):
         blocking: the blocking commands of all connections.
         transactions: coordinates and recovers the transactions across shards.
         last_on_slot: for each slot, what its next optimistic command waits for (`atomic.in_order`).
+        stable_shards: the shards that cannot be split before this node has prepared for it.
         pubsub: the subscriptions of all connections.
         held_bytes: memory held for all clients, as of the last check.
         second_port: the port for Redis Cluster clients, on which KEYS and SCAN return no keys
@@ -127,6 +128,7 @@ class ServerState(Generic[S]):
         self.blocking = BlockedCommands(router, cluster.name, warn)
         self.transactions = Coordinator(router)
         self.last_on_slot: dict[int, DeferredReply] = {}
+        self.stable_shards: set[int] = set()
         self.held_bytes = 0
         self.stats = stats.CommandStats(table, clock_s)
         self.reset_counts()

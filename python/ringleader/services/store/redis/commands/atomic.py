@@ -6,7 +6,8 @@ are divided by their keys, and their replies are merged.
 
 A split can come between any two slots, and then the commands are divided again. No later command of
 the connection may overtake that second attempt. So whatever is atomic over several slots of
-database 0 runs alone on its connection, even while those slots are in one shard.
+database 0 runs alone on its connection, unless those slots are in one *stable* shard. That is a
+shard with a replica on this node, and with no split announced. A split waits for its replicas.
 """
 
 from __future__ import annotations
@@ -94,6 +95,30 @@ def delivered(session: RedisSession, reply: Reply) -> Reply:
 def _all_delivered(session: RedisSession, reply: Reply) -> Reply:
     """Send the messages of a transaction's scripts, and return its reply without them."""
     return [delivered(session, each) for each in reply] if reply.__class__ is list else reply
+
+
+def stable_shard(session: RedisSession, slots: Collection[int]) -> int | None:
+    """Return the shard that has all these slots if it is stable, or else None."""
+    shard, *others = set(map(session.shards.__getitem__, slots))
+    return shard if not others and shard in session.state.stable_shards else None
+
+
+def pipelined(
+    session: RedisSession, start: Callable[[ReplyWaiter], Reply], waiter: ReplyWaiter
+) -> Reply:
+    """Begin a command on a stable shard with `start`, and return its reply or PENDING.
+
+    Later commands do not wait for it. So it fails if a split divides its keys nevertheless.
+    """
+    router = session.state.router
+    shard_count = router.shard_count
+
+    def explained(reply: Reply) -> Reply:
+        is_split = router.shard_count != shard_count and _was_split(reply)
+        return ReplyError(SPLIT_MEANWHILE) if is_split else reply
+
+    mapped = MappedWaiter(waiter, explained)
+    return mapped.answer(start(mapped))
 
 
 def in_one_shard(

@@ -116,6 +116,8 @@ def _run(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply
     if len(slots) <= 1:
         return session.route(command, args, waiter)
     check_sizes(command, args)
+    if (shard := atomic.stable_shard(session, slots)) is not None:
+        return atomic.pipelined(session, partial(session.execute, command, args, shard), waiter)
     return session.run_alone(atomic.answering(session, _running(session, args, slots), waiter))
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Sequence
+from functools import partial
 from operator import itemgetter
 from typing import Final
 
@@ -22,7 +23,13 @@ from ringleader.limits import (
 from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
 from ringleader.runtime.base.scheduler import DeferredReply, Job, Steps
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.groups.routing import PENDING, Gather, ReplyWaiter, execute_deferred
+from ringleader.runtime.groups.routing import (
+    PENDING,
+    Gather,
+    MappedWaiter,
+    ReplyWaiter,
+    execute_deferred,
+)
 from ringleader.services.store.machine.commands import COMMANDS as DATA
 from ringleader.services.store.machine.commands import (
     INTERNAL,
@@ -138,8 +145,24 @@ def _atomic_mset(session: RedisSession, args: list[bytes]) -> Steps[Reply]:
         some = args[start : start + SCHEDULER_STEP_ITEMS]
         check_sizes(DATA[b"MSET"], args[:1] + some)
         slots.update(map(slot_of, some[::2]))
-    reply = yield from atomic.running(session, {}, [args], slots)
+    return _only_reply((yield from atomic.running(session, {}, [args], slots)))
+
+
+def _only_reply(reply: Reply) -> Reply:
+    """Return the reply to the only command of a transaction, or the transaction's error."""
     return reply[0] if reply.__class__ is list else reply
+
+
+def _begin_atomic_mset(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Begin MSET as a transaction, and return its reply, PENDING or BLOCKED."""
+    is_short = len(args) <= 2 * SCHEDULER_STEP_ITEMS
+    shard = atomic.stable_shard(session, set(map(slot_of, args[1::2]))) if is_short else None
+    if shard is None:
+        return session.run_alone(atomic.answering(session, _atomic_mset(session, args), waiter))
+    check_sizes(DATA[b"MSET"], args)
+    mapped = MappedWaiter(waiter, _only_reply)
+    send = partial(atomic.send, session, {}, [args], shard)  # a split would divide a bare MSET
+    return mapped.answer(atomic.pipelined(session, send, mapped))
 
 
 def _splitter(name: bytes) -> Run[RedisSession]:
@@ -152,7 +175,7 @@ def _splitter(name: bytes) -> Run[RedisSession]:
         if step == 2 and len(args) % 2 == 0:
             raise wrong_arity(args[0])
         if step == 2 and _is_transaction(session, args):
-            return session.run_alone(atomic.answering(session, _atomic_mset(session, args), waiter))
+            return _begin_atomic_mset(session, args, waiter)
         if len(args) > 2 * SCHEDULER_STEP_ITEMS:
             return session.run_alone(_long(session, command, args, waiter))
         shards = session.shards

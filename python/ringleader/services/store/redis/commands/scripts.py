@@ -93,14 +93,17 @@ def eval_(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
     keys, shards = _keys(args), session.shards
     run = _run_args(session, args, keys)
     slots = set() if session.database else set(map(slot_of, keys))
-    if len(slots) > 1:
+    if len(slots) > 1 and atomic.stable_shard(session, slots) is None:
         check_sizes(_RUN, run)
         return session.run_alone(atomic.answering(session, _running(session, run, slots), waiter))
-    shard = shards[slots.pop() if slots else 0]
+    shard = shards[min(slots, default=0)]
     is_counter = run[-3] in known_scripts.COUNTERS
     change = known_scripts.counted if is_counter else partial(atomic.delivered, session)
     mapped = MappedWaiter(waiter, change)
-    return mapped.answer(session.execute(_RUN, run, shard, mapped))
+    start = partial(session.execute, _RUN, run, shard)
+    return mapped.answer(
+        atomic.pipelined(session, start, mapped) if len(slots) > 1 else start(mapped)
+    )
 
 
 def _running(session: RedisSession, run: list[bytes], slots: set[int]) -> Steps[Reply]:

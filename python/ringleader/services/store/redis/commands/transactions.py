@@ -237,13 +237,16 @@ class Transaction:
         may_span = atomic.may_span_shards(session)
         if not may_span and len(_shards_of(session, slots)) > 1:
             raise CommandError(CROSSSLOT)
-        if self._has_slow_commands or (may_span and (len(slots) > 1 or self._has_keyless)):
+        may_divide = may_span and (len(slots) > 1 or self._has_keyless)
+        if self._has_slow_commands or (may_divide and atomic.stable_shard(session, slots) is None):
             return session.run_alone(atomic.answering(session, self._steps(watched, slots), waiter))
         if not slots:
             return self._merge([], waiter)
         mapped = MappedWaiter(waiter, partial(self._answered, waiter))
-        shard = session.shards[slots.pop()]
-        return mapped.answer(atomic.send(session, watched, self._data, shard, mapped))
+        send = partial(atomic.send, session, watched, self._data, session.shards[slots.pop()])
+        return mapped.answer(
+            atomic.pipelined(session, send, mapped) if may_divide else send(mapped)
+        )
 
     def _answered(self, waiter: ReplyWaiter, reply: Reply) -> Reply:
         """Merge the shard's reply to EXEC with the replies to the transaction's commands that this
