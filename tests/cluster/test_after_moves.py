@@ -120,6 +120,8 @@ def test_cluster_clients_and_backups_follow(
                 pool.submit(admin, cluster, "split", "--shards", 8).result()
 
         monkeypatch.setattr(BackupWriter, "end", end_and_split)
+        held = run("backup", tmp_path / "a", "--config", file, "--prefer", "eu-3")
+        assert (held["shards"], held["keys"]) == (6, len(KEYS))  # its snapshots came first
         made = run("backup", tmp_path / "b", "--config", file, "--prefer", "eu-3")
         assert (made["shards"], made["keys"]) == (8, len(KEYS))
     dirs = [f"--from-dir={cluster.config.directory(name)}" for name in cluster.names]
