@@ -28,6 +28,7 @@ from ringleader.limits import (
     BACKUPS_MAX,
     TRANSACTION_PAUSE_MS,
 )
+from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
@@ -105,7 +106,7 @@ class BackupPauses:
         def paused(shard: int, reply: Reply) -> None:
             step.answer(shard, reply)
             if id not in self._running:  # the resume may have overtaken it
-                self._loop.call_soon(self._send, [shard], two_phase.resume_args(id), _ignore)
+                self._loop.call_soon(self._send, [shard], two_phase.resume_args(id), ignore)
 
         self._loop.call_soon(self._send, [*step.missing], two_phase.pause_args(id), paused)
         self._watch(origin, id, self._loop.time() + TRANSACTION_PAUSE_MS / 1000)
@@ -125,7 +126,7 @@ class BackupPauses:
             return
         if origin.is_closed or self._loop.time() > until_s:
             self._running.discard(id)
-            self._send([*self._router.slot_shards], two_phase.resume_args(id), _ignore)
+            self._send([*self._router.slot_shards], two_phase.resume_args(id), ignore)
         else:
             self._loop.call_later(_WATCH_S, self._watch, origin, id, until_s)
 
@@ -265,7 +266,3 @@ class HeldSnapshots:
 def _check_id(id: bytes) -> None:
     if len(id) != BACKUP_PAUSE_ID_BYTES:
         raise CommandError(f"ERR the id of a pause has {BACKUP_PAUSE_ID_BYTES} bytes")
-
-
-def _ignore(shard: int, reply: Reply) -> None:
-    """Drop the reply to a resume. If that fails, the pause ends by itself."""

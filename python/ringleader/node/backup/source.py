@@ -32,6 +32,7 @@ from ringleader.runtime.backup.transfers import SnapshotTransfers
 from ringleader.runtime.base.replies import CommandError, Reply
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.datadir.level import TRANSACTIONS
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.routing import Origin, ReplyWaiter
 from ringleader.runtime.membership.map.cluster_map import EMPTY
@@ -39,7 +40,6 @@ from ringleader.runtime.service import ServiceContext
 from ringleader.services.locks.cell import Cell
 from ringleader.services.locks.hosting.service import LockService
 from ringleader.services.locks.tree import CONFIG
-from ringleader.services.store import pauses
 
 
 class BackupSource:
@@ -72,7 +72,7 @@ class BackupSource:
     @property
     def _must_pause(self) -> bool:
         """Whether the cluster may have transactions across shards."""
-        return self._runtime.level.active >= pauses.LEVEL
+        return self._runtime.level.active >= TRANSACTIONS
 
     def _shard(self, number: int) -> Replica | None:
         """Return the running replica of a shard of database 0, or None."""
@@ -90,7 +90,7 @@ class BackupSource:
     ) -> Reply:
         """Run READY, PAUSE, HOLD or RESUME, which `held.py` describes."""
         if not self._must_pause:
-            raise CommandError(f"TRYAGAIN this node has not reached feature level {pauses.LEVEL}")
+            raise CommandError(f"TRYAGAIN this node has not reached feature level {TRANSACTIONS}")
         match step, args:
             case b"READY", _:
                 return self._held.ready(origin, _shards_in(args), waiter)

@@ -13,13 +13,12 @@ from typing import Final, final
 from ringleader.limits import LOCK_STUCK_MS, TRANSACTION_PAUSE_MS
 from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.replies import Reply
+from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.router import Router
 from ringleader.services.store.machine import two_phase
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.transactions.sender import Sender
 
-#: The feature level from which a cluster has transactions across shards.
-LEVEL: Final = 5
 #: All leaders use the same id for the pause before a split, so each can end that of another.
 _SPLIT_PAUSE: Final = b"split"
 #: For this long after its pause has begun, a leader reports that its shard may be split.
@@ -58,14 +57,14 @@ class SplitPauses:
 
     def is_ready(self, shard: int, store: Store) -> bool:
         """Return whether a shard has no lock, and gets none while the map changes."""
-        if store.level() < LEVEL:
+        if store.level() < level.TRANSACTIONS:
             return not store.locked
         paused_ms = self._paused_ms(shard, store)
         return paused_ms is not None and paused_ms < _OFFER_MS and not store.locked
 
     def begin(self, shard: int, store: Store) -> None:
         """Pause a shard, unless it is paused or its split must be put off."""
-        if store.level() < LEVEL or self._paused_ms(shard, store) is not None:
+        if store.level() < level.TRANSACTIONS or self._paused_ms(shard, store) is not None:
             return
         now_ms, split = self._now_ms(shard, store), (shard, store.generation)
 
