@@ -13,6 +13,7 @@ from support.node_group import NAMES
 from ringleader.limits import MSETNX_KEYS_MAX
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.datadir.level import Level
+from ringleader.services.store.machine import two_phase
 from ringleader.services.store.machine.cross_shard import CROSSSLOT, SPLIT_MEANWHILE
 from ringleader.services.store.redis.commands import keyspace, transactions
 
@@ -260,3 +261,19 @@ def test_a_split_that_overtakes_a_pipeline_asks_to_try_again(lines: str) -> None
     while talk.router.queues[0]:
         talk.router.queues[0].pop(0)[1].resolve(ReplyError(CROSSSLOT))
     assert (talk.read() + talk.commit()).count(SPLIT_MEANWHILE) == 3
+
+
+def test_flushdb_locks_each_slot_only_on_its_own_shard() -> None:
+    talk, locked = Talk(FakeRouter(64)), []
+
+    def execute(origin: Any, parts: Any, *_: Any) -> ReplyError:
+        for shard, part in parts.items():
+            slots = two_phase.slots_in(two_phase.prepare_args(b"", b"", b"", part))
+            locked.extend((slot, shard) for slot in slots)
+        return ReplyError("TRYAGAIN")
+
+    talk.state.transactions.execute = execute  # type: ignore[method-assign, assignment]
+    for line in ("MULTI", "FLUSHDB", "MSET a 1 b 1", "EXEC"):
+        talk.line(line)
+    assert len(locked) == len(talk.router.shard_of_slot)
+    assert dict(locked) == dict(enumerate(talk.router.shard_of_slot))

@@ -93,9 +93,11 @@ def unpack_participants(packed: bytes) -> list[tuple[int, bytes]]:
 
 
 def encoding_part(
-    watches: Iterable[Watch], commands: Sequence[list[bytes]]
+    watches: Iterable[Watch], commands: Sequence[list[bytes]], own_slots: range = range(SLOTS)
 ) -> Generator[None, None, list[bytes]]:
     """Encode one shard's watches and commands for `prepare_args`, in short steps.
+
+    FLUSHDB locks `own_slots`, which must include all slots of that shard.
 
     Raises:
         CommandError: a command reads all keys, or needs none and is not a script.
@@ -106,7 +108,8 @@ def encoding_part(
     for args in commands:
         command = KNOWN.get(args[0]) or find(args[0])
         if command is not None and command.name == b"FLUSHDB":
-            slots.update(range(SLOTS))
+            slots.update(own_slots)
+            work += len(own_slots)
         elif command is None or not command.first_key:
             raise CommandError(_NO_KEYS)
         keys = keys_of(command, args)

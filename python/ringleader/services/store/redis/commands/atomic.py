@@ -14,13 +14,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import chain
+from itertools import chain, count, pairwise, starmap
 from typing import Final, TypeAlias, final
 
 from ringleader.limits import SCHEDULER_STEP_ITEMS, STORE_COMMAND_ITEMS
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError, unpack
 from ringleader.runtime.base.scheduler import DeferredReply, Job, Steps
 from ringleader.runtime.config.slots import slot_of
+from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.runtime.groups.routing import PENDING, MappedWaiter, ReplyWaiter
 from ringleader.services.store.machine.commands import INTERNAL, KNOWN, DataCommand, keys_of
@@ -39,8 +40,6 @@ from ringleader.services.store.machine.two_phase import encoding_part
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.transactions.coordinator import ROUTE_AGAIN
 
-#: The feature level from which a transaction may span shards.
-LEVEL: Final = 5
 #: Stands in place of a reply if a command's keys are in several shards.
 SEVERAL_SHARDS: Final = ReplyError(CROSSSLOT)
 _CROWDED: Final = (
@@ -55,7 +54,7 @@ _Source: TypeAlias = "int | tuple[list[_Source], Merge]"
 def may_span_shards(session: RedisSession) -> bool:
     """Return whether the connection's database and the feature level allow transactions across
     shards."""
-    return not session.database and session.state.cluster.level.active >= LEVEL
+    return not session.database and session.state.cluster.level.active >= level.TRANSACTIONS
 
 
 def awaited(start: Callable[[ReplyWaiter], Reply]) -> Steps[Reply]:
@@ -227,6 +226,7 @@ class _Division:
         self._watches: dict[int, list[Watch]] = {it: [] for it in shards}
         self._commands: dict[int, list[list[bytes]]] = {it: [] for it in shards}
         self._sources: list[_Source] = []
+        self._has_flush = False
 
     def adding(self, watched: Watched, commands: list[list[bytes]]) -> Iterator[None]:
         """Give each watch and command to its shard, and yield after each step of that work."""
@@ -258,6 +258,7 @@ class _Division:
         numbers = [self._shard_of_slot[slot_of(key)] for key in keys_of(command, args)]
         first = numbers[0] if numbers else next(iter(self._commands))
         if command.name == b"FLUSHDB":
+            self._has_flush = True
             for commands in self._commands.values():
                 commands.append(args)
             return list(self._commands), merge_of(command.name, args)
@@ -274,8 +275,10 @@ class _Division:
     def encoding(self) -> Steps[dict[int, list[bytes]]]:
         """Return each shard's part as the coordinator needs it."""
         parts = {}
+        own = _slots_by_shard(self._shard_of_slot) if self._has_flush else {}
         for number, commands in self._commands.items():
-            parts[number] = yield from encoding_part(self._watches[number], commands)
+            slots = own.get(number, range(0))
+            parts[number] = yield from encoding_part(self._watches[number], commands, slots)
         return parts
 
     def merging(self, replies: list[list[Reply]]) -> Steps[Reply]:
@@ -293,6 +296,12 @@ class _Division:
                 work = 0
                 yield None
         return merged
+
+
+def _slots_by_shard(shard_of_slot: Sequence[int]) -> dict[int, range]:
+    """Return the slots of each shard, which are consecutive."""
+    ends = dict(zip(shard_of_slot, count(1), strict=False))
+    return dict(zip(ends, starmap(range, pairwise([0, *ends.values()])), strict=True))
 
 
 def _merging(source: tuple[list[_Source], Merge], left: dict[int, Iterator[Reply]]) -> Steps[Reply]:
