@@ -409,8 +409,8 @@ MUTANTS = (
         "a transaction takes effect though a watched key was modified",
         (
             INTERNAL,
-            "        if store.watched.get(key, version + 1) > version:",
-            "        if key not in store.watched:",
+            "        elif store.watched.get(key, version + 1) > version:",
+            "        elif key not in store.watched:",
         ),
     ),
     _mutant(
@@ -420,8 +420,8 @@ MUTANTS = (
         "a transaction takes effect though a watched key has expired",
         (
             STORE,
-            "self.remove_all(expired)",
-            "self.data.remove_all(expired)",
+            "self.remove_all(self.transactions.spare_locked(",
+            "self.data.remove_all(self.transactions.spare_locked(",
         ),
     ),
     _mutant(
