@@ -21,6 +21,7 @@ from ringleader.services.store.machine.store import Store
 from ringleader.services.store.transactions import recovery
 from ringleader.services.store.transactions.attempt import Attempt, _Branch
 from ringleader.sim.runner import SECOND, Settings, run
+from ringleader.sim.scenarios.cluster.operator import Operator
 from ringleader.sim.scenarios.frontend.faults import BurstNemesis
 from ringleader.sim.scenarios.transactions.faults import TransactionNemesis
 from ringleader.sim.scenarios.transactions.scenario import TransactionScenario
@@ -35,6 +36,8 @@ LOST_REPLIES = (
 )
 #: This change makes transactions meet in opposite order although nothing fails.
 CROWDS = ((BurstNemesis._load, "BURST_CLIENTS, self._burst_us", "30, 0"),)
+#: A split that waits for a lock would fail the run only after three simulated minutes.
+NO_SPLITS = ((Operator.ask, "self.open[id] = request", "pass"),)
 
 
 def settings(seed: int, faults: str = FAULTS) -> Settings:
@@ -107,8 +110,9 @@ MUTANTS = {
     "younger-transaction-waits": replace(bug(
         (Holds._try, "self._may_wait(need.holder.age, oldest)", "True"),
         found_by="7", faults=CALM), baseline=CROWDS, budget=20),
-    "nobody-recovers": bug(
-        (recovery.Recovery._ask, "if self._conclude(inquiry):", "if True:"), found_by="12"),
+    "nobody-recovers": replace(bug(
+        (recovery.Recovery._ask, "if self._conclude(inquiry):", "if True:"),
+        found_by="12"), baseline=NO_SPLITS),
     "transactions-not-in-snapshots": bug(
         (Store.cut, "self.state().copy()",
          "(state := self.state().copy(), state.parts.pop(TRANSACTIONS_PART, None))[0]"),

@@ -106,7 +106,7 @@ class BurstNemesis(ClusterNemesis):
         for node in self.site.nodes.values():
             node.wall_offset_ms += 2 * SESSION_IDLE_MS
 
-    def _replace(self, random: Random) -> None:
+    def _replace_node(self, random: Random) -> None:
         """Replace a random node, unless the nodes are changing already."""
         map = self.site.checker.map
         if len(self.site.nodes) == len(map.nodes) and not self.operator.open:

@@ -49,7 +49,7 @@ class ObservedStore(Store):  # type: ignore[misc]
         self._process = process
         self._shard = shard
 
-    def count(self, what: str) -> None:
+    def cover(self, what: str) -> None:
         """Count an event in the current log entry for the coverage report."""
         self._process.checker.count_once(what, self._shard, self.applied)
 
@@ -58,14 +58,14 @@ class ObservedStore(Store):  # type: ignore[misc]
         reply = super().run_request(args)
         if type(reply) is list or type(reply) is ReplyError:
             what = _REFUSALS[reply] if type(reply) is ReplyError else "answered from their record"
-            self.count(f"requests {what}")
+            self.cover(f"requests {what}")
         return reply
 
     def _is_next(self, link: bytes) -> bool:
         """Check a batch's link, and count the batch if it is void."""
         is_next = super()._is_next(link)
         if not is_next:
-            self.count("batches voided")
+            self.cover("batches voided")
         return is_next
 
 

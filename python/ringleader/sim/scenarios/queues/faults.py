@@ -40,7 +40,7 @@ class QueueNemesis(BurstNemesis):
                 self._load_queue(random, QUEUES[1:], SPLIT_US + self._burst_us)
             self._break_connections(random, 2 * (SPLIT_US + self._burst_us), SPLIT_US)
         else:
-            self._replace(random)
+            self._replace_node(random)
 
     def _policy(self, decision: Decision, random: Random) -> None:
         """Change the replicas of the queues' database."""

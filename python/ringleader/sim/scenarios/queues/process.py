@@ -9,7 +9,7 @@ from ringleader.sim.scenarios.queues.calls import QueueScripts
 from ringleader.sim.scenarios.queues.history import Histories
 
 
-class _QueueStore(ObservedStore):
+class _QueueStore(ObservedStore):  # type: ignore[misc]
     """The store of a replica, which reports each change of a queue."""
 
     __slots__ = ("_changes",)

@@ -60,7 +60,8 @@ class TransactionConnection(Connection[TransactionCall]):
         """Send calls in one packet, without waiting for earlier replies. Run this on the node."""
         if not self.is_open:
             return []
-        calls, earlier = [], self.unanswered
+        calls: list[TransactionCall] = []
+        earlier = self.unanswered
         for kind, steps in plans:
             name = f"t{len(self.clients.calls)}"
             named = [

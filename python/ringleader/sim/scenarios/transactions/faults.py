@@ -131,7 +131,7 @@ class TransactionNemesis(BurstNemesis):
                     decision._replace(lasts_us=random.randrange(1, 8 * SPLIT_US)), random
                 )
         else:
-            self._replace(random)
+            self._replace_node(random)
 
     def _policy(self, decision: Decision, random: Random) -> None:
         """Do nothing, because the clients use only database 0."""

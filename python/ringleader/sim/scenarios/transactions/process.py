@@ -5,11 +5,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
 from types import GeneratorType
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 from ringleader.runtime.base.replies import Reply, ReplyError
 from ringleader.runtime.groups.request_ids import SPLIT
 from ringleader.services.store.machine import two_phase
+from ringleader.services.store.machine.store import Store
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.frontend.process import ObservedStore, RedisProcess
 from ringleader.sim.scenarios.transactions.calls import AppendingScripts
@@ -37,7 +38,7 @@ class Progress(NamedTuple):
     coordinator: str
 
 
-class _ParticipantStore(ObservedStore):
+class _ParticipantStore(ObservedStore):  # type: ignore[misc]
     """The store of a replica, which reports the commands of two-phase commit."""
 
     __slots__ = ()
@@ -47,11 +48,11 @@ class _ParticipantStore(ObservedStore):
         before = self.transactions.prepared.get(two_phase.key_of(args[1]))
         reply = super().run_two_phase(args)
         if args[0] == two_phase.QUERY:
-            self.count(f"queries that find {_STATES[reply]}")
+            self.cover(f"queries that find {_STATES[reply]}")
         elif args[0] == two_phase.PREPARE and isinstance(reply, GeneratorType):
             return self._preparing(args, reply, is_repeat=before is not None)
         elif args[0] in (two_phase.COMMIT, two_phase.ABORT) and before:
-            self.count("commits" if args[0] == two_phase.COMMIT else "aborts after a prepare")
+            self.cover("commits" if args[0] == two_phase.COMMIT else "aborts after a prepare")
             self._report(args[0], before.age)
         return reply
 
@@ -62,11 +63,11 @@ class _ParticipantStore(ObservedStore):
         reply = yield from steps
         state, why = reply or (two_phase.PREPARED, None)  # a follower computes no replies
         if state == two_phase.ABORTED and type(why) is ReplyError:
-            self.count(f"prepares aborted: {_REASONS.get(why, 'an error')}")
+            self.cover(f"prepares aborted: {_REASONS.get(why, 'an error')}")
         elif is_repeat or state != two_phase.PREPARED:
-            self.count(f"prepares that find {_STATES[state]}")
+            self.cover(f"prepares that find {_STATES[state]}")
         else:
-            self.count("prepares")
+            self.cover("prepares")
             self._report(args[0], two_phase.age_in(args))
         return reply
 
@@ -79,7 +80,7 @@ class _ParticipantStore(ObservedStore):
     def _splitting(self, entry: bytes) -> Iterator[None]:
         """Apply an entry of a split, and count it if it meets a lock."""
         if self.locked:
-            self.count("entries of splits that meet a lock")
+            self.cover("entries of splits that meet a lock")
         return super()._splitting(entry)
 
 
@@ -98,7 +99,8 @@ class TransactionProcess(RedisProcess):
         super().tick(count)
         coordinator, coverage = self.state.transactions, self.checker.coverage
         for replica in self.shards.values():
-            if replica.machine.locked and replica.machine.transactions.pauses and replica.leads:
+            store = cast("Store", replica.machine)
+            if store.locked and store.transactions.pauses and replica.leads:
                 self.checker.count_once("splits put off", replica.number, replica.generation)
         if coordinator.retried or coordinator.recovery.recovered:
             coverage["transactions retried"] += coordinator.retried

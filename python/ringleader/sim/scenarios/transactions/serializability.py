@@ -241,7 +241,9 @@ class _Graph:
                 del left[transaction]
         if not left:
             return None
-        cycles = [cycle for start in left if (cycle := self._cycle_through(start, left))]
+        for most in (2, 3, len(left)):  # short cycles are common, and much quicker to find
+            if cycles := [it for start in left if (it := self._cycle_through(start, left, most))]:
+                break
         cycle = min(cycles, key=lambda it: (len(it), sum(not each.key for each in it)))
         text = "; ".join(map(str, cycle)) + ". No order of these transactions allows all that."
         return Anomaly(self._name_of(cycle), text, tuple(it.first for it in cycle))
@@ -253,14 +255,14 @@ class _Graph:
         return [it for it in begun if left.keys().isdisjoint(self._before[it])]
 
     def _cycle_through(
-        self, start: Transaction, among: dict[Transaction, None]
+        self, start: Transaction, among: dict[Transaction, None], most: int
     ) -> list[_Dependency]:
-        """Return a shortest cycle through a transaction, or [], by a breadth-first search."""
+        """Return a shortest cycle through a transaction, or [] if none has up to `most` steps."""
         paths: dict[Transaction, list[_Dependency]] = {start: []}
         queue = deque([start])
         while queue:
             second = queue.popleft()
-            for first in among:
+            for first in among if len(paths[second]) + 1 < most else (start,):
                 step = self._before[second].get(first)
                 if step is None and first.returned_us < second.invoked_us:
                     step = _Dependency(_Kind.REAL_TIME, first, second)
