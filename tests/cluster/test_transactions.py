@@ -11,6 +11,7 @@ import os
 import shutil
 import subprocess
 import sys
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -328,3 +329,40 @@ def test_a_full_disk_leaves_no_lock(tmp_path: Path, disk: Path, consensus: str) 
             bank.go_on()
         wait_until(is_unlocked, "no lock", LOCK_SECONDS_MAX)
         bank.check("eu-2")
+
+
+def test_pipelines_share_entries_and_keep_their_order_through_splits(
+    tmp_path: Path, consensus: str
+) -> None:
+    depth, stop = 20, threading.Event()
+
+    def count(node: str, first: int) -> int:
+        """Send one pipeline of transactions that raise eight counters, and return their value."""
+        counters = [("INCR", f"{node}:{at}") for at in range(8)]
+        with cluster.connect(node) as connection:
+            connection.send(*[("MULTI",), *counters, ("EXEC",)] * depth)
+            replies = [connection.reply() for _ in range(10 * depth)][9::10]
+        assert replies == [[first + at + 1] * 8 for at in range(depth)]
+        return first + depth
+
+    def keep_counting(node: str, value: int) -> None:
+        while not stop.is_set():
+            value = count(node, value)
+
+    def applied() -> int:
+        return int(cluster.call("eu-1", "CLUSTER", "BACKUP", "READY", 0)[0][3])
+
+    with started(tmp_path, consensus, shards=1) as cluster, ThreadPoolExecutor() as pool:
+        cluster.wait_ready()
+        cluster.healthy("eu-1")
+        before = applied()
+        values = {node: count(node, 0) for node in cluster.nodes}
+        assert applied() - before < depth
+        clients = [pool.submit(keep_counting, *it) for it in values.items()]
+        try:
+            cluster.admin("eu-1", "split", "--shards=3", "--wait=0", codes=(0, 1))
+            wait_until(lambda: shard_count(cluster) == 3, "the splits")
+        finally:
+            stop.set()
+        for client in clients:
+            client.result()
