@@ -4,7 +4,7 @@ No leader has all its keys, so the script runs on the client's node:
 
 1. The node watches each key before the script first uses it.
 2. It sends each call to its shard as a *dry run* (SCRIPT.TRY). That runs the script's earlier
-   writes to that shard and then the call on a copy of the keys, and returns the call's reply.
+   writes to the same keys and then the call on a copy of the keys, and returns the call's reply.
 3. It commits the writes as one transaction with those watches, and then answers.
 
 If a watched key was modified, nothing has happened, and the script runs again.
@@ -12,8 +12,9 @@ If a watched key was modified, nothing has happened, and the script runs again.
 
 from __future__ import annotations
 
-from collections import defaultdict
-from functools import partial
+from functools import partial, reduce
+from itertools import compress
+from operator import or_
 from typing import Final, final
 
 from ringleader.limits import CLIENT_WATCHED_KEYS_MAX
@@ -31,9 +32,10 @@ from ringleader.services.store.redis.commands import atomic
 from ringleader.services.store.redis.commands.watches import send_watch
 from ringleader.services.store.redis.session import RedisSession
 
-_CONTENDED: Final = ReplyError(
-    "TRYAGAIN other clients kept modifying the keys of this script across shards, so it was not "
-    f"executed. {scripts.ONE_SHARD}"
+_TOO_SLOW: Final = ReplyError(
+    "TRYAGAIN this script across shards did not finish in time, and was not executed. Other "
+    "clients kept modifying its keys, a shard was slow, or it makes too many calls. "
+    + scripts.ONE_SHARD
 )
 
 
@@ -61,7 +63,7 @@ def _retrying(
 ) -> Steps[Reply]:
     """Make attempts until one commits or fails for good, or the deadline has passed."""
     while session.state.router.clock.now_s() < deadline_s:
-        attempt = _Attempt(session)
+        attempt = _Attempt(session, deadline_s)
         try:
             reply = yield from attempt.running(run)
         except _AttemptError as error:
@@ -71,7 +73,33 @@ def _retrying(
         outcome = yield from atomic.running(session, attempt.watched, attempt.writes, slots)
         if outcome is not NULL_ARRAY:
             return reply if outcome.__class__ is list else outcome
-    return _CONTENDED
+    return _TOO_SLOW
+
+
+@final
+class _Histories:
+    """Remembers which of a script's writes each key depends on.
+
+    A write to several keys, such as RENAME, makes each of them depend on the others' writes.
+    """
+
+    def __init__(self) -> None:
+        self._writes: list[list[bytes]] = []
+        #: For each key, a bit for each position in `_writes`.
+        self._bits: dict[bytes, int] = {}
+
+    def _bits_of(self, keys: list[bytes]) -> int:
+        return reduce(or_, (self._bits.get(key, 0) for key in keys), 0)
+
+    def of(self, keys: list[bytes]) -> list[list[bytes]]:
+        """Return the writes that these keys depend on, in their order."""
+        digits = f"{self._bits_of(keys):b}"[::-1]
+        return list(compress(self._writes, map("1".__eq__, digits)))
+
+    def add(self, keys: list[bytes], args: list[bytes]) -> None:
+        """Add a write that uses these keys."""
+        self._bits.update(dict.fromkeys(keys, self._bits_of(keys) | 1 << len(self._writes)))
+        self._writes.append(args)
 
 
 @final
@@ -81,12 +109,13 @@ class _Attempt:
     Its methods raise `_AttemptError`, with the reply None if another attempt should follow.
     """
 
-    def __init__(self, session: RedisSession) -> None:
+    def __init__(self, session: RedisSession, deadline_s: float) -> None:
         self.watched: dict[bytes, int] = {}
         self.writes: list[list[bytes]] = []
         self._session = session
         self._shard_count = session.state.router.shard_count
-        self._writes_of_shard: dict[int, list[list[bytes]]] = defaultdict(list)
+        self._deadline_s = deadline_s
+        self._histories = _Histories()
 
     def running(self, run: list[bytes]) -> Steps[Reply]:
         """Run the script, and return its reply with its messages."""
@@ -96,12 +125,13 @@ class _Attempt:
         empty.now = state.router.clock.wall_ms()
         calls = ScriptCalls(empty, lambda command, args: None, self._calling)
         self.writes = calls.writes
-        runner, clock_s = state.scripts.sandbox.run, state.router.clock.now_s
-        return (yield from calls.running(runner, run, run[-2], clock_s))
+        # No shard waits for this script, so `_check` limits its time, and not this clock.
+        return (yield from calls.running(state.scripts.sandbox.run, run, run[-2], lambda: 0.0))
 
     def _check(self, reply: Reply) -> None:
-        """End the attempt if a shard was split, or has refused a watch or a dry run."""
-        if self._session.state.router.shard_count != self._shard_count:
+        """End the attempt if its time is up, or a shard was split or has refused a command."""
+        router = self._session.state.router
+        if router.shard_count != self._shard_count or router.clock.now_s() > self._deadline_s:
             raise _AttemptError(None)
         if reply.__class__ is ReplyError:
             raise _AttemptError(None if reply.text.startswith("UNCERTAIN") else reply)
@@ -136,8 +166,10 @@ class _Attempt:
 
     def _trying(self, shard: int, args: list[bytes]) -> Steps[Reply]:
         """Return the reply to a dry run of a command on one shard."""
-        command, earlier = KNOWN[args[0].upper()], self._writes_of_shard[shard]
-        dry_run = scripts.try_args([*earlier, args], keys_of(command, args))
+        command = KNOWN[args[0].upper()]
+        keys = keys_of(command, args)
+        earlier = self._histories.of(keys)
+        dry_run = scripts.try_args([*earlier, args], keys)
         execute = self._session.state.router.execute
         self._check(None)
         packed = yield from atomic.awaited(
@@ -145,7 +177,7 @@ class _Attempt:
         )
         self._check(packed)
         if command.is_write:
-            earlier.append(args)
+            self._histories.add(keys, args)
         try:
             return unpack((yield from whole_string(packed)))
         except CommandError as error:
