@@ -20,6 +20,8 @@ from ringleader.sim.scenarios.transactions.scenario import TransactionScenario
 
 MUST_HAPPEN = (
     "aborts after a prepare",
+    "answers to a read-only script",
+    "answers to a script",
     "batches voided",
     "commands held",
     "faults aimed at the coordinator of a transaction",
@@ -105,6 +107,7 @@ def scenario(finished: TransactionScenario) -> Iterator[TransactionScenario]:
         (Kind.SINGLE, 0),
         (Kind.MULTI, BUSY),
         (Kind.WATCHED_MULTI, None),
+        (Kind.EVAL, BUSY),
         (Kind.MSET, BUSY),
         (Kind.MSETNX, 0),
         (Kind.LMOVE, None),

@@ -18,6 +18,7 @@ from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.stale_reads import StaleReader
 from ringleader.services.store.machine import participant
 from ringleader.services.store.machine.store import Store
+from ringleader.services.store.redis.commands import spanning_scripts
 from ringleader.services.store.transactions import recovery
 from ringleader.services.store.transactions.attempt import Attempt, _Branch
 from ringleader.sim.runner import SECOND, Settings, run
@@ -107,6 +108,12 @@ MUTANTS = {
         (Holds._examine_new, "if is_behind or not", "if not")),
     "prepare-ignores-watches": bug(
         (participant._admitting, "is_unchanged(store, watches)", "True")),
+    "script-commits-without-its-watches": bug(
+        (spanning_scripts._retrying, "attempt.watched,", "{},")),
+    "read-only-script-ignores-a-failed-watch": replace(bug(
+        (spanning_scripts._retrying, "outcome is not NULL_ARRAY:\n",
+         "outcome is NULL_ARRAY and not attempt.writes:\n            return reply\n"
+         "        if outcome is not NULL_ARRAY:\n"), faults=CALM), baseline=CROWDS),
     "younger-transaction-waits": replace(bug(
         (Holds._try, "self._may_wait(need.holder.age, oldest)", "True"),
         found_by="7", faults=CALM), baseline=CROWDS, budget=20),

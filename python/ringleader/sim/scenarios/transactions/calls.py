@@ -78,11 +78,17 @@ class Kind(Enum):
     MULTI = "MULTI"
     WATCH = "WATCH"
     WATCHED_MULTI = "MULTI after WATCH"
+    EVAL = "a script"
+    EVAL_RO = "a read-only script"
     MSET = "MSET"
     MSETNX = "MSETNX"
     LMOVE = "LMOVE"
     MGET = "MGET"
     KEYS = "KEYS"
+
+
+#: The calls whose reply is a list with the reply to each command.
+WITH_ALL_REPLIES: Final = (Kind.MULTI, Kind.WATCHED_MULTI, Kind.EVAL, Kind.EVAL_RO)
 
 
 @dataclass(slots=True, eq=False)
@@ -109,6 +115,9 @@ class TransactionCall(Call):
         commands = [command for it in self.steps if (command := it.command())]
         if kind in (Kind.MULTI, Kind.WATCHED_MULTI):
             commands = [["MULTI"], *commands, ["EXEC"]]
+        elif kind in (Kind.EVAL, Kind.EVAL_RO):
+            calls = [",".join(command) for command in commands]
+            commands = [[kind.name, "calls", str(len(keys)), *keys, *calls]]
         elif kind is Kind.READONLY:
             commands = [["READONLY", "MAXLAG", str(LAG_MS)], *commands]
         elif kind in (Kind.MSET, Kind.MSETNX):
@@ -123,12 +132,18 @@ class TransactionCall(Call):
 
 
 class AppendingScripts(PythonScripts):
-    """Runs the only script of the transactional clients."""
+    """Runs the two scripts of the transactional clients."""
 
     def run(
         self, sha: bytes, text: bytes, keys: list[bytes], argv: list[bytes]
     ) -> Generator[list[bytes] | None, Any, Reply]:
-        """Append a value to a list, and return the list as it was before."""
+        """Run a script. "calls" makes the call in each argument, and returns the replies. "append"
+        appends a value to a list, and returns the list as it was before."""
+        if text == b"calls":
+            replies = []
+            for call in argv:
+                replies.append((yield call.split(b",")))
+            return replies
         seen: list[Any] = yield [b"LRANGE", keys[0], b"0", b"-1"]
         yield None
         yield [b"RPUSH", keys[0], argv[0]]
@@ -192,7 +207,7 @@ class Translator:
         replies: Any = [None] * len(steps)
         if has_reply and kind in (Kind.SINGLE, Kind.READONLY):
             replies = [call.reply]
-        elif has_reply and kind in (Kind.MULTI, Kind.WATCHED_MULTI):
+        elif has_reply and kind in WITH_ALL_REPLIES:
             left = iter(call.reply)
             replies = [None if it.verb is Verb.WATCHED else next(left) for it in steps]
         elif kind is Kind.MSETNX:

@@ -9,7 +9,14 @@ from typing import Any, Final, TypeAlias
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.sim.scenarios.cluster.computer import Computer, Site
 from ringleader.sim.scenarios.frontend.clients import Clients, Connection
-from ringleader.sim.scenarios.transactions.calls import LAG_US, Kind, Step, TransactionCall, Verb
+from ringleader.sim.scenarios.transactions.calls import (
+    LAG_US,
+    WITH_ALL_REPLIES,
+    Kind,
+    Step,
+    TransactionCall,
+    Verb,
+)
 
 #: The hash tags of all keys. Their slots lie in both halves of each of three shards.
 TAGS: Final = ("{3}", "{b}", "{c}", "{1}", "{d}", "{a}")
@@ -19,6 +26,8 @@ _WEIGHTS: Final = {
     Kind.MULTI: 10,
     Kind.SINGLE: 5,
     Kind.WATCH: 3,
+    Kind.EVAL: 2,
+    Kind.EVAL_RO: 1,
     Kind.MSET: 1,
     Kind.MSETNX: 2,
     Kind.LMOVE: 3,
@@ -100,6 +109,8 @@ class TransactionConnection(Connection[TransactionCall]):
         super().answer(call, reply)
         if call.is_ok:
             self._check_shape(call)
+            if call.kind in (Kind.EVAL, Kind.EVAL_RO):
+                self.checker.coverage[f"answers to {call.kind.value}"] += 1
             self.clients.follow(call)
         is_late = self.checker.clock.now_us > call.invoked_us + CALM_REPLY_US
         if self.clients.expects_no_errors and (is_late or not call.is_ok):
@@ -112,7 +123,7 @@ class TransactionConnection(Connection[TransactionCall]):
         reply = call.reply
         if call.kind is Kind.WATCHED_MULTI and reply is None:
             self.checker.coverage["watches failed"] += 1
-        elif call.kind in (Kind.MULTI, Kind.WATCHED_MULTI):
+        elif call.kind in WITH_ALL_REPLIES:
             count = sum(it.verb is not Verb.WATCHED for it in call.steps)
             if type(reply) is not list or len(reply) != count or ReplyError in map(type, reply):
                 self.checker.violate(18, f"{call} does not have the replies to {count} commands")
@@ -183,6 +194,11 @@ class TransactionClients(Clients):
             return kind, [self.step(random)]
         if kind is Kind.MGET:
             return kind, _steps(Verb.READ, random.sample(_TEXTS, count))
+        if kind in (Kind.EVAL, Kind.EVAL_RO):
+            # Keys repeat, so that a script also reads its own writes.
+            keys = random.choices(random.sample(_LISTS + _TEXTS, 3), k=count + 1)
+            verbs = (Verb.READ, Verb.APPEND) if kind is Kind.EVAL else (Verb.READ,)
+            return kind, [Step(random.choice(verbs), key) for key in keys]
         if kind is Kind.KEYS and self._written:
             return kind, _steps(Verb.READ, self._written)
         if kind in (Kind.MSET, Kind.MSETNX):
