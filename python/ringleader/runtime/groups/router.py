@@ -558,7 +558,7 @@ class Router(LeaderCache):
         """Retry or time out commands that await a leader, finish shard splits, and check WAITs."""
         now_s = self.clock.now_s()
         self._tick_gap_s, self._ticked_s = now_s - self._ticked_s, now_s
-        for peer, commands in self.in_flight.items():
+        for peer, commands in list(self.in_flight.items()):  # a retry may add a peer
             if commands and self.peers.silent(peer):
                 self._give_up(peer, commands)
         if self._splits.draining:
