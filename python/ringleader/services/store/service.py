@@ -31,7 +31,7 @@ from ringleader.services.store.redis import pubsub
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.server import ClientSettings, RedisServer
 from ringleader.services.store.split_log import SplitLog
-from ringleader.services.store.splitter import StoreSplitter
+from ringleader.services.store.splitter import StoreSplitter, stable_shards
 
 #: The event loop rounds delays to milliseconds, and could otherwise call a timer too early.
 _TIMER_SLACK_S = 0.001
@@ -179,9 +179,7 @@ class StoreService(Service):
     def use_map(self, map: ClusterMap) -> None:
         """Update this node's datacenter, the addresses to which Redis clients are redirected, and
         the shards that will not be split soon, after the cluster map has changed."""
-        self.server.state.stable_shards = {
-            it.number for it in map.slot_shards if self.name in it.nodes and not it.is_next
-        }.difference(map.splitting)
+        self.server.state.stable_shards = stable_shards(map, self.name)
         self.dc = self.runtime.config.node(self.name).dc
         self.server.state.redirects.use(self.runtime.config)
         self.databases.check()

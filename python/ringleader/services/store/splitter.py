@@ -286,3 +286,9 @@ class StoreSplitter:
         ):
             self._campaigned = child.number
             campaign(driver)
+
+
+def stable_shards(map: ClusterMap, node: str) -> set[int]:
+    """Return the shards that cannot be split before this node has prepared for it."""
+    own = {it.number for it in map.slot_shards if node in it.nodes and not it.is_next}
+    return own.difference(map.splitting)

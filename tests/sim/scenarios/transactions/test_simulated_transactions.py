@@ -24,6 +24,7 @@ MUST_HAPPEN = (
     "answers to a script",
     "batches voided",
     "commands held",
+    "commits deferred",
     "faults aimed at the coordinator of a transaction",
     "faults aimed at the participant of a transaction",
     "prepares aborted: a query or an abort came first",

@@ -117,7 +117,9 @@ class Connection(Generic[C]):
             self.calls.append(call)
             commands += own
             self._waiting += [*[None] * (len(own) - 1), call]
-        self._session.receive(b"".join(map(_encode, commands)))
+        data = b"".join(map(_encode, commands))
+        self.process.state.bytes_in += len(data)
+        self._session.receive(data)
         self._wake(self._session)
 
     def _wake(self, _: RedisSession) -> None:

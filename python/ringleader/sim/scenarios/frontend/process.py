@@ -6,8 +6,10 @@ from collections.abc import Callable, Generator, Sequence
 from typing import Any, Final, cast
 
 from ringleader.consensus.driver import Driver, StateMachine
+from ringleader.limits import COORDINATOR_DEFER_S
 from ringleader.runtime.base.replies import Reply, ReplyError
 from ringleader.runtime.groups import request_ids
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.services.store.lua.sandbox import Sandbox
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.machine.trial import Trial
@@ -15,6 +17,7 @@ from ringleader.services.store.redis.commands.table import TABLE
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.state import ServerState
 from ringleader.services.store.split_log import SplitLog
+from ringleader.services.store.splitter import stable_shards
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.process import Process
 from ringleader.sim.scenarios.cluster.wire import Frame
@@ -93,6 +96,29 @@ class RedisProcess(Process):
         self.deaf_until_us = 0
         self._starting = 0
         self.router.requests.wake = lambda: None  # a turn follows every event
+        #: The bytes that clients had sent when the first of the deferred commits was deferred.
+        self._deferred_at_bytes = 0
+        self._commits_due_us = 0
+        self.state.transactions.sender.on_deferred = self._await_command
+
+    def _await_command(self) -> None:
+        """Have the deferred commits sent when any client sends something, or after a short time."""
+        self.checker.coverage["commits deferred"] += 1
+        delay_us = round(COORDINATOR_DEFER_S * 1e6)
+        self._deferred_at_bytes = self.state.bytes_in
+        self._commits_due_us = self.site.clock.now_us + delay_us
+        self.computer.later(delay_us, self._send_due_commits)
+
+    def _send_due_commits(self) -> None:
+        """Send the deferred commits, if a client has sent something or their time has come."""
+        is_due = self.site.clock.now_us >= self._commits_due_us
+        if is_due or self.state.bytes_in != self._deferred_at_bytes:
+            self.state.transactions.sender.send_deferred()
+
+    def use_map(self, map: ClusterMap) -> None:
+        """Route by a new cluster map, and pipeline transactions only on its stable shards."""
+        super().use_map(map)
+        self.state.stable_shards = stable_shards(map, self.name)
 
     @property
     def is_busy(self) -> bool:
@@ -146,6 +172,8 @@ class RedisProcess(Process):
         requests = self.router.requests
         while True:
             self.state.blocking.flush()
+            if self.state.transactions.sender.deferred:
+                self._send_due_commits()
             requests.flush()
             super().turn()
             if not self.computer.up:

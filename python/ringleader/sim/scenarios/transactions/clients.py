@@ -100,7 +100,10 @@ class TransactionConnection(Connection[TransactionCall]):
             # Some of these wait for a lock, and the others must not overtake them.
             at = random.randrange(0, len(TAGS), 2)
             keys = _LISTS[at : at + 2] + _TEXTS[at : at + 2]
-            self.send([(Kind.SINGLE, [self.clients.step(random, keys)]) for _ in range(4)])
+            # Transactions within one shard do not wait for each other, unless it is being split.
+            counts = random.choices((1, 1, 2), k=4)
+            plans = [[self.clients.step(random, keys) for _ in range(it)] for it in counts]
+            self.send([(Kind.MULTI if it[1:] else Kind.SINGLE, it) for it in plans])
         else:
             self.send([self.clients.plan(kind, random) for kind in kinds])
 
