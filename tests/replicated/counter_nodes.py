@@ -12,9 +12,9 @@ from runtime.counter import TIMEOUT_S, CounterService, wait_for
 from support.ports import free_ports
 
 from ringleader.replicated.embedded import EmbeddedNode
-from ringleader.replicated.secret import new_secret
 from ringleader.replicated.settings import resolve
 from ringleader.runtime.base.replies import ReplyError
+from ringleader.runtime.config.cluster_secret import new_secret
 from ringleader.runtime.groups.refusals import RefusalKind, refusal_kind
 
 

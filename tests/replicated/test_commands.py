@@ -18,9 +18,9 @@ from ringleader.cli.app import app
 from ringleader.errors import IdentityError
 from ringleader.replicated.embedded import EmbeddedNode
 from ringleader.replicated.settings import resolve
+from ringleader.runtime.config.cluster_secret import random_bytes
 from ringleader.runtime.datadir import level
 from ringleader.runtime.datadir.identity import Identity
-from ringleader.runtime.peers.cluster_secret import random_bytes
 
 
 def run(*words: object, code: int = 0) -> Result:

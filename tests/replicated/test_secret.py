@@ -15,9 +15,9 @@ from replicated.counter_nodes import Cluster, add, local_total, running
 from runtime.counter import wait_for
 
 from ringleader.errors import RefusedError, UnreachableError
-from ringleader.replicated.secret import new_secret
 from ringleader.replicated.settings import TlsFiles
 from ringleader.runtime.config.cluster import Tls
+from ringleader.runtime.config.cluster_secret import new_secret
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.membership import joining
 from ringleader.runtime.net.tls import peer_dial

@@ -11,8 +11,8 @@ from replicated.counter_nodes import node_of
 
 from ringleader import _extras
 from ringleader.errors import ClusterFileError, IdentityError, MissingExtra, SettingError
-from ringleader.replicated.secret import new_secret
 from ringleader.replicated.settings import TlsFiles, resolve
+from ringleader.runtime.config.cluster_secret import new_secret
 from ringleader.runtime.config.names import is_loopback
 from ringleader.runtime.datadir.identity import Identity
 

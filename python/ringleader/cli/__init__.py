@@ -44,7 +44,7 @@ __all__ = ["main"]
 def main() -> NoReturn:
     """Run the command line on `sys.argv` and exit."""
     if sys.argv[1:] == ["secret"]:  # this works with the extra `replicated`, which has no click
-        from ringleader.runtime.peers.cluster_secret import new_secret
+        from ringleader.runtime.config.cluster_secret import new_secret
 
         print(new_secret())
         sys.exit(0)

@@ -35,8 +35,8 @@ from ringleader.errors import (
 from ringleader.replicated.client import Client, connect
 from ringleader.replicated.leading import AsyncLead, Lead
 from ringleader.replicated.member import Member, replicate
-from ringleader.replicated.secret import new_secret
 from ringleader.replicated.settings import TlsFiles
+from ringleader.runtime.config.cluster_secret import new_secret
 from ringleader.services.objects.context import now, random
 from ringleader.services.objects.decorators import Watch, command, query
 from ringleader.services.objects.hosting.client_tls import client_token

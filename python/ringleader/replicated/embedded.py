@@ -29,7 +29,6 @@ from ringleader.errors import (
     VersionError,
 )
 from ringleader.replicated.joining import join
-from ringleader.replicated.secret import write_certificates
 from ringleader.replicated.settings import Settings, for_directory, stored_identity
 from ringleader.runtime.base.loop import new_loop
 from ringleader.runtime.config import node_file
@@ -45,6 +44,7 @@ from ringleader.runtime.membership.planner.requests import (
     SetPolicy,
 )
 from ringleader.runtime.monitor import logs
+from ringleader.runtime.peers.secret_files import write_certificates
 from ringleader.runtime.runner import Runner
 from ringleader.runtime.runtime import Runtime
 from ringleader.runtime.service import Service

@@ -16,9 +16,9 @@ from typing import Any, Final, TypeAlias
 
 from ringleader import limits
 from ringleader.errors import ClusterFileError, IdentityError, SettingError, nearest
-from ringleader.replicated.secret import tls_in
 from ringleader.runtime.config import node_file
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig, Tls
+from ringleader.runtime.config.cluster_secret import random_bytes
 from ringleader.runtime.config.names import HOST, NAME, NAME_RULE, is_host, is_loopback
 from ringleader.runtime.config.parse import CONSENSUS, parse_config, read_toml
 from ringleader.runtime.config.tables import listed
@@ -26,7 +26,7 @@ from ringleader.runtime.datadir import identity
 from ringleader.runtime.membership import joining
 from ringleader.runtime.membership.map.effective import config_at_start, stored_map
 from ringleader.runtime.monitor.certificates import check_certificate
-from ringleader.runtime.peers.cluster_secret import random_bytes
+from ringleader.runtime.peers.secret_files import tls_in
 from ringleader.services.objects.hosting import client_tls
 
 #: The name of the service that replicates objects.

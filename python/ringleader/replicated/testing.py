@@ -32,7 +32,7 @@ from ringleader.errors import (
 )
 from ringleader.replicated.handles import Handle
 from ringleader.replicated.member import Member, replicate
-from ringleader.replicated.secret import new_secret
+from ringleader.runtime.config.cluster_secret import new_secret
 from ringleader.services.objects.caller import Call
 from ringleader.services.objects.schema import Schema
 from ringleader.sim.scenarios.objects.replay import compare_processes

@@ -23,7 +23,7 @@ from ringleader.cli.files.atomic import signals_unwind
 from ringleader.cli.progress import working
 from ringleader.errors import LocalClusterError
 from ringleader.node.local import HOST
-from ringleader.runtime.peers.cluster_secret import new_secret
+from ringleader.runtime.config.cluster_secret import new_secret
 
 NAMES = ("a", "b", "c")
 #: How long the members add before the kill, and again under the new leader.

@@ -16,7 +16,7 @@ def secret(as_json: bool) -> None:
     TLS certificates from it. Whoever has the secret can pose as any member, so keep it out of the
     source code.
     """
-    from ringleader.runtime.peers.cluster_secret import new_secret
+    from ringleader.runtime.config.cluster_secret import new_secret
 
     if as_json:
         print_json({"secret": new_secret()})

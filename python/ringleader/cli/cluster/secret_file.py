@@ -31,7 +31,7 @@ def read_secrets(path: str | None) -> list[str]:
         SettingError: the file or the variable is empty, or holds something else.
         OSError: the file cannot be read.
     """
-    from ringleader.runtime.peers.cluster_secret import random_bytes
+    from ringleader.runtime.config.cluster_secret import random_bytes
 
     if path is None:
         if (text := os.environ.get(SECRET_VARIABLE)) is None:

@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from ringleader.runtime.peers.cluster_secret import random_bytes
+from ringleader.runtime.config.cluster_secret import random_bytes
 
 #: The purposes: the authority that the peer port trusts, and the one for the client port.
 MEMBERS: Final = "members"

@@ -1,4 +1,4 @@
-"""Writes the TLS files that follow from a cluster's secrets into a member's data directory.
+"""Writes the TLS files that follow from a cluster's secrets into a node's data directory.
 
 Only the owner can read them. Neither a secret nor the key of an authority is ever written.
 """
@@ -11,10 +11,7 @@ from pathlib import Path
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.peers.authority import MEMBERS, Authority, derive_seed
-from ringleader.runtime.peers.cluster_secret import new_secret
 from ringleader.storage import durable
-
-__all__ = ["new_secret", "tls_in", "write_certificates"]
 
 
 def tls_in(directory: Path) -> Tls:

@@ -1,0 +1,383 @@
+"""Reads a node's settings from environment variables, as containers are configured.
+
+The variables are translated into the keys of a cluster file, and `parse.py` validates those. The
+key `table.key` is the variable RINGLEADER_TABLE_KEY, and any other key is RINGLEADER_KEY. An empty
+variable counts as unset. No message repeats a secret or a password.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import os
+import re
+import socket
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, fields
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from ringleader import limits
+from ringleader.errors import ClusterFileError, SettingError, nearest
+from ringleader.runtime.config.cluster import ClusterConfig, Limits, Locks, NodeConfig, Tls
+from ringleader.runtime.config.cluster_secret import random_bytes
+from ringleader.runtime.config.names import HOST, NAME, NAME_RULE, is_host
+from ringleader.runtime.config.parse import parse_config
+
+PREFIX: Final = "RINGLEADER_"
+PEERS: Final = "RINGLEADER_PEERS"
+PEER_PORT: Final = 16_379
+ALL_ADDRESSES: Final = "0.0.0.0"
+
+#: The keys of a cluster file that have a variable, each with an example of its type.
+_TOP_KEYS: Final[dict[str, object]] = {
+    "name": "",
+    "shards": 0,
+    "replicas": {},
+    "consensus": "",
+    "leaders": [],
+    "protected_mode": True,
+    "password_file": "",
+    "round_trips": {},
+    "wan": {},
+}
+_TABLES: Final[dict[str, dict[str, object]]] = {
+    **{
+        table: {each.name: each.default for each in fields(kind)}
+        for table, kind in (("limits", Limits), ("locks", Locks), ("tls", Tls))
+    },
+    "log": {"level": "", "format": ""},
+    "timing": dict.fromkeys(
+        ("tick_ms", "heartbeat_ms", "election_ms", "settle_ms", "readonly_bound_ms"), 0
+    ),
+}
+_NODE_KEYS: Final[dict[str, object]] = {
+    each.name: "" if each.type == "str" else 0 for each in fields(NodeConfig)
+}
+#: The keys whose variables do not follow the general rule.
+_RENAMED: Final = {
+    "name": "CLUSTER",
+    "password_env": "PASSWORD",
+    "nodes": "PEERS",
+    "nodes.name": "NODE",
+    "nodes.port": "CLIENT_PORT",
+}
+#: The variables that are no key of a cluster file.
+_OTHERS: Final = ("PEERS", "SECRET", "SECRET_FILE", "PASSWORD", "DIR", "CLASS", "LOCKS")
+#: The variables of other parts of ringleader.
+_FOREIGN: Final = re.compile(r"PURE|SIMD|CACHE|TOKEN|SEQUENCER|SOAK|SEED|(LOCK|TEST|BENCH)_.*")
+#: Kubernetes and Docker's links define such variables for a service whose name begins like ours.
+_INJECTED_NAME: Final = re.compile(r"(.*_)?(SERVICE_(HOST|PORT.*)|PORT_\d+_(TCP|UDP|SCTP).*)")
+_INJECTED_VALUE: Final = re.compile(r"(tcp|udp|sctp)://.*")
+_PEER: Final = re.compile(
+    r"(?:(?P<name>[^=]*)=)?(?:\[(?P<ipv6>[^\]]+)\]|(?P<host>[^:]+))(?::(?P<port>[0-9]{1,5}))?"
+)
+_FLAGS: Final = {
+    **dict.fromkeys(("true", "yes", "on", "1"), True),
+    **dict.fromkeys(("false", "no", "off", "0"), False),
+}
+_UNITS: Final = {
+    **{f"{letter}B": 1000**power for power, letter in enumerate("KMGT", 1)},
+    **{f"{letter}IB": 1024**power for power, letter in enumerate("KMGT", 1)},
+    **{f"{letter}I": 1024**power for power, letter in enumerate("KMGT", 1)},
+}
+#: Only this much of the secret's file is read, which is far more than two secrets have.
+_SECRET_BYTES_MAX: Final = 4096
+
+
+class Peer(NamedTuple):
+    """One of the initial nodes, with the address of its peer port."""
+
+    name: str
+    host: str
+    port: int
+
+
+@dataclass(frozen=True, kw_only=True)
+class Environment:
+    """The settings that the environment gives one node.
+
+    Attributes:
+        peers: the initial nodes. This node need not be among them.
+        node: this node's `[[nodes]]` table. It always has `name`, `host`, `peer_port` and `bind`.
+        settings: the other keys of a decoded cluster file, as far as they are set.
+        secrets: the cluster's secret, or two during a rotation, or none.
+        has_locks: whether the node should host the lock service.
+        target: the class of `serve --class`, or "".
+        warnings: one for each unknown variable.
+    """
+
+    name: str
+    directory: Path
+    peers: tuple[Peer, ...]
+    node: dict[str, Any]
+    settings: dict[str, Any]
+    secrets: tuple[str, ...] = field(repr=False)
+    has_locks: bool
+    target: str
+    warnings: tuple[str, ...]
+
+    @property
+    def is_initial(self) -> bool:
+        """Whether this node is among the initial nodes."""
+        return any(peer.name == self.name for peer in self.peers)
+
+    def parse(self, given: Mapping[str, Any], **options: Any) -> ClusterConfig:
+        """Validate a decoded cluster file as `parse_config` does, but name variables in errors."""
+        path = options.pop("path", "environment")
+        with naming_variables(path, self.name):
+            return parse_config(given, path=path, **options)
+
+
+def variable_of(key: str) -> str:
+    """Return the variable for a key of a cluster file. A node's keys begin with "nodes."."""
+    plain = key.removeprefix("nodes.").replace(".", "_").upper()
+    return PREFIX + _RENAMED.get(key, plain)
+
+
+@contextlib.contextmanager
+def naming_variables(path: str, node: str) -> Iterator[None]:
+    """Rewrite the errors about the file `path`, so that each names a variable instead of a key."""
+
+    def reworded(line: str) -> str:
+        key, _, text = line.removeprefix(f"{path}: ").partition(": ")
+        if of_node := re.fullmatch(r"nodes\[(.*)\]\.(\w+)", key):
+            key = f"nodes.{of_node[2]}"
+            text += "" if of_node[1] == node else f" (on {of_node[1]})"
+        elif key.partition(".")[0] not in _TABLES:
+            key = key.partition(".")[0]
+        return f"{variable_of(key)}: {text}" if text else key
+
+    try:
+        yield
+    except ClusterFileError as error:
+        if not str(error).startswith(f"{path}: "):
+            raise
+        raise ClusterFileError("\n".join(map(reworded, str(error).splitlines()))) from None
+
+
+def is_selected(environ: Mapping[str, str] = os.environ) -> bool:
+    """Return whether the environment configures the node."""
+    return bool(environ.get(PEERS, "").strip())
+
+
+def read(
+    environ: Mapping[str, str] = os.environ,
+    *,
+    name: str | None = None,
+    directory: str | None = None,
+    secret_file: str | None = None,
+) -> Environment:
+    """Translate the variables. The other arguments are flags, which win over their variables.
+
+    Raises:
+        ClusterFileError: a variable is missing or malformed. The message names it.
+    """
+    given = {
+        key: value.strip()
+        for key, value in environ.items()
+        if key.startswith(PREFIX) and value.strip() and not _is_for_others(key, value)
+    }
+    known = {PREFIX + each for each in _OTHERS}
+
+    def table(keys: Mapping[str, object], where: str = "") -> dict[str, Any]:
+        variables = {key: variable_of(where + key) for key in keys}
+        known.update(variables.values())
+        return {k: _typed(it, given[it], keys[k]) for k, it in variables.items() if it in given}
+
+    node, settings = table(_NODE_KEYS, "nodes."), table(_TOP_KEYS)
+    for title, keys in _TABLES.items():
+        if found := table(keys, f"{title}."):
+            settings[title] = found
+    if "RINGLEADER_PASSWORD" in given:
+        _refuse_both(given, "RINGLEADER_PASSWORD")
+        settings["password_env"] = "RINGLEADER_PASSWORD"
+    _make_paths_absolute(settings)
+    default_port = node.get("peer_port", PEER_PORT)
+    if not isinstance(default_port, int) or not 0 < default_port < 2**16:
+        raise _error("RINGLEADER_PEER_PORT", "must be a whole number between 1 and 65535")
+    peers = _peers(given.get(PEERS, ""), default_port)
+    node["name"] = name or node.get("name") or socket.gethostname().partition(".")[0]
+    if not NAME.fullmatch(node["name"]):
+        raise _error("--node" if name else "RINGLEADER_NODE", f"use {NAME_RULE}")
+    _complete_address(node, peers)
+    folder = directory or given.get("RINGLEADER_DIR")
+    if not folder:
+        raise _error("RINGLEADER_DIR", "is not set: name the node's data directory, such as /data")
+    return Environment(
+        name=node["name"],
+        directory=Path(folder).absolute(),
+        peers=peers,
+        node=node,
+        settings=settings,
+        secrets=_secrets(given, secret_file),
+        has_locks=_typed("RINGLEADER_LOCKS", given.get("RINGLEADER_LOCKS", "true"), True),
+        target=given.get("RINGLEADER_CLASS", ""),
+        warnings=tuple(_unknown(key, known) for key in sorted(given.keys() - known)),
+    )
+
+
+def _error(variable: str, text: str) -> ClusterFileError:
+    return ClusterFileError(f"{variable}: {text}")
+
+
+def _is_for_others(variable: str, value: str) -> bool:
+    """Return whether a variable with our prefix is no setting of a node."""
+    name = variable.removeprefix(PREFIX)
+    is_link = name.endswith("PORT") and _INJECTED_VALUE.fullmatch(value)
+    return bool(is_link or _INJECTED_NAME.fullmatch(name) or _FOREIGN.fullmatch(name))
+
+
+def _unknown(variable: str, known: set[str]) -> str:
+    """Return the warning about an unknown variable."""
+    near = nearest(variable.removeprefix(PREFIX), (each.removeprefix(PREFIX) for each in known))
+    return f"{variable}: unknown variable, which is ignored" + near.replace("'", f"'{PREFIX}", 1)
+
+
+def _refuse_both(given: Mapping[str, str], variable: str) -> None:
+    """Refuse a secret value that is also given as a file."""
+    if variable in given and f"{variable}_FILE" in given:
+        raise _error(variable, f"cannot be combined with {variable}_FILE: unset one of them")
+
+
+def _typed(variable: str, text: str, example: object) -> Any:
+    """Convert a variable's text to the type of `example`."""
+    if isinstance(example, bool):
+        if text.lower() not in _FLAGS:
+            raise _error(variable, "must be true or false")
+        return _FLAGS[text.lower()]
+    if isinstance(example, str):
+        return text
+    if isinstance(example, list | tuple):
+        return [each.strip() for each in text.split(",")]
+    if isinstance(example, dict) and "=" in text:
+        return _pairs(variable, text)
+    return text if text == "auto" and "_TIMING_" in variable else _number(variable, text)
+
+
+def _number(variable: str, text: str) -> int | float:
+    """Convert text to a number. A number of bytes may have a unit, such as GB or MiB."""
+    units = _UNITS if "BYTES" in variable else {}
+    found = re.fullmatch(r"(-?[0-9]{1,20}(?:_[0-9]{3}){0,6})(\.[0-9]{1,20})? ?([A-Za-z]*)", text)
+    if found is None or (found[3] and found[3].upper() not in units):
+        example = ", such as 512MiB or 4GB" if units else ""
+        raise _error(variable, f"must be a number{example}, not {text[:40]!r}")
+    number = float(found[1] + found[2]) if found[2] else int(found[1])
+    return round(number * units[found[3].upper()]) if found[3] else number
+
+
+def _pairs(variable: str, text: str) -> dict[str, Any]:
+    """Convert "eu=2,us=1" to a table, and "eu.us=80" to a table of tables."""
+    table: dict[str, Any] = {}
+    for pair in text.split(","):
+        key, _, value = (each.strip() for each in pair.partition("="))
+        first, is_nested, second = key.partition(".")
+        inner = table.setdefault(first, {}) if is_nested else table
+        if not isinstance(inner, dict) or (second or first) in inner:
+            raise _error(variable, f"{first!r} is listed twice")
+        inner[second or first] = _number(variable, value)
+    return table
+
+
+def _make_paths_absolute(settings: dict[str, Any]) -> None:
+    """Resolve the names of files against the working directory. Links stay links."""
+    tls, locks = settings.get("tls", {}), settings.get("locks", {})
+    files = (settings, "password_file"), (locks, "super_file")
+    for table, key in (*files, (tls, "cert"), (tls, "key"), (tls, "ca")):
+        if key in table:
+            table[key] = os.path.abspath(table[key])
+
+
+def _is_ip_address(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
+def _peers(text: str, default_port: int) -> tuple[Peer, ...]:
+    """Parse the list of the initial nodes."""
+    forms = "write HOST, HOST:PEER_PORT or NAME=HOST:PEER_PORT, with commas between the nodes"
+    entries = [each.strip() for each in text.split(",") if each.strip()]
+    if not 0 < len(entries) <= limits.CLUSTER_NODES_MAX:
+        raise _error(PEERS, f"list 1 to {limits.CLUSTER_NODES_MAX} nodes: {forms}")
+    peers: list[Peer] = []
+    for entry in entries:
+        found = _PEER.fullmatch(entry)
+        host = (found["ipv6"] or found["host"]) if found else ""
+        port = int(found["port"] or default_port) if found else 0
+        if not (found and HOST.fullmatch(host) and is_host(host) and 0 < port < 2**16):
+            raise _error(PEERS, f"invalid entry {entry[:300]!r}: {forms}")
+        if found["name"] is None and _is_ip_address(host):
+            raise _error(PEERS, f"{entry!r} has no name: write NAME={entry}")
+        peer = Peer(host.partition(".")[0] if found["name"] is None else found["name"], host, port)
+        if not NAME.fullmatch(peer.name):
+            raise _error(PEERS, f"invalid name {peer.name[:80]!r}: use {NAME_RULE}")
+        for other in peers:
+            if other.name.casefold() == peer.name.casefold():
+                raise _error(PEERS, f"two nodes are named {peer.name!r}: write NAME=HOST for each")
+            if (other.host, other.port) == (host, port):
+                raise _error(PEERS, f"{other.name} and {peer.name} have the same address")
+        peers.append(peer)
+    return tuple(peers)
+
+
+def _complete_address(node: dict[str, Any], peers: tuple[Peer, ...]) -> None:
+    """Add `host`, `peer_port` and `bind` to a node's table, where their variables are not set."""
+    name = node["name"]
+    node.setdefault("bind", ALL_ADDRESSES)
+    if own := next((peer for peer in peers if peer.name == name), None):
+        for key, value in (("host", own.host), ("peer_port", own.port)):
+            if node.setdefault(key, value) != value:
+                raise _error(
+                    variable_of(f"nodes.{key}"),
+                    f"is {node[key]}, but {PEERS} has {value} for {name}: make them equal",
+                )
+        return
+    node.setdefault("peer_port", PEER_PORT)
+    if "host" not in node:
+        domains = {peer.host.partition(".")[2] for peer in peers}
+        if len(domains) > 1 or any(_is_ip_address(peer.host) for peer in peers):
+            raise _error(
+                "RINGLEADER_HOST",
+                f"is not set: give the address at which others reach {name}, which is not in "
+                f"{PEERS}. If this is one of those nodes, set RINGLEADER_NODE to its name",
+            )
+        node["host"] = f"{name}.{domains.pop()}".removesuffix(".")
+    if node["host"] in ("0.0.0.0", "::"):
+        raise _error("RINGLEADER_HOST", f"nobody can reach {node['host']}: use RINGLEADER_BIND")
+    for peer in peers:
+        if (peer.host, peer.port) == (node["host"], node["peer_port"]):
+            raise _error(
+                "RINGLEADER_NODE",
+                f"is {name}, but {PEERS} calls the node at this address {peer.name}",
+            )
+
+
+def _secrets(given: Mapping[str, str], flag: str | None) -> tuple[str, ...]:
+    """Return the cluster's secrets, from the file that `flag` names or from the variables."""
+    if flag is None:
+        _refuse_both(given, "RINGLEADER_SECRET")
+    source = "RINGLEADER_SECRET_FILE" if flag is None else "--secret-file"
+    if (path := flag or given.get(source)) is None:
+        source, text = "RINGLEADER_SECRET", given.get("RINGLEADER_SECRET", "")
+    elif path.startswith("rls1-"):
+        raise _error(source, "takes the name of a file, and not the secret itself")
+    else:
+        try:
+            with open(path, "rb") as file:
+                text = file.read(_SECRET_BYTES_MAX).decode(errors="replace")
+        except OSError as error:
+            raise _error(source, f"{path}: {error.strerror}") from None
+        if not text.strip():
+            raise _error(source, f"{path} is empty: fill it with the output of `ringleader secret`")
+    secrets = tuple(text.replace(",", " ").split())
+    try:
+        for each in secrets:
+            random_bytes(each)
+    except SettingError as error:
+        raise _error(source, str(error)) from None
+    if len(secrets) > 2:
+        raise _error(source, "has more than two secrets: give one, or two during a rotation")
+    return secrets
