@@ -26,6 +26,7 @@ PACKAGES = {
     "make": "make",
     "memcached": "memcached",
     "mkfs.ext4": "e2fsprogs",
+    "nginx": "nginx",
     "openssl": "openssl",
     "promtool": "prometheus",
     "redis-benchmark": "redis-tools",

@@ -219,7 +219,9 @@ PASSWORD_BYTES_MAX: Final = 1024
 # --- watching a node ------------------------------------------------------------------------
 #: Connections to the port of metrics and health. Further ones are closed immediately.
 HTTP_CONNECTIONS_MAX: Final = 64
-HTTP_REQUEST_BYTES_MAX: Final = 2**13
+#: The request line and the headers, which include the cookies of other programs on the same host.
+HTTP_REQUEST_BYTES_MAX: Final = 2**15
+HTTP_HEADERS_MAX: Final = 128
 #: Time for a request to arrive and its response to be read.
 HTTP_SECONDS_MAX: Final = 5.0
 #: Metrics are rendered at most once in this time. Sooner requests get the same text again.

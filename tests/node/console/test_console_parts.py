@@ -19,12 +19,15 @@ from ringleader.node.console.tasks import CachedResult, TaskRunner
 from ringleader.runtime.base.scheduler import Scheduler, finish
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.parse import parse_config
-from ringleader.runtime.monitor.http_server import HttpRequest
+from ringleader.runtime.monitor.http_request import HttpRequest
 from ringleader.services.locks.listing import LockListing
 
 NODES = [{"name": name, "host": f"{name}.example"} for name in "abc"]
 CONFIG = parse_config({"name": "t", "shards": 512, "replicas": 3, "nodes": NODES})
 HERE, OWN, AWAY = "127.0.0.1", "192.0.2.1", "192.0.2.9"
+PROXY_HEADERS = (
+    "x-real-ip x_real_ip forwarded via x-forwarded-proto true-client-ip x-envoy-internal"
+)
 RIGHT = {"authorization": "Bearer a%20b"}
 
 
@@ -42,7 +45,16 @@ def test_the_files_are_small_and_all_load_at_once() -> None:
         ("password", HERE, {"authorization": "Bearer a"}, "password"),
         ("password", AWAY, RIGHT, "open"),
         ("password", AWAY, RIGHT | {"host": "A.example:80"}, "open"),
-        ("password", AWAY, RIGHT | {"host": "rebound.example"}, "closed"),
+        ("password", AWAY, RIGHT | {"host": "console.example"}, "open"),
+        ("password", HERE, {"host": "rebound.example"}, "password"),
+        ("password", AWAY, {"ringleader-password": "a%20b", "authorization": "Basic eA=="}, "open"),
+        ("password", AWAY, {"authorization": "Basic a%20b"}, "password"),
+        ("password", AWAY, RIGHT | {"ringleader-password": "a"}, "password"),
+        ("password", HERE, RIGHT | {"sec-fetch-site": "cross-site"}, "closed"),
+        ("", HERE, {"sec-fetch-site": "same-site"}, "closed"),
+        ("", HERE, {"sec-fetch-site": "same-origin", "connection": "close"}, "open"),
+        ("", HERE, {"host": "localhost:8080", "sec-ch-ua-platform": "Linux"}, "open"),
+        *(("", HERE, {name: ""}, "closed") for name in PROXY_HEADERS.split()),
         ("password tls", AWAY, {}, "closed"),
         ("password tls", AWAY, RIGHT, "closed"),
         ("password tls", OWN, RIGHT, "open"),

@@ -98,8 +98,15 @@ def test_the_four_pages() -> None:
             assert head.startswith(b"HTTP/1.1 %d " % code), answer
             assert words in body
             assert b"Content-Length: %d\r\n" % len(body) in head + b"\r\n"
-            assert await ask(port, f"HEAD {path} HTTP/1.0\r\n\r\n".encode()) == head + b"\r\n\r\n"
-        assert (await ask(port, b"POST /live HTTP/1.1\r\n\r\n")).startswith(b"HTTP/1.1 405 ")
+            same, _, date = (await ask(port, f"HEAD {path} HTTP/1.0\r\n\r\n".encode())).partition(
+                b"Date: "
+            )
+            assert head.startswith(same + b"Date: ")
+            assert date.endswith(b" GMT\r\n\r\n")
+        answer = await ask(port, b"POST /live HTTP/1.1\r\n\r\n")
+        assert answer.startswith(b"HTTP/1.1 405 ")
+        assert b"\r\nAllow: GET, HEAD\r\n" in answer
+        assert b'{kind="write",outcome="refused"} 0.0' in metrics.page()
         now["ready"] = False
         answer = await ask(port, b"GET /health HTTP/1.1\r\n\r\n")
         assert answer.startswith(b"HTTP/1.1 503 ")
@@ -146,7 +153,7 @@ def test_any_request_is_answered_or_waits_for_more(request: bytes) -> None:
         connection.connection_made(transport)
         for byte in request:
             connection.data_received(bytes([byte]))
-        assert transport.closed == (b"\r\n\r\n" in request)
+        assert transport.closed == (b"\n\n" in request.replace(b"\r\n", b"\n").lstrip(b"\r\n"))
         assert transport.closed == transport.written.startswith(b"HTTP/1.1 ")
         connection.data_received(b"x" * (HTTP_REQUEST_BYTES_MAX + 1))
         assert transport.closed

@@ -4,13 +4,14 @@ request must give it. Otherwise the request must come from the node's own machin
 from __future__ import annotations
 
 import ipaddress
+import re
 import time
 from collections.abc import Callable
 from typing import Final, Literal, NamedTuple
 from urllib.parse import unquote_to_bytes
 
 from ringleader.node.console.interfaces import ConsoleHost
-from ringleader.runtime.monitor.http_server import HttpRequest
+from ringleader.runtime.monitor.http_request import HttpRequest
 from ringleader.runtime.net.listener import host_of, is_local_connection
 
 #: An address may try this number of wrong passwords at once, and then one in `GUESS_S` seconds.
@@ -18,6 +19,13 @@ GUESSES: Final = 5
 GUESS_S: Final = 5.0
 #: The most addresses that are throttled separately. All further addresses share one allowance.
 ADDRESSES_MAX: Final = 256
+#: The header with the password. `Authorization` is left to a proxy's own authentication.
+PASSWORD: Final = "ringleader-password"
+#: Matches the names of the headers that proxies, load balancers and service meshes add.
+_PROXY_HEADER: Final = re.compile(
+    r"forwarded|(real|client|connecting|remote|originating)-?(ip|addr)|^(via|cdn-loop|x-scheme)$"
+    r"|^(proxy|cf|tailscale|x-(proxy|original|envoy|amzn|azure|varnish|auth-request))\b"
+)
 
 
 class AccessDecision(NamedTuple):
@@ -60,18 +68,32 @@ class PasswordThrottle:
 def password_of(request: HttpRequest) -> bytes | None:
     """Return the password that an HTTP request gives, or None.
 
-    The password comes percent-encoded in `Authorization: Bearer`, a header that no browser adds by
-    itself.
+    The password comes percent-encoded in the header `PASSWORD`, or in `Authorization: Bearer`. No
+    browser adds either by itself, as it does with cookies and basic authentication.
     """
+    if PASSWORD in request.headers:
+        return unquote_to_bytes(request.headers[PASSWORD])
     scheme, _, given = request.headers.get("authorization", "").partition(" ")
     return unquote_to_bytes(given) if scheme.lower() == "bearer" else None
+
+
+def is_proxied(request: HttpRequest) -> bool:
+    """Return whether a request shows any sign of having passed a proxy.
+
+    An nginx that adds no header still sends HTTP/1.0 with `Connection: close`, which no browser
+    does. A proxy that only copies bytes cannot be detected.
+    """
+    if request.version == "HTTP/1.0" and request.headers.get("connection", "").lower() == "close":
+        return True
+    return any(_PROXY_HEADER.search(name.replace("_", "-")) for name in request.headers)
 
 
 def is_own_name(header: str, own: str) -> bool:
     """Return whether a `Host` header is an IP address, "localhost" or the node's host name `own`.
 
     An attacker's DNS could point any other name at this node (DNS rebinding). A foreign page could
-    then read keys through a browser that has access.
+    then read keys through a browser on the node's machine. Such a page does not know the password,
+    so the name matters only in a cluster without one.
     """
     name = header[1:].partition("]")[0] if header.startswith("[") else header.partition(":")[0]
     try:
@@ -94,21 +116,22 @@ class Access:
         server, config = self._host.server, self._host.config
         own = config.node(self._host.name)
         tunnel = f"ssh -L {own.http_port}:{own.host}:{own.http_port} {own.host}"
-        if not is_own_name(request.headers.get("host", ""), own.host):
-            return AccessDecision(
-                "closed", f"Open this page at the node's own address, {own.host}."
-            )
+        # Browsers refuse this by themselves, unless a proxy allows all origins (CORS).
+        if request.headers.get("sec-fetch-site") in ("cross-site", "same-site"):
+            return AccessDecision("closed", "A page of another site may not ask for this.")
         # A proxy on this machine must not make everybody local.
-        is_relayed = not {"forwarded", "x-forwarded-for"}.isdisjoint(request.headers)
-        is_local = is_local_connection(request.peer, request.local) and not is_relayed
+        is_local = is_local_connection(request.peer, request.local) and not is_proxied(request)
         if config.tls.clients and not is_local:
             why = "Clients use TLS, and this port has none: it takes no password over the network."
             return AccessDecision("closed", f"{why} Use a tunnel: {tunnel}")
         if not server.state.has_password:
-            # Whatever `protected_mode` says: a firewall may guard only the clients' ports.
-            why = "Without a password, only the node's own machine sees this."
-            closed = AccessDecision("closed", f"{why} Set password_file, or use a tunnel: {tunnel}")
-            return AccessDecision("open") if is_local else closed
+            if not is_local:  # whatever `protected_mode` says: a firewall may not guard this port
+                why = "Without a password, only the node's own machine sees this, and no proxy."
+                return AccessDecision("closed", f"{why} Set a password, or use a tunnel: {tunnel}")
+            if not is_own_name(request.headers.get("host", ""), own.host):
+                why = f"Set a password, or open this page at the node's own address, {own.host}."
+                return AccessDecision("closed", why)
+            return AccessDecision("open")
         if (given := password_of(request)) is None:
             return AccessDecision("password")
         address = host_of(request.peer)

@@ -31,7 +31,8 @@ from ringleader.node.console.interfaces import ConsoleHost
 from ringleader.node.console.locks import LockLister
 from ringleader.node.console.overview import Overview
 from ringleader.node.console.tasks import CachedResult, TaskRunner, Unavailable
-from ringleader.runtime.monitor.http_server import JSON, HttpRequest, HttpResponse
+from ringleader.runtime.monitor.http_request import HttpRequest
+from ringleader.runtime.monitor.http_server import JSON, HttpResponse
 
 QUERY: Final = "ringleader-query"
 KEEP_S: Final = 0.5

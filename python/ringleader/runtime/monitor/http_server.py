@@ -18,18 +18,16 @@ Each connection has one request. Its size, its time, and the number of connectio
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable
+from email.utils import formatdate
 from http import HTTPStatus
-from typing import NamedTuple, TypeAlias, cast
+from typing import TypeAlias, cast
 
 import msgspec
 
-from ringleader.limits import (
-    HTTP_CONNECTIONS_MAX,
-    HTTP_REQUEST_BYTES_MAX,
-    HTTP_SECONDS_MAX,
-)
+from ringleader.limits import HTTP_CONNECTIONS_MAX, HTTP_SECONDS_MAX
 from ringleader.runtime.monitor.health import LocalNodeStatus, probe
+from ringleader.runtime.monitor.http_request import BadRequestError, HttpRequest, RequestReader
 from ringleader.runtime.monitor.verdict import Severity
 
 TEXT = "text/plain; charset=utf-8"
@@ -38,6 +36,7 @@ PROMETHEUS = "text/plain; version=0.0.4; charset=utf-8"
 #: The headers of every response. They keep a browser from loading anything from elsewhere, and from
 #: turning text into markup.
 _HEADERS = {
+    "Allow": "GET, HEAD",
     "Cache-Control": "no-store",
     "Connection": "close",
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; "
@@ -50,16 +49,6 @@ _HEADERS = {
 
 #: A response: its status, its content type and its body.
 HttpResponse: TypeAlias = tuple[HTTPStatus, str, bytes]
-
-
-class HttpRequest(NamedTuple):
-    """A GET or HEAD request. Header names are in lower case. `peer` and `local` are the socket
-    addresses of the client and of the server."""
-
-    target: str
-    headers: Mapping[str, str]
-    peer: object
-    local: object
 
 
 _CHECKS = {
@@ -169,7 +158,7 @@ class _Connection(asyncio.Protocol):
 
     def __init__(self, server: HealthServer) -> None:
         self._server = server
-        self._received = bytearray()
+        self._reader = RequestReader()
         self._transport: asyncio.Transport | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._answered = False
@@ -205,38 +194,26 @@ class _Connection(asyncio.Protocol):
         """Buffer the request, and respond once its headers are complete or too long."""
         if self._answered:
             return
-        self._received += data
-        if len(self._received) > HTTP_REQUEST_BYTES_MAX:
-            self._send("GET", HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, TEXT, b"too long\n")
-            return
-        end = self._received.find(b"\r\n\r\n")
-        if end < 0:
-            return
-        line, *fields = bytes(self._received[:end]).split(b"\r\n")
         try:
-            method, path, version = line.decode("ascii").split(" ")
-        except ValueError:
-            version = ""
-        if not version.startswith("HTTP/1."):
-            self._send("GET", HTTPStatus.BAD_REQUEST, TEXT, b"not an HTTP/1 request\n")
+            request = self._reader.feed(data)
+        except BadRequestError as error:
+            self._send("GET", error.status, TEXT, f"{error}\n".encode())
             return
+        if request is None:
+            return
+        assert self._transport is not None
+        method, about = request.method, self._transport.get_extra_info
         console = self._server.console if method in {"GET", "HEAD"} else None
         try:
-            if console and (make := console(self._request(path, fields))):
+            if console and (
+                make := console(request._replace(peer=about("peername"), local=about("sockname")))
+            ):
                 self._answered = True
                 self._task = asyncio.create_task(self._send_later(method, make))
             else:
-                self._send(method, *self._server.answer(method, path))
+                self._send(method, *self._server.answer(method, request.target))
         except Exception as error:
             self._send(method, *_failure(error))
-
-    def _request(self, target: str, fields: Sequence[bytes]) -> HttpRequest:
-        """Parse the header lines of an HTTP request for the web console."""
-        assert self._transport is not None
-        pairs = (field.decode("latin-1").partition(":") for field in fields)
-        headers = {name.lower(): value.strip(" \t") for name, _, value in pairs}
-        about = self._transport.get_extra_info
-        return HttpRequest(target, headers, about("peername"), about("sockname"))
 
     async def _send_later(self, method: str, make: Callable[[], Awaitable[HttpResponse]]) -> None:
         """Wait for the web console's response, and send it if the connection is still open."""
@@ -252,6 +229,7 @@ class _Connection(asyncio.Protocol):
         assert self._transport is not None
         self._answered = True
         headers = {"Content-Type": kind, "Content-Length": len(body), **_HEADERS}
+        headers["Date"] = formatdate(usegmt=True)
         lines = [f"HTTP/1.1 {status.value} {status.phrase}"]
         lines += [f"{name}: {value}" for name, value in headers.items()]
         head = "\r\n".join([*lines, "", ""]).encode()

@@ -102,7 +102,8 @@ class Metrics:
         self._status = status
         self._dc_of: dict[str, str] = {}
         self._latencies = {kind: Latencies() for kind in KINDS}
-        self._outcomes: Counter[tuple[str, str]] = Counter()
+        # Prometheus misses the first increase of a counter that does not start at 0.
+        self._outcomes = Counter({(kind, outcome): 0 for kind in KINDS for outcome in OUTCOMES})
         self._refused: Counter[str] = Counter()
         self.write_counts = self._latencies["write"].counts
         self._syncs = Latencies()
