@@ -13,7 +13,7 @@ from support.node_group import NAMES
 from ringleader.limits import MSETNX_KEYS_MAX
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.datadir.level import Level
-from ringleader.services.store.machine import two_phase
+from ringleader.services.store.machine import scripts, two_phase
 from ringleader.services.store.machine.cross_shard import CROSSSLOT, SPLIT_MEANWHILE
 from ringleader.services.store.redis.commands import keyspace, transactions
 
@@ -189,6 +189,40 @@ def test_a_script_across_shards_sees_its_own_writes(cluster: Cluster) -> None:
     (reply,) = Client(cluster, "c").eval(script, "X", "Y").replies()
     assert reply == [[b"3", b"1"], [b"a", b"b"], b"WRONGTYPE"]
     assert cluster.ask("MGET X Y;DBSIZE") == [[b"1", b"3"], 3]
+
+
+def test_a_dry_run_repeats_the_writes_that_its_keys_depend_on(cluster: Cluster) -> None:
+    script = """
+        local old, new, stream = '{' .. KEYS[1] .. '}old', KEYS[1], KEYS[2]
+        redis.call('set', new, 'lost')
+        redis.call('set', old, 1)
+        redis.call('incr', old)
+        redis.call('rename', old, new)
+        redis.call('append', old, 'again')
+        return {redis.call('mget', old, new), redis.call('xadd', stream, '1-*', 'f', '*')}"""
+    assert Client(cluster, "c").eval(script, "X", "Y").replies() == [[[b"again", b"2"], b"1-0"]]
+
+
+def test_a_dry_run_leaves_out_the_writes_to_other_keys(monkeypatch: Any) -> None:
+    monkeypatch.setattr(scripts, "SCRIPT_TRY_STEPS_MAX", 2)
+    script = "for i = 1, 400 do redis.call('incr', '{a}' .. i % ARGV[1]) end"
+    assert "too much work" in Talk().ask("EVAL", script, 2, "a", "b", 1)
+    assert Talk().ask("EVAL", script, 2, "a", "b", 100) is None
+
+
+def test_a_script_that_saw_half_a_transaction_begins_again(cluster: Cluster) -> None:
+    script = """
+        local first = redis.call('get', KEYS[1])
+        for i = 1, 30 do
+            local second = redis.call('get', KEYS[2])
+            while first ~= second do end
+        end
+        return first"""
+    cluster.ask("MSET X 1 Y 1")
+    reader = Client(cluster, "c").eval(script, "X", "Y")
+    writer = "redis.call('mget', KEYS[1], KEYS[2]) redis.call('mset', KEYS[1], 2, KEYS[2], 2)"
+    assert Client(cluster, "a").eval(writer, "X", "Y").replies() == [None]
+    assert reader.replies() == [b"2"]
 
 
 def test_competing_scripts_and_writes_lose_no_update(cluster: Cluster) -> None:

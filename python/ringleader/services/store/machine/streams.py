@@ -155,6 +155,14 @@ def _excess(stream: keyspace.Stream | None, options: _Options) -> int:
     return min(count, options.limit or count)
 
 
+def uses_time(args: list[bytes]) -> bool:
+    """Return whether an XADD has the id `*`, which stands for the time of its log entry."""
+    try:
+        return args[_options(args, True).end :][:1] == [b"*"]
+    except CommandError:
+        return False
+
+
 def xadd(store: Keys, args: list[bytes]) -> Reply:
     """Run `XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] id field value
     ...`: add an entry, and return its id. The id `*` uses the time of the log entry."""

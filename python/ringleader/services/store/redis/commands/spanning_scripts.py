@@ -23,7 +23,7 @@ from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.base.streams import whole_string
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.routing import Origin
-from ringleader.services.store.machine import scripts
+from ringleader.services.store.machine import scripts, streams
 from ringleader.services.store.machine.commands import INTERNAL, KNOWN, keys_of
 from ringleader.services.store.machine.cross_shard import DIVISIBLE, by_shard
 from ringleader.services.store.machine.script_calls import ScriptCalls
@@ -70,6 +70,9 @@ def _retrying(
             if error.reply is not None:
                 return error.reply
             continue
+        except CommandError as error:
+            # A mix of old and new values may have led it to a limit. Its watches tell that.
+            reply, attempt.writes = error.reply, []
         outcome = yield from atomic.running(session, attempt.watched, attempt.writes, slots)
         if outcome is not NULL_ARRAY:
             return reply if outcome.__class__ is list else outcome
@@ -149,7 +152,7 @@ class _Attempt:
     def _calling(self, args: list[bytes]) -> Steps[Reply]:
         """Return the reply that one of the script's calls will have."""
         command = KNOWN[args[0].upper()]
-        if command.name == b"XADD" and b"*" in args[2:]:
+        if command.name == b"XADD" and streams.uses_time(args):
             raise _refusal("call XADD with *")  # the id would depend on the time of the commit
         keys = keys_of(command, args)
         yield from self._watching(keys)
