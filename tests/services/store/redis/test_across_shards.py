@@ -109,6 +109,9 @@ def test_below_level_5_nothing_spans_shards() -> None:
     talk.state.transactions = None  # type: ignore[assignment]
     assert talk.line("MSET a 1 b 1") == OK
     assert talk.line("MSETNX a 1 b 1") == talk.line("WATCH a b") == CROSSSLOT
+    assert talk.ask("EVAL", "return redis.call('set', KEYS[1], 2)", 2, "a", "b").startswith("ERR")
+    assert "level" in talk.line("LMOVE a b LEFT LEFT")
+    assert talk.line("GET a") == b"1"
     assert [talk.line(it) for it in ("MULTI", "GET a", "GET b")] == [OK, QUEUED, CROSSSLOT]
     assert talk.line("DISCARD") == OK
     assert [talk.line(it) for it in ("WATCH a", "MULTI", "GET b", "EXEC")][-1] == CROSSSLOT
