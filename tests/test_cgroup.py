@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import random
+import threading
 from pathlib import Path
 
+import numpy as np
 import pytest
 
-from ringleader import _cgroup
+from ringleader import HashRing, _cgroup
 from ringleader._cgroup import CgroupLimits, read_limits
+from ringleader.limits import THREAD_KEYS_MIN
 
 V2 = "30 23 0:26 {} /cg rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n"
 V1 = (
@@ -122,3 +125,15 @@ def test_the_quota_bounds_the_usable_cpus(monkeypatch: pytest.MonkeyPatch) -> No
     for cpus, expected in ((None, 64), (0.1, 1), (2.5, 3), (100.0, 64)):
         monkeypatch.setattr(_cgroup, "read_limits", lambda cpus=cpus: CgroupLimits(None, cpus))
         assert _cgroup.usable_cpus() == expected
+
+
+def test_the_quota_bounds_the_threads_of_a_kernel(monkeypatch: pytest.MonkeyPatch) -> None:
+    keys = np.arange(4 * THREAD_KEYS_MIN, dtype=np.uint64)
+    ring, started = HashRing(["a", "b"]), []
+    start = threading.Thread.start
+    monkeypatch.setattr(threading.Thread, "start", lambda it: start(it) or started.append(it))
+    for quota, others in ((None, 3), (2, 1), (1, 0)):
+        started.clear()
+        monkeypatch.setattr(_cgroup, "quota_cpus", lambda quota=quota: quota)
+        assert (ring.lookup(keys, threads=4) == ring.lookup(keys)).all()
+        assert len(started) == others

@@ -56,6 +56,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "_lazy": set(),
     "_atomic": set(),
     "_cgroup": set(),
+    "_pid1": set(),
     "_text": set(),
     "_threads": set(),
     "_extras": set(),
@@ -110,11 +111,11 @@ MAY_IMPORT: dict[str, set[str]] = {
     "_engines": {"containers", "placement"},
     **{name: {"placement", "_engines"} for name in ("polars", "duckdb", "spark", "dask")},
     "cli": {
-        *("containers", "availability", "locks", "node", "replicated", "sim"),
+        *("_pid1", "containers", "availability", "locks", "node", "replicated", "sim"),
         *(ALL_RUNTIME - {"consensus"} | STORE | LOCKS | SCENARIOS),
     },
     "__main__": {"cli"},
-    "__init__": {"_lazy", "capi", "kernels", "placement"},
+    "__init__": {"_lazy", "_pid1", "capi", "kernels", "placement"},
 }
 #: What each folder or module may import from outside the standard library. The default is NumPy.
 OUTSIDE: dict[str, set[str]] = {

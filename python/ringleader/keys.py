@@ -147,6 +147,11 @@ def _share_out(
     column: Column, kernel: Kernel, result: NDArray[Any], count: int, threads: int
 ) -> None:
     shares = 1 if column.needs_gil else max(1, min(threads, count // THREAD_KEYS_MIN))
+    if shares > 1:
+        from ringleader._cgroup import quota_cpus  # most programs never need it
+
+        # More threads would use up the quota early, and the kernel would pause the whole process.
+        shares = min(shares, quota_cpus() or shares)
     bounds = [count * share // shares for share in range(shares + 1)]
     errors: list[BaseException | None] = [None] * shares
 

@@ -22,6 +22,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.ports import free_ports
 
+from ringleader._cgroup import CgroupLimits
 from ringleader.cli.cluster.histogram import Histogram, upper_us
 from ringleader.cli.cluster.load import BenchPlan, LoadGenerator, owners_of
 from ringleader.cli.cluster.resp import RespError
@@ -126,10 +127,9 @@ def test_contradictions_are_refused(tmp_path: Path, options: dict[str, Any], wor
 def test_new_nodes_share_half_of_the_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(local, "CGROUP_MEMORY", tmp_path / "memory.max")
-    local.CGROUP_MEMORY.write_bytes(b"1300000000\n")
+    monkeypatch.setattr(local, "read_limits", lambda: CgroupLimits(1_300_000_000))
     assert local.plan_config(tmp_path, local.Options()).limits.memory_bytes_max == 200_000_000
-    local.CGROUP_MEMORY.write_bytes(b"max\n")
+    monkeypatch.setattr(local, "read_limits", CgroupLimits)
     assert local.plan_config(tmp_path, local.Options()).limits.memory_bytes_max > 0
 
 

@@ -32,6 +32,7 @@ Only this package imports click and rich, so `import ringleader` needs only NumP
 
 from __future__ import annotations
 
+import os
 import sys
 from typing import NoReturn
 
@@ -48,6 +49,11 @@ def main() -> NoReturn:
 
         print(new_secret())
         sys.exit(0)
+    if sys.argv[1:2] == ["serve"]:
+        from ringleader._cgroup import quota_cpus, usable_cpus
+
+        if quota_cpus():  # NumPy's import would start a thread for each CPU of the machine
+            os.environ.setdefault("OMP_NUM_THREADS", str(usable_cpus()))
     try:
         with needed_by(sys.argv[1:]):
             from ringleader.cli.app import app

@@ -71,6 +71,13 @@ CLIENT_OUTPUT_BYTES_MAX: Final = 2**28
 MEMORY_PUSHES_PART: Final = 0.9
 #: Within this many bytes of that part, a node measures its data in every turn of the event loop.
 MEMORY_NEAR_BYTES: Final = 2**26
+#: The memory of a node without data and clients, with a reserve.
+MEMORY_BASE_BYTES: Final = 96 * 2**20
+#: The memory that a byte of data may take: with the allocator's waste, the log since the last
+#: snapshot, and the old values that are kept while a snapshot is written or received.
+MEMORY_DATA_FACTOR: Final = 2.5
+#: A node warns if its cgroup allows less memory than this.
+MEMORY_NODE_BYTES_MIN: Final = 2**28
 #: The keys of one blocking command, and their bytes.
 BLOCKING_KEYS_MAX: Final = 2**10
 BLOCKING_KEYS_BYTES_MAX: Final = 2**18

@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import IO
 
 from ringleader import limits
+from ringleader._cgroup import machine_memory_bytes, read_limits
 from ringleader.errors import ClusterFileError, LocalClusterError
 from ringleader.node import child, logtail
 from ringleader.placement import Replicas
@@ -44,8 +45,7 @@ SHARDS = 1
 SHARDS_OF_LARGER = 6
 REPLICAS = 3
 BASE_PORT = 7000
-#: The file with the memory limit of a container, and the unit of a new cluster's memory limit.
-CGROUP_MEMORY = Path("/sys/fs/cgroup/memory.max")
+#: The unit of a new cluster's memory limit.
 MEMORY_UNIT_BYTES = 100_000_000
 #: Round trips in ms that `--wan` simulates between these datacenters, and between all others.
 WAN_MS = {frozenset(("eu", "us")): 80, frozenset(("us", "ap")): 150, frozenset(("eu", "ap")): 180}
@@ -128,9 +128,7 @@ def default_memory_bytes(node_count: int) -> int:
 
     Together they get half of the memory. Snapshots, logs and clients need the rest.
     """
-    total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    with contextlib.suppress(OSError, ValueError):  # there is no control group, or no limit
-        total = min(total, int(CGROUP_MEMORY.read_bytes()))
+    total = min(filter(None, (machine_memory_bytes(), read_limits().memory_bytes)))
     return max(1, total // (2 * max(1, node_count) * MEMORY_UNIT_BYTES)) * MEMORY_UNIT_BYTES
 
 

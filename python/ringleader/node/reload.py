@@ -122,5 +122,5 @@ def _other_changes(old: ClusterConfig, new: ClusterConfig) -> list[str]:
         binds = [[node.bind for node in each.nodes if node.bind] for each in (old, new)]
         same = (*_MAPPED, "nodes") if binds[0] == binds[1] else _MAPPED
         new = replace(new, **{key: getattr(old, key) for key in same})
-    names = (each.name for each in fields(old) if each.name not in _RELOADED)
+    names = (each.name for each in fields(old) if each.compare and each.name not in _RELOADED)
     return [name for name in names if getattr(old, name) != getattr(new, name)]

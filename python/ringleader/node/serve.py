@@ -6,12 +6,15 @@ Everything that does not belong to the process is in `runtime.runner`.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
 import os
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from ringleader._cgroup import read_limits
+from ringleader.node import sizing
 from ringleader.node.node import Node, replicated_services
 from ringleader.node.reload import Reloader
 from ringleader.runtime.base.loop import new_loop
@@ -54,14 +57,26 @@ def run(
     async def serve() -> int:
         stop, reload = _signals()
         logger = logs.configure(config.log_level, config.log_format, node=name)
+        fitted = _fitted(config, logger)
         runner = _NodeRunner(
-            config, name, where, logger, replicated_services, refetch=refetch, is_new=is_new
+            fitted, name, where, logger, replicated_services, refetch=refetch, is_new=is_new
         )
         runner.as_written, runner.reload = as_written or config, reload
         return 0 if await runner.run(stop) else 1
 
     with asyncio.Runner(loop_factory=new_loop) as loop:
         return loop.run(serve())
+
+
+def _fitted(config: ClusterConfig, logger: logs.Logger) -> ClusterConfig:
+    """Return the settings with the limits that follow from the cgroup's, and log those."""
+    memory_bytes, cpus = read_limits()
+    found = sizing.fit(config, memory_bytes)
+    if memory_bytes or cpus:
+        logger.info("cgroup limits", memory_bytes=memory_bytes, cpus=cpus, chosen=found.chosen)
+    for warning in found.warnings:
+        logger.warning("too little memory", advice=warning)
+    return found.config
 
 
 class _NodeRunner(Runner):
@@ -80,15 +95,17 @@ class _NodeRunner(Runner):
         if gc.get_freeze_count():  # free the node that ran at the former address
             gc.unfreeze()
             gc.collect()
-        node = Node(
-            self.config,
-            self.name,
-            self.directory,
-            self.logger,
-            refetch=self.refetch,
-            is_new=self.is_new,
-            on_step=on_step,
-        )
+        with _exiting_at_sigterm():
+            node = Node(
+                self.config,
+                self.name,
+                self.directory,
+                self.logger,
+                refetch=self.refetch,
+                is_new=self.is_new,
+                on_step=on_step,
+            )
+        node.loaded = self.as_written  # a node that joins must not inherit the fitted limits
         gc.collect()
         gc.freeze()
         gc.set_threshold(GC_THRESHOLD, 20, 20)
@@ -98,6 +115,21 @@ class _NodeRunner(Runner):
         """Reload the node's settings each time that SIGHUP arrives."""
         assert isinstance(runtime, Node)
         await Reloader(runtime, self.as_written).follow(self.reload)
+
+
+@contextlib.contextmanager
+def _exiting_at_sigterm() -> Iterator[None]:
+    """End the process at a SIGTERM in the `with` block, during which the event loop cannot act.
+
+    Loading the data may take minutes. The node has nothing to hand over yet, and its files survive
+    a crash at any moment.
+    """
+    before = signal.signal(signal.SIGTERM, lambda number, frame: os._exit(0))
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, before)
+        signal.siginterrupt(signal.SIGTERM, False)  # as the event loop had set it
 
 
 def _signals() -> tuple[asyncio.Event, asyncio.Event]:

@@ -113,9 +113,7 @@ class MemoryGuard:
             for it in self._router.local_replicas
             if it and it.number in (sizes if is_near else near)
         ]
-        if peers.memory != self.state:
-            peers.memory = self.state
-            peers.announce()
+        self._announce()
         self._log(0, self.state, "the data", "memory_bytes_max")
         for spec in self._limited:
             state = self._database_states.get(spec.number, HAS_ROOM)
@@ -137,6 +135,14 @@ class MemoryGuard:
                     self._sizes[replica.number] = replica.machine.size
             if self._measure():
                 self._tell_router()
+                if self.state == FULL:  # leaders on other nodes go on writing until they hear it
+                    self._announce()
+
+    def _announce(self) -> None:
+        """Tell the peers how full this node is, if that has changed."""
+        if self._peers.memory != self.state:
+            self._peers.memory = self.state
+            self._peers.announce()
 
     def _measure(self) -> bool:
         """Work out how full this node and its databases are, and return whether that changed."""

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import gc
 import multiprocessing
-import os
 import time
 import traceback
 from collections import Counter
@@ -18,6 +17,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Protocol, TypeAlias
 
+from ringleader._cgroup import usable_cpus
 from ringleader.errors import InvariantViolation, SettingError
 from ringleader.sim import profiles
 from ringleader.sim.clock import Clock
@@ -245,7 +245,7 @@ def run_many(
     use `jobs` processes, by default one per CPU."""
     settings.check()
     tasks = [(replace(settings, seed=seed), core, scenario) for seed in seeds]
-    jobs = min(jobs or os.cpu_count() or 1, max(1, len(tasks)))
+    jobs = min(jobs or usable_cpus(), max(1, len(tasks)))
     if jobs == 1:
         yield from map(_run_task, tasks)
         return

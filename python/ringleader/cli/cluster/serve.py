@@ -119,6 +119,8 @@ def serve(
         raise click.UsageError(
             "Give only one: --refetch is for a node that held data, --new for one that never did."
         )
+    from ringleader._cgroup import read_limits
+    from ringleader.node import sizing
     from ringleader.runtime.datadir import identity
     from ringleader.runtime.membership.map.effective import (
         config_at_start,
@@ -140,7 +142,8 @@ def serve(
             LockMembership.of(written, data)
         last = stored_map(data)
         ignored = ignored_settings(written, last) if last else ()
-        for warning in (*found.advice, *config.warnings(), *ignored):
+        fitted = sizing.fit(config, read_limits().memory_bytes)
+        for warning in (*found.advice, *config.warnings(), *ignored, *fitted.warnings):
             click.echo(f"warning: {warning}")
         own = len(config.layout.of(name))
         click.echo(

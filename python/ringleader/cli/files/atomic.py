@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import BinaryIO
 
-from ringleader import _atomic
+from ringleader import _atomic, _pid1
 
 
 @contextmanager
@@ -28,13 +28,13 @@ def signals_unwind() -> Iterator[None]:
 
     A signal that is ignored (nohup) or already has a handler is left alone.
     """
-    numbers = [
-        number
+    numbers = {
+        number: signal.getsignal(number)
         for number in signal.Signals
         if number.name in ("SIGTERM", "SIGHUP")
-        and signal.getsignal(number) == signal.SIG_DFL
+        and signal.getsignal(number) in (signal.SIG_DFL, _pid1.exit_at_once)
         and threading.current_thread() is threading.main_thread()
-    ]
+    }
     leaving = False
 
     def leave(number: int, frame: object) -> None:
@@ -48,5 +48,5 @@ def signals_unwind() -> Iterator[None]:
             signal.signal(number, leave)
         yield
     finally:
-        for number in numbers:
-            signal.signal(number, signal.SIG_DFL)
+        for number, before in numbers.items():
+            signal.signal(number, before)

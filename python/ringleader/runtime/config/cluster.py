@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field, fields, replace
 from functools import cached_property
 from pathlib import Path
 from types import MappingProxyType
@@ -194,6 +194,7 @@ class ClusterConfig:
             machine.
         data_dir: an absolute path.
         auto: the names of the timing settings that were given as "auto".
+        named_limits: the keys of the `[limits]` table, even those that have their default.
         path: the file's path, for messages.
         epoch: the version of the cluster map that was applied, or 0 if none was.
         moved: which Redis clients get -MOVED redirects, according to that map.
@@ -233,6 +234,7 @@ class ClusterConfig:
     log_level: str = "info"
     log_format: str = "auto"
     auto: frozenset[str] = frozenset()
+    named_limits: frozenset[str] = field(default=frozenset(), compare=False)
     path: str = "cluster.toml"
     epoch: int = 0
     moved: str = "auto"
@@ -244,6 +246,15 @@ class ClusterConfig:
     def service(self) -> str:
         """The name of the service that owns the shards, or "" for the store."""
         return service_of(self.name)
+
+    @property
+    def explicit_limits(self) -> dict[str, int]:
+        """The limits that the user has set. A node may fit the others to its memory."""
+        return {
+            it.name: getattr(self.limits, it.name)
+            for it in fields(Limits)
+            if it.name in self.named_limits or getattr(self.limits, it.name) != it.default
+        }
 
     # --- nodes ----------------------------------------------------------------------------------
 

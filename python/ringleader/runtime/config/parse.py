@@ -215,8 +215,10 @@ def settings_lines(config: ClusterConfig) -> list[str]:
                 f"{'.'.join(sorted(pair))} = {toml(pairs[pair])}"
                 for pair in sorted(pairs, key=sorted)
             ]
-    for title, table in (("limits", config.limits), ("tls", config.tls), ("locks", config.locks)):
-        if table is not None and table not in (Limits(), Tls()):
+    if explicit := config.explicit_limits:
+        lines += ["", "[limits]", *(f"{key} = {toml(value)}" for key, value in explicit.items())]
+    for title, table in (("tls", config.tls), ("locks", config.locks)):
+        if table is not None and table != Tls():
             lines += ["", f"[{title}]"]
             lines += [
                 f"{each.name} = {toml(getattr(table, each.name))}"
@@ -274,7 +276,11 @@ def _parsed(
     if wan and round_trips:
         errors.add("wan", "cannot be combined with [round_trips]: remove one of them")
     tls = _tls(TomlTable(top.take("tls", {}), "tls", errors), folder, secrets)
-    bounds = _limits(TomlTable(top.take("limits", {}), "limits", errors))
+    limits_table = TomlTable(top.take("limits", {}), "limits", errors)
+    named_limits = frozenset(
+        key for key in _LIMIT_RANGES if limits_table.peek(key, None) is not None
+    )
+    bounds = _limits(limits_table)
     log = TomlTable(top.take("log", {}), "log", errors)
     log_level = log.text("level", "info", among=LOG_LEVELS)
     log_format = log.text("format", "auto", among=LOG_FORMATS)
@@ -306,7 +312,7 @@ def _parsed(
         limits=bounds, tls=tls, password=password, password_file=password_file,
         password_env=password_env, protected_mode=protected_mode, data_dir=data_dir,
         log_level=log_level, log_format=log_format, auto=auto, path=path,
-        locks=locks, second_password=second, is_local=is_local,
+        locks=locks, second_password=second, is_local=is_local, named_limits=named_limits,
         super_password=supers[0], second_super_password=supers[1],
     )  # fmt: skip
 
