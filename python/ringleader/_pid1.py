@@ -14,12 +14,14 @@ def obey_sigterm() -> None:
     A command that must stop cleanly installs its own handler later. A program that only imports
     ringleader keeps its signals as they are.
     """
-    if os.getpid() != 1 or not _is_command():
+    if not _is_command():
         return
     import _signal  # type: ignore[import-not-found]  # `signal` would take milliseconds to load
 
-    _signal.signal(_signal.SIGTERM, exit_at_once)
+    if os.getpid() == 1:
+        _signal.signal(_signal.SIGTERM, exit_at_once)
     # `env --block-signal=TERM ringleader` keeps a signal pending while the interpreter starts.
+    # The same command line may also run under an init process.
     _signal.pthread_sigmask(_signal.SIG_UNBLOCK, [_signal.SIGTERM])
 
 
