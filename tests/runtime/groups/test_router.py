@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -23,6 +24,7 @@ from ringleader.runtime.groups.waits import ReplicationWaits
 from ringleader.runtime.observer import shard_status
 from ringleader.runtime.peers.codec import PeerResponse
 from ringleader.services.store.machine import internal
+from ringleader.services.store.machine.commands import COMMANDS
 from ringleader.services.store.redis.commands.table import TABLE
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.state import ServerState
@@ -292,6 +294,19 @@ def test_a_leader_that_is_silent_is_not_waited_for_once_another_leads(group: Nod
     for done in group.held["a"]:
         done(PeerResponse(0, "done", pack("OK")))
     assert (len(written), len(read)) == (1, 1)
+
+
+def test_a_waiter_may_ask_a_new_peer_when_a_tick_gives_up_its_command(group: NodeGroup) -> None:
+    group.lead("a")
+    group.held["a"] = []
+    reads: list[list[Any]] = []
+    waiter: Any = SimpleNamespace(resolve=lambda reply: reads.append(group["b"].ask("GET", "k")))
+    group["b"].router.execute(Origin(0.0), COMMANDS[b"SET"], [b"SET", b"k", b"v"], 0, waiter)
+    group.settle()
+    group.cut("a")
+    for _ in range(200):
+        group.tick()
+    assert (group.leader(), reads) == ("c", [[None]])
 
 
 def test_an_answer_to_an_earlier_attempt_comes_too_late(group: NodeGroup) -> None:

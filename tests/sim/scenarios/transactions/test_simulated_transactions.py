@@ -80,10 +80,6 @@ def test_the_invariants_hold_under_all_faults(seed: int) -> None:
     assert sound(replace(chosen, profile="wan-3dc")).coverage["operations checked"]
 
 
-def test_a_command_that_a_tick_gives_up_may_go_to_a_new_peer() -> None:
-    sound(settings(16))
-
-
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_mistake_is_found(name: str) -> None:
     assert not TABLE.check(name)
