@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from functools import partial
+from itertools import count
 from random import Random
 from typing import Final
 
@@ -20,6 +21,9 @@ BURST_CLIENTS: Final = 6
 BURST_US: Final = 80_000
 #: A split takes about this long if nothing fails.
 SPLIT_US: Final = 300_000
+#: The most times that one fault breaks connections. A simulated connection returns in no time, so
+#: breaks and repeated requests could otherwise cause each other for ever while the clock stands.
+_BREAKS_MAX: Final = 1000
 
 
 class BurstNemesis(ClusterNemesis):
@@ -87,9 +91,11 @@ class BurstNemesis(ClusterNemesis):
         """For a while, break the connections of a node after about half of its requests. Those
         requests still arrive, at once or up to `late_us` later."""
         clock, until_us = self.site.clock, self.site.clock.now_us + lasts_us
+        breaks = count()
 
         def aim(node: Computer) -> None:
-            if clock.now_us < until_us and not self._healed and random.randrange(2):
+            is_due = clock.now_us < until_us and not self._healed and random.randrange(2)
+            if is_due and next(breaks) < _BREAKS_MAX:
                 node.later(0, node.process.wire.reset, random.choice((0, 0, late_us // 4, late_us)))
 
         for node in self.site.running():
