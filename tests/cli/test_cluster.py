@@ -451,7 +451,8 @@ def test_status_of_nothing(run: Run, refused: Refused, tmp_path: Path, base_port
     assert result.exit_code == 0
     seen = json.loads(result.stdout)
     assert set(seen) == {
-        "nodes", "shards", "databases", "locks", "leaderless", "serving", "group_problems"
+        "nodes", "shards", "databases", "locks", "leaderless", "serving", "group_problems",
+        "problems",
     }  # fmt: skip
     assert [node["alive"] for node in seen["nodes"]] == [False] * 3
     assert [shard["leader"] for shard in seen["shards"]] == [None]

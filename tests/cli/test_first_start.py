@@ -56,7 +56,7 @@ def test_a_late_start_gives_reasons_and_an_interrupt_undoes_it(
     monkeypatch.setattr(local.LocalCluster, "start_node", lambda self, name: None)
     said = run(*one_node).stdout
     assert "Not all nodes are ready" in said
-    assert "eu-1: no answer: connection refused" in said
+    assert "connection refused" in said
     assert "Ready" not in said
     assert not list(tmp_path.iterdir())
 

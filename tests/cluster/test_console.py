@@ -292,7 +292,7 @@ def test_it_follows_a_leaders_death_and_a_node_that_hangs(
         orders.kill("us-1")
         page.sees("us-1 is down; all shards have a leader", "#headline")
         page.sees("us-1 is down: connection refused", "#problems li")
-        page.sees("6 of 6 shards serve with a replica missing")
+        page.sees("fewer replicas for shard 0, 1, 2, 3, 4, 5", "#problems li")
         assert all(row[1] == "degraded" for row in page.rows("Shards"))
         assert (
             next(row for row in page.rows("Nodes") if row[0].startswith("us-1"))[8] == "\N{EN DASH}"

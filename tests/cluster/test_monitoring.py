@@ -151,9 +151,9 @@ def test_a_node_that_tls_cuts_off(well: CellCluster) -> None:
     well.stop("eu-3")
     well.write_config(tls={})
     well.launch("eu-3")
-    wait_until(lambda: well.page("eu-3", "/ready") == "it reaches no shard's leader\n", "cut off")
+    wait_until(lambda: "it reaches no shard's leader" in well.page("eu-3", "/ready"), "cut off")
     wait_until(lambda: well.page("eu-1", "/ready") == "ok\n", "the others serve")
-    wait_until(lambda: "eu-1: not connected to eu-3: " in well.run("status")[1], "status says so")
+    wait_until(lambda: "eu-3 is not connected to " in well.run("status")[1], "status says so")
     assert well.run("status", "--check")[0] == 1
     wait_for_line(well, "eu-1", "it speaks no TLS, and this node has tls.peers = true")
     wait_for_line(well, "eu-3", "it speaks TLS, and this node has tls.peers = false")

@@ -150,8 +150,9 @@ def test_absent_nodes_and_troubled_shards_come_first(why: str, heard: set[str], 
     answers["a"]["shards"][500]["role"] = "candidate"
     now = finish(overview.summary(CONFIG, answers, {}, heard, None))
     assert now["problems"][0].startswith(words)
-    assert now["problems"][1].startswith("No leader for shard 500:")
-    assert now["problems"][3].startswith("a: the disk is nearly full")
+    assert "no leader for shard 500;" in now["problems"][0]
+    assert now["problem_count"] == 2
+    assert now["problems"][1].startswith("a: the disk is nearly full")
     shards = now["shards"]
     assert (shards["short"], shards["keys"], shards["shown"][0]["id"]) == (511, 1024, 500)
     assert len(shards["shown"]) == overview.SHARDS_SHOWN

@@ -123,7 +123,7 @@ def test_nobody_stands_in_for_a_voter_that_may_have_gone_on_alone(consensus):
     world.loses = loses
     world.run(45)
     assert not world.leader(0)
-    assert f"{BEYOND_REPAIR}: shard 0" in world.ask().problems
+    assert f"{BEYOND_REPAIR}: shard 0" in world.ask().problems[0]
 
 
 def test_a_node_that_is_gone_is_given_up_only_on_request(consensus):

@@ -65,12 +65,13 @@ def test_a_replica_that_is_down_counts_as_lost() -> None:
 def test_a_database_without_a_majority_is_named() -> None:
     given = answers("ab", leader=None)
     seen = collect.merge_statuses(CONFIG, given)
-    assert collect.problems(seen)[0] == "database 7 has no majority without a, b"
+    assert seen["group_problems"] == ["database 7 has no majority without a, b"]
+    (problem,) = collect.problems(seen)
+    assert problem.endswith("no majority answers for database 7")
     assert not collect.is_serving(seen)
     assert "database 7" in probe(given["c"], Severity.UNHEALTHY)[0]
     shown = finish(overview.summary(CONFIG, given, {}, set(), None))
-    assert sum("Database 7" in text for text in shown["problems"]) == 1
-    assert not any("shard" in text for text in shown["problems"])
+    assert shown["problems"] == [problem]
 
 
 def test_a_full_database_is_a_problem_of_its_leader_that_allows_restarts() -> None:

@@ -47,13 +47,12 @@ def first_line(seen: dict[str, Any]) -> str:
         ({"shards": [FIRST]}, "it lacks shard 1"),
         ({"shards": [FIRST, {"id": 1, "failed": "torn"}]}, "shard 1 failed: torn"),
         ({"shards": [FIRST, {"id": 1}]}, "it does not hear the leader of shard 1"),
-        ({"peers": {"c": {"connected": False, "trouble": "why"}}}, "not connected to c: why"),
     ],
 )
 def test_a_problem_comes_first_and_fails_the_check(changes: dict[str, Any], words: str) -> None:
     seen = seen_with(**changes)
     assert not is_serving(seen)
-    assert first_line(seen) == f"b: {words}"
+    assert first_line(seen).startswith(f"b: {words}")
     assert [state_of(node) == "ready" for node in seen["nodes"]] == [True, False, True]
 
 
@@ -79,13 +78,14 @@ def test_a_warning_passes_the_check(changes: dict[str, Any], words: str) -> None
 
 def test_a_failed_disk_is_one_problem() -> None:
     shards = [{"id": number, "failed": "no space"} for number in range(2)]
-    assert problems(seen_with(failed="no space", shards=shards)) == ["b: failed: no space"]
+    (problem,) = problems(seen_with(failed="no space", shards=shards, disk_short=True))
+    assert problem.startswith("b: failed: no space; the disk is nearly full")
 
 
 def test_others_are_not_blamed_for_a_dead_node() -> None:
     left = status(peers={"a": {"connected": False}}, shards=[{"id": 0}, {"id": 1}])
     seen = merge_statuses(CONFIG, {"a": "refused", "b": left, "c": left})
-    assert problems(seen) == ["no leader for shard 0, 1", "a: no answer: refused"]
+    assert problems(seen) == ["a is down: refused; there is no leader for shard 0, 1"]
 
 
 @pytest.mark.parametrize(

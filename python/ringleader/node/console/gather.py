@@ -21,6 +21,7 @@ import msgspec
 from ringleader.node.console.interfaces import ConsoleHost
 from ringleader.node.console.tasks import CachedResult, Steps, TaskRunner
 from ringleader.runtime.config.cluster import NodeConfig
+from ringleader.runtime.monitor.causes import LATE
 from ringleader.runtime.monitor.collect import fetch_page
 from ringleader.runtime.monitor.health import (
     LocalDatabaseStatus,
@@ -42,8 +43,6 @@ WAIT_S: Final = 0.5
 FRESH_S: Final = 3.0
 #: Latencies cover about this number of seconds, and rates cover at most that.
 WINDOW_S: Final = 10.0
-#: Stands for an answer that has not arrived yet.
-LATE: Final = "no answer yet"
 
 
 class StatusSample(LocalNodeStatus, total=False):

@@ -8,16 +8,14 @@ from functools import partial
 from itertools import zip_longest
 from typing import Any, Final
 
-from ringleader.limits import SHARDS_MAX
 from ringleader.node.console import moves
-from ringleader.node.console.gather import LATE, Poller, StatusCollector, Traffic
+from ringleader.node.console.gather import Poller, StatusCollector, Traffic
 from ringleader.node.console.interfaces import ConsoleHost
 from ringleader.node.console.tasks import Steps, TaskRunner
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.membership.report import ClusterStatus
-from ringleader.runtime.monitor import collect
+from ringleader.runtime.membership.report import NO_COORDINATOR, ClusterStatus, change_problems
+from ringleader.runtime.monitor import causes, collect
 from ringleader.runtime.monitor.health import LocalNodeStatus
-from ringleader.runtime.monitor.verdict import describe_groups, format_shards
 
 #: The most shards that the page lists. Those with a problem come first.
 SHARDS_SHOWN: Final = 64
@@ -50,21 +48,8 @@ def _figures(traffics: Sequence[Traffic]) -> dict[str, float | None]:
     }
 
 
-def _absence(name: str, why: str, is_heard: bool) -> tuple[str, str]:
-    """Return the state of a node that gave no status, and a sentence that explains it. `why` is the
-    error, and `is_heard` says whether the node's peer connection still works."""
-    if why == LATE:
-        return "silent", f"{name} has not answered yet"
-    if is_heard:
-        return "unseen", f"{name} runs, but this node cannot read its http_port: {why}"
-    if why.startswith("no answer"):
-        return "silent", f"{name} hangs or is cut off: {why}"
-    return "down", f"{name} is down: {why}"
-
-
-def _shards(seen: Mapping[str, Any]) -> Steps[tuple[dict[str, Any], Counter[str], list[str]]]:
-    """Return the shards' part of the overview, each node's worst lag, and the shards' problems.
-    This runs in short steps."""
+def _shards(seen: Mapping[str, Any]) -> Steps[tuple[dict[str, Any], Counter[str]]]:
+    """Return the shards' part of the overview, and each node's worst lag, in short steps."""
     alive = {node["name"] for node in seen["nodes"] if node["alive"]}
     by_state: dict[str, list[dict[str, Any]]] = {"leaderless": [], "short": [], "whole": []}
     lag: Counter[str] = Counter()
@@ -79,15 +64,6 @@ def _shards(seen: Mapping[str, Any]) -> Steps[tuple[dict[str, Any], Counter[str]
             lag[name] = max(lag[name], entries)
         keys, size = keys + (shard["keys"] or 0), size + (shard["bytes"] or 0)
         yield
-    problems = []
-    if without := [shard["id"] for shard in by_state["leaderless"]]:
-        problems.append(
-            f"No leader for shard {format_shards(without)}: these keys cannot be written"
-        )
-    if short := len(by_state["short"]):
-        problems.append(
-            f"{short:,} of {len(seen['shards']):,} shards serve with a replica missing or unhealthy"
-        )
     shown = [shard for shards in by_state.values() for shard in shards[:SHARDS_SHOWN]]
     return (
         {state: len(shards) for state, shards in by_state.items()}
@@ -98,7 +74,6 @@ def _shards(seen: Mapping[str, Any]) -> Steps[tuple[dict[str, Any], Counter[str]
             "shown": shown[:SHARDS_SHOWN],
         },
         lag,
-        problems,
     )
 
 
@@ -117,21 +92,19 @@ def summary(
         heard: the nodes from which this node receives messages over peer connections.
         changes: the coordinator's status, if there is one.
     """
-    seen = yield from collect.merge_statuses_in_steps(config, answers)
-    shards, lag, shard_problems = yield from _shards(seen)
+    seen = yield from collect.merge_statuses_in_steps(config, answers, heard=heard)
+    shards, lag = yield from _shards(seen)
     roles = {node.name: node.state for node in changes.nodes} if changes else {}
-    locks, nodes, absent, others, warnings = seen["locks"], [], [], [], []
+    locks, nodes, warnings = seen["locks"], [], []
     for node in seen["nodes"]:
         name, answer = node["name"], answers[node["name"]]
         status: LocalNodeStatus = {} if isinstance(answer, str) else answer
         own = node["problems"]
         if isinstance(answer, str):
-            state, text = _absence(name, answer, name in heard)
-            absent.append(text)
+            state = causes.absence(answer, name in heard)[0]
         else:
             role = roles.get(name)
             state = "trouble" if own else role if role and role != "down" else "up"
-            others += [f"{name}: {text}" for text in own]
         warnings += [f"{name}: {text}" for text in node["warnings"]]
         kept = ("name", "dc", "zone", "host", "http_port", "alive", "version", "shards", "leads")
         nodes.append(
@@ -142,19 +115,9 @@ def summary(
             | {"lag": lag[name] if node["alive"] else None}
         )
         yield
-    leaderless_groups = [
-        f"No leader for {describe_groups([it])}" for it in seen["leaderless"] if it >= SHARDS_MAX
-    ]
-    stopped = [
-        f"Database {it['number']} has {it['state']}: its keys cannot be written"
-        for it in seen["databases"]
-        if it["state"] in ("no majority", "no leader")
-    ]
-    problems = [*absent, *shard_problems, *stopped, *leaderless_groups, *others]
-    # Of the coordinator's problems, only those of moves are not listed above.
-    repeated = ("no leader", "database ", *(f"{node['name']}: " for node in nodes))
-    for text in changes.problems if changes else ():
-        if not (text.startswith(repeated) or text.endswith("is down")):
+    problems = seen["problems"]
+    for text in change_problems(changes) if changes else ():
+        if not (seen["leaderless"] and text == NO_COORDINATOR):
             problems.append(text)
     while seen["shards"]:  # free the shards in short steps, and not all at the return
         del seen["shards"][-256:]

@@ -27,7 +27,7 @@ from ringleader.runtime.membership.moves.progress import STUCK_S, MoveProgress, 
 from ringleader.runtime.membership.planner import goal, jobs, move_order, split
 from ringleader.runtime.membership.planner.capacity import ProjectedUsage, current_usage
 from ringleader.runtime.membership.planner.forecast import seconds_after_copy
-from ringleader.runtime.monitor import verdict
+from ringleader.runtime.monitor import causes, verdict
 from ringleader.runtime.monitor.databases import DatabaseStatus, database_status
 from ringleader.runtime.monitor.state import DatabaseState
 from ringleader.runtime.monitor.verdict import ClusterHealth
@@ -41,6 +41,8 @@ BEYOND_REPAIR: Final = (
     "lost disks may have had the only copy of acknowledged writes; restore a backup, or make one "
     "with `ringleader backup --accept-loss`"
 )
+NO_MAP: Final = "the cluster has no map yet"
+NO_COORDINATOR: Final = "no coordinator answers, so the cluster cannot change"
 
 
 class ClusterNodeStatus(Struct, frozen=True):
@@ -54,7 +56,7 @@ class ClusterNodeStatus(Struct, frozen=True):
             service, or of another database.
         debts: the number of former replicas that the node has yet to delete.
         drained_s: for how many more seconds the node is drained (kept from leading), or 0.
-        problems: the node's own problems, which `ClusterStatus.problems` lists too.
+        problems: the node's own problems, which `ClusterStatus.problems` merges by cause.
         stop_risks: why it is not safe to stop the node now. It is empty if a stop is safe.
         has_tls: whether the node's clients must use TLS.
     """
@@ -136,7 +138,7 @@ class ClusterStatus(Struct, frozen=True):
         epoch: the version of the cluster map on the reporting node, or 0 if it has no map yet.
         coordinator: the node that leads the cluster map's group and drives replica moves, or "" if
             no such node answered. In that case `moves` lacks the progress of each move.
-        problems: one sentence for each problem. A healthy cluster has none.
+        problems: one sentence for each cause, with its consequences. A healthy cluster has none.
         invited: the names of the nodes that an operator has invited, and that have not joined yet.
         warnings: one sentence for each finding that needs attention, but does not make the cluster
             unhealthy.
@@ -182,14 +184,51 @@ def assess(map: ClusterMap, liveness: NodeLiveness, epoch: int) -> Steps[Cluster
         if (report.saved if report.state else report.epoch) < epoch
     }
     away |= {name: f"{name} is drained" for name, it in map.nodes.items() if it.drained_until_ms}
-    states = liveness.states()
+    answers = _answers(map, liveness)
     groups = {}
     for at, (number, group) in enumerate(map.groups.items()):
         groups[number] = group.nodes
         yield from yield_point(at)
-    answers = {name: states.get(name, "it is down") for name in map.nodes}
     database_of = {group.number: number for number, group in map.databases.items()}
     return (yield from verdict.assess(groups, answers, away, database_of))
+
+
+def _answers(map: ClusterMap, liveness: NodeLiveness) -> verdict.States:
+    """Return the last reported state of each node, or a text that says that it is down."""
+    states = liveness.states()
+    return {name: states.get(name, causes.DOWN) for name in sorted(map.nodes)}
+
+
+def _problems(
+    liveness: NodeLiveness,
+    states: verdict.States,
+    health: ClusterHealth,
+    tally: _Tally,
+    is_coordinator: bool,
+) -> Steps[list[str]]:
+    """Return a sentence for each cause of problems. What an outage does to the coordinator and to
+    the moves is part of the outage's sentence, which is the first."""
+    map = tally.map
+    dcs = {name: node.dc for name, node in map.nodes.items()}
+    found = yield from causes.problems(health, states, dcs)
+    follows = [NO_COORDINATOR] * (not is_coordinator)
+    for words, numbers in sorted(tally.stranded.items()):
+        if stranded := numbers.intersection(health.leaderless):
+            follows.append(f"{words}: {health.describe(stranded)}")
+    own = [f"{name} has a new address: restart it" for name in liveness.misplaced(map)]
+    if stuck := [move for move in tally.moves if move.is_stuck]:
+        text = f"a move stands still: {health.describe({move.group for move in stuck})}"
+        (follows if all(move.why.endswith(" is down") for move in stuck) else own).append(text)
+    own += [f"moves wait for room: {why}" for _, why in sorted(tally.full.items())]
+    if found and (health.leaderless or causes.DOWN in states.values()):
+        return ["; ".join([found[0], *follows]), *found[1:], *own]
+    return [*follows, *found, *own]
+
+
+def change_problems(status: ClusterStatus) -> list[str]:
+    """Return the problems that only the coordinator knows: those of the map and of the moves."""
+    starts = (NO_MAP, NO_COORDINATOR, "a move stands still", "moves wait for room")
+    return [it for it in status.problems if it.startswith(starts) or it.endswith(": restart it")]
 
 
 def _databases(
@@ -216,29 +255,16 @@ def status(
     off. Only the coordinator (the leader of the cluster map's group) knows and passes them.
     """
     if map is None:
-        return ClusterStatus(problems=("the cluster has no map yet",))
+        return ClusterStatus(problems=(NO_MAP,))
     up, down, now_s = liveness.up(), liveness.down(map), liveness.host.now_s()
+    states = _answers(map, liveness)  # from the same moment as `health`
     health = yield from assess(map, liveness, map.epoch)
     tally = _Tally(map, up, postponed, (yield from current_usage(liveness.capacity(), map)))
     for at, group in enumerate(map.groups.values()):
         track = progress.tracks.get(group.number) if progress else None
         tally.add(group, liveness.sizes.get(group.number, 0), track, now_s)
         yield from yield_point(at)
-    problems = [f"{name} is down" for name in sorted(down)]
-    problems += [f"{name} has a new address: restart it" for name in liveness.misplaced(map)]
-    if progress is None:
-        problems.append("no coordinator answers: the cluster serves, but cannot change")
-    leaderless = set(health.leaderless)
-    problems += health.group_problems()
-    for name in sorted(map.nodes.keys() - down.keys()):
-        problems += [f"{name}: {words}" for words in health.problem_texts(name)]
-    for words, numbers in (
-        *((words, numbers & leaderless) for words, numbers in sorted(tally.stranded.items())),
-        ("a move stands still", {move.group for move in tally.moves if move.is_stuck}),
-    ):
-        if numbers:
-            problems.append(f"{words}: {health.describe(numbers)}")
-    problems += [f"moves wait for room: {why}" for _, why in sorted(tally.full.items())]
+    problems = yield from _problems(liveness, states, health, tally, progress is not None)
     rate = progress.rate(now_s) if progress else 0.0
     return ClusterStatus(
         map.head.name,

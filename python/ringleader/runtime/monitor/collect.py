@@ -10,7 +10,7 @@
                     "memory_bytes", "faults", "survives"}],
      "locks": {"replicas", "hosts", "leader", "term", "zxid", "znodes", "bytes", "sessions",
                "troubles"},
-     "leaderless": [...], "group_problems": [...], "serving": ...}
+     "leaderless": [...], "group_problems": [...], "problems": [...], "serving": ...}
 
 `shards` has the shards of database 0, and only those count in a node's `shards` and `leads`.
 `databases` has the others, as `databases.DatabaseStatus` describes them.
@@ -22,7 +22,8 @@ if that is known. `faults` has a word for each replica that has a problem; see
 
 A node's `problems` make `ringleader status --check` fail; its `warnings` do not. `leaderless` has
 the numbers of the groups without a leader, those of the map and the lock service included.
-`group_problems` says the same in sentences.
+`group_problems` says the same in sentences. The top-level `problems` merges all of these into one
+sentence for each cause; see `causes.py`.
 `serving` is true if there is no problem, except that writes may be refused with -OOM.
 
 `locks` is None without a `[locks]` table. `hosts` is what ZooKeeper clients connect to, and
@@ -34,7 +35,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import Awaitable, Callable, Generator, Mapping
+from collections.abc import Awaitable, Callable, Container, Generator, Mapping
 from typing import Any, TypeAlias
 
 import msgspec
@@ -45,7 +46,7 @@ from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.datadir.level import FIRST
-from ringleader.runtime.monitor import verdict
+from ringleader.runtime.monitor import causes, verdict
 from ringleader.runtime.monitor.databases import database_status
 from ringleader.runtime.monitor.health import LocalNodeStatus, LocksStatus, known_lag, node_state
 from ringleader.runtime.monitor.state import MISSING, DatabaseState, Fault, NodeState
@@ -53,6 +54,7 @@ from ringleader.runtime.monitor.verdict import ClusterHealth, States
 
 #: Seconds to wait for a node's answer.
 ANSWER_SECONDS = 2.0
+_NO_LEADER = "it knows no leader"
 
 #: A function like `fetch_page`.
 FetchPage: TypeAlias = Callable[[NodeConfig, str, float], Awaitable[bytes | str]]
@@ -174,9 +176,10 @@ def merge_statuses_in_steps(
     config: ClusterConfig,
     answers: Mapping[str, LocalNodeStatus | str],
     pids: Mapping[str, int] | None = None,
+    heard: Container[str] = (),
 ) -> Generator[None, None, dict[str, Any]]:
     """Merge the nodes' answers into the status of the cluster. The generator yields between short
-    steps, so that a node's event loop can run it."""
+    steps, so that a node's event loop can run it. `heard` has the nodes that are known to run."""
     by_shard: dict[int, list[tuple[str, Mapping[str, Any]]]] = {}
     nodes: list[dict[str, Any]] = []
     health, states = yield from _health(config, answers)
@@ -255,9 +258,14 @@ def merge_statuses_in_steps(
         )
         yield
     locks = _locks(config, answers, health)
+    dcs = {node.name: node.dc for node in config.nodes}
+    merged = yield from causes.problems(health, states, dcs, heard)
+    is_explained = bool(merged)
     for entry in nodes:
         if not entry["problems"] and locks and (why := locks["troubles"].get(entry["name"])):
             entry["problems"].append(f"lock service: {why}")
+            if not (is_explained and why == _NO_LEADER):
+                merged.append(f"{entry['name']}: lock service: {why}")
     serving = not health.leaderless and all(
         entry["problems"] == health.refusals(entry["name"]) for entry in nodes
     )
@@ -268,6 +276,7 @@ def merge_statuses_in_steps(
         "locks": locks,
         "leaderless": health.leaderless,
         "group_problems": health.group_problems(),
+        "problems": merged,
         "serving": serving,
     }
 
@@ -345,7 +354,7 @@ def _locks(
         else:
             reports[name] = own
             if not own.get("leader"):
-                troubles[name] = "it knows no leader"
+                troubles[name] = _NO_LEADER
             elif word := health.unhealthy_replicas.get(CELL_GROUP, {}).get(name):
                 troubles[name] = f"its replica is {word}"
     leaders = [name for name in reports if reports[name].get("leader") == name]
@@ -367,12 +376,8 @@ def _locks(
 
 
 def problems(status: Mapping[str, Any]) -> list[str]:
-    """Return a message for each problem in a cluster's status, as `collect_status` returns it.
-
-    Groups without a leader come first, because they stop clients.
-    """
-    own = (f"{it['name']}: {words}" for it in status["nodes"] for words in it["problems"])
-    return [*status["group_problems"], *own]
+    """Return a message for each cause of problems in a status that `collect_status` returned."""
+    return list(status["problems"])
 
 
 def is_serving(status: Mapping[str, Any]) -> bool:

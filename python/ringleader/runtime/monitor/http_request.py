@@ -66,7 +66,7 @@ class RequestReader:
 
 
 def _parse(head: str) -> HttpRequest:
-    """Parse a request line and its headers. `Host` may be missing, because simple probes omit it."""
+    """Parse a request line and its headers. `Host` may be missing: simple probes omit it."""
     if head.count("\n") > HTTP_HEADERS_MAX:
         why = f"too long: a request may have {HTTP_HEADERS_MAX} headers"
         raise BadRequestError(why, HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE)

@@ -1,6 +1,7 @@
 """Computes health from the states of the nodes. Every command, probe, metric and page uses this.
 
 All functions here are pure. `assess` judges a cluster, and `node_problems` judges one node.
+`causes.py` merges the findings into one problem for each cause.
 
 1. A cluster is healthy if it has no problem above `Severity.WARNING`.
 2. A problem is charged to the node that has it. A node's probes see only its own problems, so a
@@ -27,7 +28,9 @@ from ringleader.runtime.monitor.state import LAGGING_S, Fault, NodeState
 SOON_DAYS: Final = 30
 #: `assess` yields after this many groups.
 GROUPS_PER_STEP: Final = 64
-_DISK_REMEDY: Final = "free up space or enlarge the disk"
+DISK_REMEDY: Final = "free up space or enlarge the disk"
+#: The kinds of problems that `causes.py` merges, besides the kinds of faults.
+OUTAGE, LINK, LOCKED, DISK, NO_ROOM = "outage", "link", "locked", "disk", "no room"
 _SERVICES: Final = {SHARDS_MAX: "the map", CELL_GROUP: "the lock service"}
 _NO_DATABASES: Final[Mapping[int, int]] = MappingProxyType({})
 
@@ -56,11 +59,14 @@ class Severity(IntEnum):
 
 class Problem(NamedTuple):
     """A problem of one node, with its message. `is_refusal` is true if the problem is only that the
-    node refuses writes that add data."""
+    node refuses writes that add data. `kind` and the `groups` that it depends on relate it to other
+    problems."""
 
     severity: Severity
     text: str
     is_refusal: bool = False
+    kind: str = ""
+    groups: tuple[int, ...] = ()
 
 
 #: The severity of each kind of fault, and its sentence.
@@ -85,6 +91,7 @@ class ClusterHealth:
 
     Attributes:
         database_of: the number of the database that each group holds, if it holds one.
+        groups: the nodes that should have a replica of each group.
         leaderless: the groups without a leader.
         without_majority: for each database's group of which no majority is available, the nodes
             whose replicas are not.
@@ -99,6 +106,7 @@ class ClusterHealth:
     """
 
     database_of: Mapping[int, int] = field(default_factory=dict)
+    groups: Mapping[int, Sequence[str]] = field(default_factory=dict)
     without_majority: dict[int, list[str]] = field(default_factory=dict)
     leaderless: list[int] = field(default_factory=list)
     nodes: dict[str, list[Problem]] = field(default_factory=dict)
@@ -184,7 +192,7 @@ def node_problems(
     `database_of` names the groups of databases that the node may not know yet.
     """
     database_of = {**database_of, **state.database_of}
-    found = [Problem(Severity.UNREADY, text) for text in _outages(state)]
+    found = [Problem(Severity.UNREADY, text, kind=OUTAGE) for text in _outages(state)]
     by_fault: dict[Fault, list[int]] = {}
     for number, fault in faults.items():
         is_own = fault.kind in kinds.LASTING and fault.why != state.failed
@@ -193,14 +201,15 @@ def node_problems(
     for fault, numbers in by_fault.items():
         severity, words = _FAULTS.get(fault.kind, (Severity.UNHEALTHY, "{groups} is {kind}"))
         text = words.format(groups=describe_groups(numbers, database_of), kind=fault.kind)
-        found.append(Problem(severity, f"{text}: {fault.why}" if fault.why else text))
+        text = f"{text}: {fault.why}" if fault.why else text
+        found.append(Problem(severity, text, kind=fault.kind, groups=tuple(sorted(numbers))))
     if state.locked_shards:
         locked, awaited = map(describe_groups, (state.locked_shards, state.awaited_shards))
         text = (
             f"slots of {locked} stay locked, because a transaction gets no answer from {awaited}: "
             "check that most of its replicas are up"
         )
-        found.append(Problem(Severity.CLUSTER, text))
+        found.append(Problem(Severity.CLUSTER, text, kind=LOCKED, groups=(*state.awaited_shards,)))
     found += [Problem(Severity.UNHEALTHY, text) for text in state.service_problems]
     found += [Problem(Severity.WARNING, text) for text in state.service_warnings]
     return sorted([*found, *_shortages(state)], key=lambda problem: -problem.severity)
@@ -220,13 +229,17 @@ def _shortages(state: NodeState) -> Iterable[Problem]:
     """Yield a node's problems with disk space, memory, its certificate and timing."""
     free = f"{(state.disk_free_bytes or 0) // 2**20:,} MiB free"
     if state.disk_full:
-        yield Problem(Severity.CAPACITY, f"the disk is nearly full: {free}; {_DISK_REMEDY}")
+        text = f"the disk is nearly full: {free}; {DISK_REMEDY}"
+        yield Problem(Severity.CAPACITY, text, kind=DISK)
     elif state.disk_low:
-        yield Problem(Severity.WARNING, f"disk space is low: {free}; {_DISK_REMEDY}")
+        yield Problem(Severity.WARNING, f"disk space is low: {free}; {DISK_REMEDY}")
     if state.no_room:
         groups = describe_groups(state.no_room, state.database_of)
         text = f"writes that add data to {groups} are refused with -OOM"
-        yield Problem(Severity.CLUSTER, f"{text}: no majority has disk space", is_refusal=True)
+        text = f"{text}: no majority has disk space"
+        yield Problem(
+            Severity.CLUSTER, text, is_refusal=True, kind=NO_ROOM, groups=(*state.no_room,)
+        )
     if state.memory_full:
         text = "writes that add data are refused with -OOM in the shards that it holds"
         why = "its data has reached memory_bytes_max; delete keys or raise the limit"
@@ -267,12 +280,15 @@ def probe(state: NodeState, lags: Iterable[int], least: Severity) -> list[str]:
     found = node_problems(state, {n: it for n, it in faults.items() if it.kind != kinds.LEADERLESS})
     # Clients could not use such a shard through another node either, so the node stays ready. The
     # map and the lock service may have lost their majority while all shards serve.
-    if shards := [number for number in unled if number not in _SERVICES]:
-        groups = describe_groups(shards, state.database_of)
-        text = f"no known leader for {groups}: check that most of its replicas are up"
-        found.append(Problem(Severity.UNHEALTHY, text))
+    shards = [number for number in unled if number not in _SERVICES]
+    lost = format_shards(sorted(state.unreachable))
+    why = f": it is not connected to {lost}" if lost else ""
     if state.cut_off:
-        found.append(Problem(Severity.UNREADY, "it reaches no shard's leader"))
+        found.append(Problem(Severity.UNREADY, f"it reaches no shard's leader{why}"))
+    elif shards:
+        groups = describe_groups(shards, state.database_of)
+        text = f"no known leader for {groups}{why or ': check that most of its replicas are up'}"
+        found.append(Problem(Severity.UNHEALTHY, text))
     return [problem.text for problem in found if problem.severity >= least]
 
 
@@ -298,7 +314,7 @@ def assess(
         for number in state.replicas.leads:
             leaders.setdefault(number, []).append(state)
         yield
-    health = ClusterHealth(database_of)
+    health = ClusterHealth(database_of, groups)
     health.unchecked = sorted(name for name, it in up.items() if not it.replicas.checks_followers)
     out = {name: texts[0] for name, state in up.items() if (texts := _outages(state))}
     # Writes are refused if the majority needs a full disk.
@@ -314,7 +330,7 @@ def assess(
             health.nodes[name] = [Problem(Severity.UNREADY, answer)]
             continue
         health.nodes[name] = node_problems(answer, faults[name], database_of) + [
-            Problem(Severity.CLUSTER, f"not connected to {other}: {why}")
+            Problem(Severity.CLUSTER, f"not connected to {other}: {why}", kind=LINK)
             for other, why in answer.unreachable.items()
             if other in up
         ]
