@@ -174,7 +174,7 @@ def join(via: Member, key: bytes, directory: Path, ports: dict[str, int]) -> Mem
     name = client.terms().name
     accepted = client.apply(directory, HOST, ports)
     map = cluster_map.decode(accepted.map)
-    standalone.write_directory(directory, name, key, map, accepted.settings, Tls(), "")
+    standalone.write_directory(directory, name, key, map, accepted.settings, Tls(), {})
     return Member(*standalone.load(directory), directory)
 
 

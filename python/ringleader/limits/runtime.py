@@ -49,6 +49,8 @@ PEER_UNAUTHENTICATED_MAX: Final = 64
 PEER_SECRETS_MAX: Final = 3
 #: A connection that sends no HELLO within this time is closed.
 PEER_HANDSHAKE_SECONDS: Final = 5.0
+#: If a name has several addresses, the next one is dialled after this time without an answer.
+CONNECT_NEXT_ADDRESS_SECONDS: Final = 1.0
 #: A caller must answer at its node's address within this time. It is below `PEER_SILENT_SECONDS`,
 #: so that the caller still reads why it is refused.
 PEER_DIAL_BACK_SECONDS: Final = 2.5

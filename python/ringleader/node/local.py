@@ -302,7 +302,7 @@ class LocalCluster:
         taken = []
         for node in self.config.nodes:
             for kind in self.config.port_kinds if node.name in self.names else ():
-                port = getattr(node, kind)
+                port = node.listen_port(kind)
                 with socket.socket() as probe:
                     probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                     try:

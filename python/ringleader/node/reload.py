@@ -119,7 +119,7 @@ def _other_changes(old: ClusterConfig, new: ClusterConfig) -> list[str]:
     if old.locks and new.locks:
         new = replace(new, locks=replace(new.locks, super_file=old.locks.super_file))
     if old.is_local:
-        binds = [[node.bind for node in each.nodes if node.bind] for each in (old, new)]
+        binds = [[node.binding for node in each.nodes if node.binding] for each in (old, new)]
         same = (*_MAPPED, "nodes") if binds[0] == binds[1] else _MAPPED
         new = replace(new, **{key: getattr(old, key) for key in same})
     names = (each.name for each in fields(old) if each.compare and each.name not in _RELOADED)

@@ -323,7 +323,7 @@ class _MemberRunner(Runner):
         """Build the runtime, after writing the settings that `ringleader status` reads."""
         if not self.config.is_local:
             self.config.check_identity(self.directory, self.name)  # this claims an empty directory
-        node_file.write(self.directory, self.config, self.config.node(self.name).bind)
+        node_file.write(self.directory, self.config, self.config.node(self.name).binding)
         return super().create(on_step)
 
     async def while_serving(self, runtime: Runtime) -> None:

@@ -7,7 +7,6 @@ the token in the directory, so the same program continues a join that a crash ha
 from __future__ import annotations
 
 import hashlib
-import socket
 import threading
 import time
 from pathlib import Path
@@ -18,6 +17,7 @@ from ringleader.replicated.settings import Settings
 from ringleader.runtime.config.cluster import NodeConfig, Tls
 from ringleader.runtime.membership import joining, standalone
 from ringleader.runtime.membership.map import cluster_map
+from ringleader.runtime.net import sockets
 
 _AGAIN_S: Final = 0.2
 
@@ -55,7 +55,7 @@ def join(settings: Settings, directory: Path, tls: Tls, stop: threading.Event) -
                 continue
             map = cluster_map.decode(accepted.map)
             standalone.write_directory(
-                directory, own.name, key, map, accepted.settings, tls, own.bind
+                directory, own.name, key, map, accepted.settings, tls, own.binding
             )
             return
         for failure in failures:
@@ -77,10 +77,9 @@ def _hint(error: RefusedError) -> str:
 
 def _check_ports(own: NodeConfig, ports: dict[str, int]) -> None:
     """Make sure that the member can listen, before the cluster begins to count on it."""
-    for port in filter(None, ports.values()):
+    for port in filter(None, map(own.listen_port, ports)):
         try:
-            family, *_, address = socket.getaddrinfo(own.listen, port, type=socket.SOCK_STREAM)[0]
-            socket.create_server(address, family=family).close()
+            sockets.check_port(own.listen, port)
         except OSError as error:
             raise SettingError(
                 f"{own.name} cannot listen on {own.listen} port {port}: {error.strerror}: change "

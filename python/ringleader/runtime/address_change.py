@@ -16,6 +16,8 @@ from pathlib import Path
 from typing import Final
 
 from ringleader.errors import RingleaderError
+from ringleader.limits import PEER_REFUSED_SECONDS
+from ringleader.runtime import name_wait
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.datadir import addresses, disks, identity
@@ -84,6 +86,8 @@ async def wait(
             if (map or known.used) and not relocation.unchanged(now, known, map):
                 logger.warning("all nodes have new addresses", advice=_IF_A_COPY)
             return True
+        if not await name_wait.wait(config.node(name), logger, stop):
+            break
         node = _AddressWaiter(written, name, directory, make_services())
         node.why = explain(written, config, name, directory, map, awaited)
         if await _listen(node, directory, awaited, logger, stop):
@@ -192,6 +196,15 @@ async def until_missed_change(runtime: Runtime) -> bool:
             await asyncio.Event().wait()
         await asyncio.sleep(agent.PERIOD_S)
     return True
+
+
+async def until_told_new_address(runtime: Runtime) -> None:
+    """Return once a peer's cluster map gives another address to this node, which cannot listen."""
+    while True:
+        await runtime.admin_server.exchange_maps()
+        if await has_saved_new_address(runtime):
+            return
+        await asyncio.sleep(PEER_REFUSED_SECONDS)
 
 
 async def has_saved_new_address(runtime: Runtime) -> bool:

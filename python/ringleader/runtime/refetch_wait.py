@@ -20,6 +20,7 @@ from pathlib import Path
 import msgspec
 
 from ringleader import __version__
+from ringleader.runtime import name_wait
 from ringleader.runtime.admission import QUIET_WAIT_S, has_other_copies, unfetchable_group
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import disks, identity, level
@@ -212,6 +213,8 @@ async def wait(
     if unfetchable_group(config_at_start(config, name, directory, refetch=True), name, directory):
         return True  # `Runtime` refuses, and says why
     waiter = RefetchWaiter(config, name, directory, services)
+    if not await name_wait.wait(waiter.own, logger, stop):
+        return False
     health = HealthServer(waiter.status, Metrics(waiter.status).page)
     async with contextlib.AsyncExitStack() as stack:
         if waiter.has_log:

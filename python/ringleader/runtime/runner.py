@@ -5,7 +5,8 @@ A run has these steps:
 1. Check the node's certificate.
 2. Wait while the node may be a copy of another one at a new address (`address_change`).
 3. Before a refetch, wait until the other replicas can do without this node (`refetch_wait`).
-4. Build and start the runtime, and serve until the node is stopped, removed or fenced.
+4. Build the runtime, and start it once the node's name resolves (`name_wait`). Serve until the node
+   is stopped, removed or fenced.
 5. If the node learns that its address was changed while it was down, repeat step 4 there.
 
 Signal handlers, the logging setup and the garbage collector belong to the process, and are left to
@@ -18,14 +19,16 @@ from __future__ import annotations
 import asyncio
 import traceback
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 
 from ringleader.errors import ClusterFileError, IdentityError
-from ringleader.runtime import address_change, refetch_wait
+from ringleader.runtime import address_change, name_wait, refetch_wait
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.membership.map.effective import config_at_start
 from ringleader.runtime.monitor import certificates
 from ringleader.runtime.monitor.logs import Logger
+from ringleader.runtime.net import sockets
 from ringleader.runtime.runtime import Runtime
 from ringleader.runtime.service import Service
 from ringleader.runtime.start import progress
@@ -100,6 +103,8 @@ class Runner:
         advice = current.warnings() if current.node(name).peer_port else []  # else alone by choice
         for warning in (*certificate.faults, *certificate.advice, *advice):
             logger.warning("advice on the cluster file", advice=warning)
+        if current.node(name).listen == sockets.ALL and not sockets.has_ipv6():
+            logger.info("this machine has no IPv6, so the node listens only on 0.0.0.0")
         if not await address_change.wait(
             config, name, directory, logger, self.make_services, stop, refetch=self.refetch
         ):
@@ -123,13 +128,15 @@ class Runner:
         logger = self.logger
         with progress(logger, "opening the data directory") as on_step:
             runtime = self.create(on_step)
-            runtime.observer.certificate_end_s = certificate_end_s
-            on_step("opening the ports")
-            try:
-                has_started = await _start(runtime)
-            except BaseException:
-                await runtime.stop()
-                raise
+        runtime.observer.certificate_end_s = certificate_end_s
+        try:
+            has_moved_away = partial(address_change.until_told_new_address, runtime)
+            if has_started := await name_wait.wait(runtime.own, logger, stop, has_moved_away):
+                with progress(logger, "opening the ports"):
+                    has_started = await _start(runtime)
+        except BaseException:
+            await runtime.stop()
+            raise
         if not has_started:
             await runtime.stop()
             return None

@@ -751,6 +751,7 @@ class Runtime:
             moves=len(list(map.moves())) if map else 0,
             knows=level.NEWEST,
             host=self.own.host,
+            client_host=self.own.host_for_clients,
             port=self.own.port,
             started=self.admission.started_s,
             ready=self.ready,

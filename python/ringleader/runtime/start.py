@@ -43,7 +43,7 @@ def progress(logger: Logger, first: str) -> Iterator[Callable[[str], None]]:
 async def listen_http(own: NodeConfig, server: HealthServer) -> None:
     """Open the node's HTTP port, if it has one. The errors are those of `listen`."""
     if own.http_port:
-        await listen(own, "http_port", server.start(own.listen, own.http_port))
+        await listen(own, "http_port", server.start(own.listen, own.listen_port("http_port")))
 
 
 async def listen(own: NodeConfig, key: str, opening: Awaitable[None]) -> None:
@@ -58,9 +58,9 @@ async def listen(own: NodeConfig, key: str, opening: Awaitable[None]) -> None:
     except OSError as error:
         number = error.errno or 0
         why = os.strerror(number).lower() if number > 0 else error.strerror or str(error)
+        key = f"bind_{key}" if f"bind_{key}" in own.binding else key
         keys = f"{'bind' if own.bind else 'host'} = {own.listen!r}, {key} = {getattr(own, key)}"
         text = f"{own.name} cannot listen at its address ({keys}): {why}"
-        # Newer versions of asyncio report an address of another machine without an error number.
-        if number == errno.EADDRNOTAVAIL or "could not bind on any address" in why:
+        if number == errno.EADDRNOTAVAIL:
             text += ". Correct the address. Behind NAT, set bind to an address of this machine"
         raise type(error)(error.errno, text) from error

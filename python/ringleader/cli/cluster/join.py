@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -73,6 +73,38 @@ def _address(context: click.Context, parameter: click.Parameter, text: str) -> t
     help="Second port for Redis clients, through which running Redis Cluster clients find new "
     "nodes.",
 )
+@click.option(
+    "--client-host",
+    default="",
+    help="Host name or address that the cluster gives to clients.  [default: --host]",
+)
+@click.option(
+    "--bind-port", type=_PORT, metavar="PORT", help="Port to listen on.  [default: --port]"
+)
+@click.option(
+    "--bind-peer-port",
+    type=_PORT,
+    metavar="PORT",
+    help="Port to listen on.  [default: --peer-port]",
+)
+@click.option(
+    "--bind-http-port",
+    type=_PORT,
+    metavar="PORT",
+    help="Port to listen on.  [default: --http-port]",
+)
+@click.option(
+    "--bind-locks-port",
+    type=_PORT,
+    metavar="PORT",
+    help="Port to listen on.  [default: --locks-port]",
+)
+@click.option(
+    "--bind-second-port",
+    type=_PORT,
+    metavar="PORT",
+    help="Port to listen on.  [default: --second-port]",
+)
 @click.option("--cert", type=_FILE, help="This node's certificate, if the cluster uses TLS.")
 @click.option("--key", type=_FILE, help="The private key of --cert.")
 @click.option(
@@ -90,6 +122,7 @@ def join(
     directory: str,
     host: str,
     bind: str,
+    client_host: str,
     cert: str | None,
     key: str | None,
     ca: str | None,
@@ -111,7 +144,7 @@ def join(
     """
     if bool(cert) != bool(key) or (ca and not cert):
         raise click.UsageError("TLS needs both --cert and --key.")
-    from ringleader.runtime.config.cluster import Tls
+    from ringleader.runtime.config.cluster import BINDING, Tls
     from ringleader.runtime.membership import standalone
     from ringleader.runtime.peers.secret import key_of
 
@@ -121,9 +154,11 @@ def join(
     else:
         # Links stay links: a renewal may point them elsewhere.
         cert, key, ca = (os.path.abspath(each) if each else "" for each in (cert, key, ca))
-        given = {kind: port for kind, port in ports.items() if port}
+        options = {"bind": bind, "client_host": client_host, **ports}
+        binding = {name: options[name] for name in BINDING if options[name]}
+        given = {kind: port for kind, port in ports.items() if port and kind not in BINDING}
         try:
-            _join(address, shared, folder, host, bind, given, Tls(cert, key, ca, peers=bool(ca)))
+            _join(address, shared, folder, host, binding, given, Tls(cert, key, ca, peers=bool(ca)))
         except UnreachableError as error:
             raise TransientStartError(f"{error}. It is safe to repeat this command") from error
     if not no_serve:
@@ -157,13 +192,14 @@ def _join(
     key: bytes,
     folder: Path,
     host: str,
-    bind: str,
+    binding: dict[str, Any],
     ports: dict[str, int],
     tls: Tls,
 ) -> None:
     """Check the new node's ports and certificates, join the cluster, and write the
     data directory.
     """
+    from ringleader.runtime.config import names
     from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
     from ringleader.runtime.membership import joining, standalone
     from ringleader.runtime.membership.map.cluster_map import decode
@@ -172,6 +208,8 @@ def _join(
 
     if host in ("0.0.0.0", "::"):
         raise SettingError(f"nobody can reach --host {host}: give it as --bind")
+    if (it := binding.get("client_host")) and not names.is_reachable_host(it):
+        raise SettingError(f"no client can reach --client-host {it}: give a host, without a port")
     client = joining.JoinClient(address, key, tls)
     with working("asking the cluster"):
         terms = _terms(client, address, tls)
@@ -181,15 +219,19 @@ def _join(
         raise SettingError("the cluster's clients use TLS: give --cert and --key")
     if tls.cert and not (tls.clients or tls.peers):
         raise SettingError("the cluster uses no TLS: leave out --cert and --key")
-    joining.check_ports(bind or host, ports)
-    nodes = (NodeConfig(name, "", "", host, 0, 0, 0),)
-    alone = ClusterConfig(name="", shards=1, replicas=1, nodes=nodes, tls=tls)
+    own = NodeConfig(name, "", "", host, 0, 0, 0, **binding)
+    kinds = [f"bind_{kind}" if f"bind_{kind}" in binding else kind for kind in ports]
+    listening = {kind: (ports | binding)[kind] for kind in kinds}
+    if binding.keys() & listening.keys() and len(set(listening.values())) < len(listening):
+        raise SettingError("the node would listen twice on one port: give other --bind-... ports")
+    joining.check_ports(own.listen, listening)
+    alone = ClusterConfig(name="", shards=1, replicas=1, nodes=(own,), tls=tls)
     if faults := certificates.check_certificate(alone, name).faults:
         raise SettingError("\n".join(faults))
     with durable.removed_if_empty(folder), working("joining"):
         accepted = client.apply(folder, host, ports)
     map = decode(accepted.map)
-    standalone.write_directory(folder, name, key, map, accepted.settings, tls, bind)
+    standalone.write_directory(folder, name, key, map, accepted.settings, tls, binding)
     count = sum(name in shard.goal for shard in map.slot_shards)
     coming = "1 shard is moving to it" if count == 1 else f"{count} shards are moving to it"
     click.echo(f"{name} joined {map.head.name} at epoch {map.epoch}; {coming}")

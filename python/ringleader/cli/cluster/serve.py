@@ -150,7 +150,7 @@ def serve(
             f"{config.name}: {len(config.nodes)} nodes, "
             f"{config.shards} shard{'s' * (config.shards != 1)} by "
             f"{config.consensus}; {name} holds {own} of them in {data}, and serves clients at "
-            f"{node.listen}:{node.port}"
+            f"{node.listen}:{node.listen_port('port')}"
         )
         return
     from ringleader.node.serve import run

@@ -201,7 +201,7 @@ def nodes_table(seen: dict[str, Any]) -> RenderableType:
             node["name"],
             node["dc"],
             state_of(node),
-            f"{node['host']}:{node['port']}" if node["port"] else "",
+            f"{node.get('client_host', node['host'])}:{node['port']}" if node["port"] else "",
             node["version"] or "",
             str(node["pid"] or ""),
             str(node["shards"]),

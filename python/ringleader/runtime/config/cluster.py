@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, fields, replace
 from functools import cached_property
 from pathlib import Path
 from types import MappingProxyType
+from typing import Any
 
 from ringleader.errors import ClusterFileError, nearest
 from ringleader.limits import CELL_GROUP
@@ -30,6 +31,16 @@ from ringleader.runtime.datadir.identity import Identity, service_of
 
 LOCKS_PORT = 2181
 CELL_REPLICAS = 5
+#: The settings for the ports on which a node listens, where they differ from the advertised ones.
+BIND_PORTS = (
+    "bind_port",
+    "bind_peer_port",
+    "bind_http_port",
+    "bind_locks_port",
+    "bind_second_port",
+)
+#: The settings of a node that the cluster map does not hold, so that `node.toml` has them.
+BINDING = ("bind", *BIND_PORTS, "client_host")
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,6 +142,9 @@ class NodeConfig:
         second_port: the port for Redis Cluster clients, on which KEYS and SCAN return no keys; 0:
             none.
         weight: its share of the shards relative to other nodes; 0: none.
+        bind_port, bind_peer_port, bind_http_port, bind_locks_port, bind_second_port: the ports to
+            listen on; 0: the advertised port, which is the setting without "bind_".
+        client_host: the host that is advertised to clients; "": `host`.
     """
 
     name: str
@@ -144,11 +158,32 @@ class NodeConfig:
     bind: str = ""
     locks_port: int = LOCKS_PORT
     second_port: int = 0
+    bind_port: int = 0
+    bind_peer_port: int = 0
+    bind_http_port: int = 0
+    bind_locks_port: int = 0
+    bind_second_port: int = 0
+    client_host: str = ""
 
     @property
     def listen(self) -> str:
         """The address that the node listens on: `bind` if it is set, else `host`."""
         return self.bind or self.host
+
+    def listen_port(self, kind: str) -> int:
+        """Return the port to listen on for an advertised one, such as "http_port"; 0: none."""
+        advertised: int = getattr(self, kind)
+        return advertised and (getattr(self, f"bind_{kind}") or advertised)
+
+    @property
+    def binding(self) -> dict[str, Any]:
+        """Those settings of `BINDING` that are set, by key."""
+        return {key: value for key in BINDING if (value := getattr(self, key))}
+
+    @property
+    def host_for_clients(self) -> str:
+        """The host at which clients reach the node: `client_host` if it is set, else `host`."""
+        return self.client_host or self.host
 
     @property
     def placed(self) -> Node:

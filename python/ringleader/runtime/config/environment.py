@@ -19,15 +19,23 @@ from typing import Any, Final, NamedTuple
 
 from ringleader import limits
 from ringleader.errors import ClusterFileError, SettingError, nearest
-from ringleader.runtime.config.cluster import ClusterConfig, Limits, Locks, NodeConfig, Tls
+from ringleader.runtime.config.cluster import (
+    BIND_PORTS,
+    LOCKS_PORT,
+    ClusterConfig,
+    Limits,
+    Locks,
+    NodeConfig,
+    Tls,
+)
 from ringleader.runtime.config.cluster_secret import random_bytes
 from ringleader.runtime.config.names import HOST, NAME, NAME_RULE, is_host
-from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.config.parse import HTTP_PORT_OFFSET, parse_config
 
 PREFIX: Final = "RINGLEADER_"
 PEERS: Final = "RINGLEADER_PEERS"
 PEER_PORT: Final = 16_379
-ALL_ADDRESSES: Final = "0.0.0.0"
+ALL_ADDRESSES: Final = "::"
 
 #: The keys of a cluster file that have a variable, each with an example of its type.
 _TOP_KEYS: Final[dict[str, object]] = {
@@ -52,7 +60,17 @@ _TABLES: Final[dict[str, dict[str, object]]] = {
     ),
 }
 _NODE_KEYS: Final[dict[str, object]] = {
-    each.name: "" if each.type == "str" else 0 for each in fields(NodeConfig)
+    each.name: "" if each.type == "str" else 0
+    for each in fields(NodeConfig)
+    if each.name not in BIND_PORTS
+}
+#: The ports that may be advertised under another number, each with its default for listening.
+_LISTENING: Final = {
+    "port": 6379,
+    "peer_port": PEER_PORT,
+    "http_port": 26_379,
+    "locks_port": LOCKS_PORT,
+    "second_port": 0,
 }
 #: The keys whose variables do not follow the general rule.
 _RENAMED: Final = {
@@ -61,6 +79,10 @@ _RENAMED: Final = {
     "nodes": "PEERS",
     "nodes.name": "NODE",
     "nodes.port": "CLIENT_PORT",
+    "nodes.bind_port": "CLIENT_PORT",
+    **{f"nodes.{key}": key.removeprefix("bind_").upper() for key in BIND_PORTS[1:]},
+    "nodes.client_host": "ADVERTISED_CLIENT_HOST",
+    "advertised.port": "ADVERTISED_CLIENT_PORT",
 }
 #: The variables that are no key of a cluster file.
 _OTHERS: Final = ("PEERS", "SECRET", "SECRET_FILE", "PASSWORD", "DIR", "CLASS", "LOCKS")
@@ -186,6 +208,7 @@ def read(
         return {k: _typed(it, given[it], keys[k]) for k, it in variables.items() if it in given}
 
     node, settings = table(_NODE_KEYS, "nodes."), table(_TOP_KEYS)
+    _advertise(node, table(_LISTENING, "advertised."))
     for title, keys in _TABLES.items():
         if found := table(keys, f"{title}."):
             settings[title] = found
@@ -323,6 +346,18 @@ def _peers(text: str, default_port: int) -> tuple[Peer, ...]:
     return tuple(peers)
 
 
+def _advertise(node: dict[str, Any], advertised: Mapping[str, Any]) -> None:
+    """Put advertised ports into a node's table, and keep the ports on which it listens."""
+    if "port" in advertised and isinstance(port := node.get("port", _LISTENING["port"]), int):
+        node.setdefault("http_port", port + HTTP_PORT_OFFSET)  # not that of the advertised port
+    for kind, port in advertised.items():
+        if not isinstance(port, int) or not 0 < port < 2**16:
+            variable = variable_of(f"advertised.{kind}")
+            raise _error(variable, "must be a whole number between 1 and 65535")
+        node[f"bind_{kind}"] = node.get(kind, _LISTENING[kind] or port)
+        node[kind] = port
+
+
 def _complete_address(node: dict[str, Any], peers: tuple[Peer, ...]) -> None:
     """Add `host`, `peer_port` and `bind` to a node's table, where their variables are not set."""
     name = node["name"]
@@ -331,7 +366,7 @@ def _complete_address(node: dict[str, Any], peers: tuple[Peer, ...]) -> None:
         for key, value in (("host", own.host), ("peer_port", own.port)):
             if node.setdefault(key, value) != value:
                 raise _error(
-                    variable_of(f"nodes.{key}"),
+                    variable_of(f"{'advertised' if f'bind_{key}' in node else 'nodes'}.{key}"),
                     f"is {node[key]}, but {PEERS} has {value} for {name}: make them equal",
                 )
         return

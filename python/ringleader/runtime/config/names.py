@@ -25,6 +25,13 @@ def is_host(name: str) -> bool:
 def is_loopback(host: str) -> bool:
     """Return whether only this machine can reach a host."""
     try:
-        return ipaddress.ip_address(host).is_loopback
+        address = ipaddress.ip_address(host)
     except ValueError:
         return host == "localhost"
+    return (getattr(address, "ipv4_mapped", None) or address).is_loopback
+
+
+def is_reachable_host(host: str) -> bool:
+    """Return whether the text is a host that others can dial: no wildcard, and without a port."""
+    is_valid = HOST.fullmatch(host) is not None and is_host(host)
+    return is_valid and host.count(":") != 1 and host not in ("0.0.0.0", "::")

@@ -1,7 +1,7 @@
 """Reads and writes `node.toml`, the settings of a node that runs without a cluster file.
 
 The file has the keys of a cluster file, except those that the cluster map holds. It also has
-`bind`, the address to listen on.
+the node's own `bind`, `bind_port` and the like, and `client_host`.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.cluster import BINDING, ClusterConfig
 from ringleader.runtime.config.parse import parse_config, settings_lines
 from ringleader.runtime.config.tables import ConfigErrors, toml
 from ringleader.storage import durable
@@ -33,19 +33,20 @@ _NOT_HERE = {
 }
 
 
-def text(config: ClusterConfig, bind: str = "") -> str:
-    """Return the content of `node.toml` for these settings.
+def text(config: ClusterConfig, binding: Mapping[str, Any] | None = None) -> str:
+    """Return the content of `node.toml` for these settings and a `NodeConfig.binding`.
 
     Timings are written as numbers, because "auto" would change when nodes are added.
     """
     locks = config.locks and replace(config.locks, replicas=0)
     lines = settings_lines(replace(config, auto=frozenset(), locks=locks))
-    return "\n".join([*_HEAD, *([f"bind = {toml(bind)}"] if bind else []), *lines]) + "\n"
+    own = [f"{key} = {toml(value)}" for key, value in (binding or {}).items()]
+    return "\n".join([*_HEAD, *own, *lines]) + "\n"
 
 
-def write(directory: Path, config: ClusterConfig, bind: str) -> None:
+def write(directory: Path, config: ClusterConfig, binding: Mapping[str, Any]) -> None:
     """Write `node.toml` in a data directory, unless it is up to date. May raise OSError."""
-    path, content = directory / FILE_NAME, text(config, bind).encode()
+    path, content = directory / FILE_NAME, text(config, binding).encode()
     if not path.exists() or path.read_bytes() != content:
         durable.replace(path, content)
 
@@ -70,7 +71,7 @@ def copy(directory: Path, config: ClusterConfig, name: str) -> None:
         folder / config.password_file,
         folder / (config.locks.super_file if config.locks else ""),
     )
-    write(directory, with_password_files(config, *map(str, files)), config.node(name).bind)
+    write(directory, with_password_files(config, *map(str, files)), config.node(name).binding)
 
 
 def parse(
@@ -99,8 +100,7 @@ def parse(
     service, _, name = identity["cluster"].rpartition("/")
     whole = {**given, "name": name, "consensus": identity["consensus"]}
     whole |= {"shards": 1, "replicas": 1, "nodes": [node]}
-    if "bind" in whole:
-        node["bind"] = whole.pop("bind")
+    node |= {key: whole.pop(key) for key in BINDING if key in whole}
     config = parse_config(whole, path=str(path), secrets=secrets, is_local=True, service=service)
     for key in sorted(config.auto):
         errors.add(f"timing.{key}", "must be a number here, the same as on the other nodes")

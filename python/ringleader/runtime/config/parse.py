@@ -44,6 +44,7 @@ from ringleader import limits
 from ringleader._text import decoded
 from ringleader.errors import ClusterFileError, RingleaderError, nearest
 from ringleader.runtime.config.cluster import (
+    BIND_PORTS,
     LOCKS_PORT,
     ClusterConfig,
     Limits,
@@ -52,7 +53,16 @@ from ringleader.runtime.config.cluster import (
     Tls,
 )
 from ringleader.runtime.config.layout import Layout
-from ringleader.runtime.config.names import DC, DC_RULE, HOST, NAME, NAME_RULE, WEIGHT_MAX, is_host
+from ringleader.runtime.config.names import (
+    DC,
+    DC_RULE,
+    HOST,
+    NAME,
+    NAME_RULE,
+    WEIGHT_MAX,
+    is_host,
+    is_reachable_host,
+)
 from ringleader.runtime.config.password import plain_text
 from ringleader.runtime.config.slots import SLOTS
 from ringleader.runtime.config.tables import ConfigErrors, TomlTable, kind_of, listed, toml
@@ -257,7 +267,8 @@ def _parsed(
     )  # fmt: skip
     tables = top.take("nodes", needed="add a [[nodes]] table for each node")
     nodes = _nodes(tables, errors, is_store=not service)
-    _check_distinct(nodes, errors, has_locks="locks" in given)
+    if not is_local:  # the node of a `node.toml` has placeholders for its advertised ports
+        _check_distinct(nodes, errors, has_locks="locks" in given)
     dcs = [] if is_local else list(dict.fromkeys(node.dc for node in nodes))
     replicas = _replicas(top, dcs)
     leaders = _leaders(top, dcs)
@@ -343,6 +354,7 @@ def _nodes(given: Any, errors: ConfigErrors, *, is_store: bool) -> tuple[NodeCon
         for key, value in (("peer_port", peer_port), ("http_port", http_port)):
             if value > 65_535:
                 table.error(key, f"set it: its default, {value}, is not a valid port")
+        bind_ports: dict[str, Any] = {key: table.number(key, 0, 1, 65_535) for key in BIND_PORTS}
         nodes.append(
             NodeConfig(
                 name=table.text("name", "", needed="name the node", pattern=NAME, of=NAME_RULE),
@@ -359,8 +371,14 @@ def _nodes(given: Any, errors: ConfigErrors, *, is_store: bool) -> tuple[NodeCon
                 second_port=table.number("second_port", 0, 1, 65_535),
                 weight=table.real("weight", 1.0, 0.0, WEIGHT_MAX),
                 bind=table.text("bind", "", pattern=HOST, of="use the address to listen on"),
+                client_host=table.text(
+                    "client_host", "", pattern=HOST, of="use a host name or address, without a port"
+                ),
+                **bind_ports,
             )
         )  # fmt: skip
+        if (host := nodes[-1].client_host) and not is_reachable_host(host):
+            table.error("client_host", f"no client can reach {host!r}: give a host, without a port")
         for key in ("host", "bind"):
             if not is_host(host := getattr(nodes[-1], key)):
                 table.error(key, f"invalid host name {host!r}: 1 to 63 characters between dots")
@@ -383,7 +401,15 @@ def _check_distinct(nodes: Iterable[NodeConfig], errors: ConfigErrors, *, has_lo
             )  # fmt: skip
         names.add(node.name)
         optional = ["locks_port"] * has_locks + ["second_port"] * bool(node.second_port)
+        listening: dict[int, str] = {}
         for kind in ("port", "peer_port", "http_port", *optional):
+            port = node.listen_port(kind)
+            first = listening.setdefault(port, kind)
+            if port and getattr(node, first) != getattr(node, kind):
+                errors.add(
+                    f"nodes[{node.name}].bind_{kind}",
+                    f"the node listens on {port} for its {first} already: choose another port",
+                )
             mine = f"{node.name}'s {kind}"
             other = ports.setdefault((node.host, getattr(node, kind)), mine)
             if other is not mine and node.host and getattr(node, kind):

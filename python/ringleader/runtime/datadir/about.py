@@ -46,6 +46,7 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
             sender does not say.
         memory: 1 if the sender's data is near its memory limit, 2 if it has reached it, or else 0
             (`runtime.memory`).
+        client_host: the host that the sender advertises to clients, or "" if that is its `host`.
     """
 
     level: _Level = 1
@@ -69,6 +70,7 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
     map: Annotated[bytes, Meta(max_length=16)] = b""
     lease_ms: Annotated[int, Meta(ge=0, le=2**31)] = 0
     memory: Annotated[int, Meta(ge=0, le=255)] = 0
+    client_host: Annotated[str, Meta(pattern=r"\A[A-Za-z0-9_.:%-]{0,255}\Z")] = ""
 
     def __post_init__(self) -> None:
         if self.level > self.knows:

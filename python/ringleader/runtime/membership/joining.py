@@ -19,7 +19,6 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import os
-import socket
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -32,6 +31,7 @@ from ringleader.errors import FormatError, RefusedError, SettingError, Unreachab
 from ringleader.limits import DISK_ID_BYTES
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.datadir import checksummed, level
+from ringleader.runtime.net import sockets
 from ringleader.runtime.net.tls import peer_dial
 from ringleader.runtime.peers.rpc import rpc_call
 from ringleader.storage import durable
@@ -156,10 +156,7 @@ def check_ports(listen: str, ports: Mapping[str, int]) -> None:
     """Raise SettingError unless this machine can listen on all these ports at the host `listen`."""
     for kind, port in ports.items():
         try:
-            family, *_, address = socket.getaddrinfo(listen, port, type=socket.SOCK_STREAM)[0]
-            with socket.socket(family) as probe:
-                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                probe.bind(address)
+            sockets.check_port(listen, port)
         except (OSError, UnicodeError) as error:
             raise SettingError(
                 f"cannot listen on {listen} port {port}: {getattr(error, 'strerror', error)}: "

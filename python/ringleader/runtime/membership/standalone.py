@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import tomllib
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
@@ -78,7 +79,13 @@ def has_joined(directory: Path, key: bytes) -> bool:
 
 
 def write_directory(
-    directory: Path, name: str, key: bytes, map: ClusterMap, given: bytes, tls: Tls, bind: str
+    directory: Path,
+    name: str,
+    key: bytes,
+    map: ClusterMap,
+    given: bytes,
+    tls: Tls,
+    binding: Mapping[str, Any],
 ) -> None:
     """Write the data directory of a node that has just joined, from the map and a peer's settings.
 
@@ -93,7 +100,7 @@ def write_directory(
         if content:
             durable.replace(directory / file, content)
     config = node_file.parse(tomllib.loads(found.toml), directory / node_file.FILE_NAME, fields)
-    node_file.write(directory, replace(config, tls=tls), bind)
+    node_file.write(directory, replace(config, tls=tls), binding)
     map_file.write(directory, AgentState(map))
     identity.write_joined(
         directory, fields | {identity.MAPPED: True, identity.JOINED: label(key).hex()}

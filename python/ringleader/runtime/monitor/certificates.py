@@ -77,7 +77,7 @@ def check_certificate(config: ClusterConfig, name: str) -> CertificateProblems:
         if port is None:
             certificate = _try_for_clients(settings, own, found)
         if certificate is not None and settings.ca:
-            _advise_for_clients(settings, own, config.node(name).host, found)
+            _advise_for_clients(settings, own, config.node(name).host_for_clients, found)
     if certificate is not None:
         _check_expiry(f"tls.cert: {settings.cert}", [certificate], found)
         if settings.ca:

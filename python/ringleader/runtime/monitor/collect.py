@@ -3,7 +3,7 @@
     {"nodes": [{"name", "dc", "zone", "pid", "host", "port", "peer_port", "http_port", "alive",
                 "ready", "failed", "waiting", "started", "version", "level", "knows", "shards",
                 "leads", "peers", "clients", "wal", "disk_warning", "trouble", "cut_off",
-                "problems", "warnings", "memory_bytes_max"}],
+                "problems", "warnings", "memory_bytes_max", "client_host"}],
      "shards": [{"id", "slots", "replicas", "leader", "term", "commit", "applied", "lag", "keys",
                  "bytes", "faults"}],
      "databases": [{"number", "group", "state", "replicas", "dcs", "leader", "keys", "bytes",
@@ -51,6 +51,7 @@ from ringleader.runtime.monitor.databases import database_status
 from ringleader.runtime.monitor.health import LocalNodeStatus, LocksStatus, known_lag, node_state
 from ringleader.runtime.monitor.state import MISSING, DatabaseState, Fault, NodeState
 from ringleader.runtime.monitor.verdict import ClusterHealth, States
+from ringleader.runtime.net import resolver
 
 #: Seconds to wait for a node's answer.
 ANSWER_SECONDS = 2.0
@@ -71,7 +72,7 @@ async def fetch(
     """
     try:
         async with asyncio.timeout(seconds):
-            reader, writer = await asyncio.open_connection(host, port, limit=2**16)
+            reader, writer = await resolver.open_connection(host, port)
             try:
                 writer.write(f"GET {path} HTTP/1.0\r\nHost: {host}\r\n\r\n".encode())
                 answer = bytearray()
@@ -196,6 +197,7 @@ def merge_statuses_in_steps(
                 "zone": node.zone,
                 "pid": status.get("pid", (pids or {}).get(node.name)),
                 "host": node.host,
+                "client_host": _client_host(node, answer),
                 "port": node.port,
                 "peer_port": node.peer_port,
                 "http_port": node.http_port,
@@ -333,6 +335,12 @@ def _health(
     return health, states
 
 
+def _client_host(node: NodeConfig, answer: LocalNodeStatus | str) -> str:
+    """Return the host at which clients reach a node, as its status says if it has answered."""
+    reported = "" if isinstance(answer, str) else answer.get("client_host")
+    return reported or node.host_for_clients
+
+
 def _locks(
     config: ClusterConfig, answers: Mapping[str, LocalNodeStatus | str], health: ClusterHealth
 ) -> dict[str, Any] | None:
@@ -362,11 +370,12 @@ def _locks(
         leaders or reports, key=lambda n: (reports[n]["term"], reports[n]["zxid"]), default=""
     )
     numbers = reports.get(best, {})
+    hosts = {node: _client_host(node, answers.get(node.name, "")) for node in config.nodes}
     return {
         "replicas": list(config.cell.replicas),
         "hosts": ",".join(
-            (f"[{node.host}]" if ":" in node.host else node.host) + f":{node.locks_port}"
-            for node in config.nodes
+            (f"[{host}]" if ":" in host else host) + f":{node.locks_port}"
+            for node, host in hosts.items()
             if node.name in config.cell.replicas
         ),
         "leader": best if leaders else None,

@@ -191,7 +191,8 @@ class LocalNodeStatus(TypedDict, total=False):
         epoch: the epoch of its cluster map; 0 without one.
         moves: the number of replicas that are being moved in the whole cluster.
         knows: the highest feature level that its release supports.
-        host, port: the address for clients.
+        host, port: its advertised host, and its advertised port for clients.
+        client_host: the host that it advertises to clients.
         started: start time, in seconds since 1970.
         ready: whether it accepts commands: it has recovered, and is not stopping.
         failed: why the node has stopped for good, or None.
@@ -233,6 +234,7 @@ class LocalNodeStatus(TypedDict, total=False):
     moves: int
     knows: int
     host: str
+    client_host: str
     port: int
     started: float
     ready: bool

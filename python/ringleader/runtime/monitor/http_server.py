@@ -29,6 +29,7 @@ from ringleader.limits import HTTP_CONNECTIONS_MAX, HTTP_SECONDS_MAX
 from ringleader.runtime.monitor.health import LocalNodeStatus, probe
 from ringleader.runtime.monitor.http_request import BadRequestError, HttpRequest, RequestReader
 from ringleader.runtime.monitor.verdict import Severity
+from ringleader.runtime.net import sockets
 
 TEXT = "text/plain; charset=utf-8"
 JSON = "application/json"
@@ -94,8 +95,7 @@ class HealthServer:
         Raises:
             OSError: the address cannot be listened on.
         """
-        loop = asyncio.get_running_loop()
-        self._server = await loop.create_server(lambda: _Connection(self), host, port)
+        self._server = await sockets.create_server(lambda: _Connection(self), host, port)
 
     @property
     def port(self) -> int:

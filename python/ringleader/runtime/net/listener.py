@@ -27,6 +27,7 @@ from ringleader.limits import (
     TLS_HELLO_RETRY_SECONDS,
 )
 from ringleader.runtime.net.handshake import original_tls_errors
+from ringleader.runtime.net.sockets import listen_addresses, listening_sockets
 
 #: A TLS handshake record: its type, header size and maximum size.
 _HANDSHAKE = 22
@@ -82,18 +83,7 @@ class TlsListener:
         Raises:
             OSError: an address is not available. No socket stays open.
         """
-        found = await self._loop.getaddrinfo(
-            host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-        )
-        made: list[socket.socket] = []
-        try:
-            for family, address in dict.fromkeys((info[0], info[4][:2]) for info in found):
-                made.append(socket.create_server(address, family=family, backlog=backlog))
-        except BaseException:
-            for each in made:
-                each.close()
-            raise
-        for each in made:
+        for each in listening_sockets(await listen_addresses(host), port, backlog):
             self.listen_on(each)
 
     def listen_on(self, listener: socket.socket) -> None:

@@ -177,6 +177,12 @@ class Connections(Dialer):
             self.announce()
         self._dial_all()
 
+    def client_host(self, node: PeerNode) -> str:
+        """Return the host at which clients reach a node: the one that it last reported, if any."""
+        peer = self._peers.get(node.name)
+        has_reported = peer is not None and peer.incarnation >= 0
+        return (peer.about.client_host if peer and has_reported else node.client_host) or node.host
+
     def _non_member_refusal(self, name: str) -> tuple[str, str]:
         """Return the reason and text with which to refuse a node that is not in the cluster."""
         if name in self._removed:
@@ -201,7 +207,7 @@ class Connections(Dialer):
         level, disks = self.level, self.disks
         more = {} if disks is None else disks.about(peer.name)
         more |= {"no_room": self.no_room, "second_port": self._own.second_port}
-        more["map"] = self._map_label
+        more["map"], more["client_host"] = self._map_label, self._own.client_host
         more |= self.service_fields()
         more["lease_ms"], more["memory"] = self.lease_ms, self.memory
         if self.clock is not None:
@@ -314,7 +320,8 @@ class Connections(Dialer):
             self.announce()  # changes since our HELLO
             self.auth.on_ready(peer, link)
             clock_ms = hello.wall_ms - self._wall_ms()
-            self._log.info("connected", peer=peer.name, clock_ms=clock_ms)
+            if peer.name not in self._cannot_dial_back:
+                self._log.info("connected", peer=peer.name, clock_ms=clock_ms)
             self._on_connect(peer, link)
             return
         if peer.incoming is not None:  # half open: the peer gave it up
@@ -322,6 +329,10 @@ class Connections(Dialer):
             old.abort()
             self._end(old, "was dialled again")
         peer.incoming = link
+        if peer.name in self._cannot_dial_back:
+            self._cannot_dial_back.remove(peer.name)
+            if peer.out is not None:
+                self._log.info("connected", peer=peer.name)
         if link.told is None:
             self._send_hello(peer, link)
         self.announce()
@@ -479,6 +490,8 @@ class Connections(Dialer):
             link.slow = is_trusted and reason in LASTING_REASONS
             if link.dialled and peer is not None:
                 self.refused["by peer"] += 1
+                if reason == "address":
+                    self._cannot_dial_back.add(peer.name)
                 self._log_refusal(peer.name, f"by peer: {reason}", text)
                 if is_trusted and reason == "removed" and not (self.epoch or self.restored):
                     self.on_prior_cluster(f"{peer.name} says that it was removed", False)

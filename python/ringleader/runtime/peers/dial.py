@@ -37,11 +37,12 @@ from ringleader.limits import (
 )
 from ringleader.runtime.datadir.identity import Identity
 from ringleader.runtime.monitor import logs
+from ringleader.runtime.net import resolver, sockets
 from ringleader.runtime.net.handshake import (
     describe_failure,
     original_tls_errors,
 )
-from ringleader.runtime.net.listener import TlsListener
+from ringleader.runtime.net.listener import TlsListener, host_of
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.dial_back import DialBack
 from ringleader.runtime.peers.link import Link
@@ -63,6 +64,9 @@ LASTING_REASONS = frozenset(
         *("record", "removed", "self", "unknown", "version"),
     }
 )
+#: The reasons for a refusal that are expected while a name still resolves to an old address.
+_STALE_NAME_REASONS = frozenset({"address", "misdirected", "self"})
+_IF_STALE = "this also happens while a name still resolves to the address of another node"
 #: The interval at which the same problem with the same peer is logged.
 _REPEAT_SECONDS = 60.0
 
@@ -148,6 +152,9 @@ class Dialer(ABC):
         self._is_stopping = False
         self._random = random.Random()
         self._log = logs.get_logger("ringleader.peers").bind(node=name)
+        #: The peers that have refused this node because they do not reach it at its address. They
+        #: answer each new call before they refuse it, which is not worth a line in the log.
+        self._cannot_dial_back: set[str] = set()
         self._logged: dict[tuple[str, str], float] = {}
 
     # --- implemented by subclasses ---------------------------------------------------------------
@@ -173,7 +180,7 @@ class Dialer(ABC):
             OSError: the address cannot be listened on.
         """
         accept = partial(Link, self, self._codec, None)
-        host, port = self._own.listen, self._own.peer_port
+        host, port = self._own.listen, self._own.listen_port("peer_port")
         if self._server_ssl is not None:
             self._server = listener = TlsListener(
                 accept,
@@ -189,7 +196,7 @@ class Dialer(ABC):
         elif self._listen is not None:
             self._server = await self.loop.create_server(accept, sock=self._listen)
         else:
-            self._server = await self.loop.create_server(accept, host, port)
+            self._server = await sockets.create_server(accept, host, port)
         self._dial_all()
 
     async def stop(self) -> None:
@@ -297,11 +304,12 @@ class Dialer(ABC):
             }
         link = Link(self, self._codec, peer)
         try:
+            # The lookup has the resolver's own timeout, which may be longer than the handshake's.
+            found = await resolver.resolve(peer.node.host, peer.node.peer_port)
             with original_tls_errors():
                 async with asyncio.timeout(PEER_HANDSHAKE_SECONDS):
-                    await self.loop.create_connection(
-                        lambda: link, peer.node.host, peer.node.peer_port, **tls
-                    )
+                    sock = await resolver.connect(found)
+                    await self.loop.create_connection(lambda: link, sock=sock, **tls)
         except asyncio.CancelledError:
             link.abort()
             link.connection_lost(None)  # uvloop may not call it
@@ -434,7 +442,8 @@ class Dialer(ABC):
         if self._is_stopping or peer.name not in self._peers:
             return
         now = self.loop.time()
-        if why != peer.trouble or now - peer.trouble_at > _REPEAT_SECONDS:
+        is_known = peer.name in self._cannot_dial_back and why.startswith("refused us (address)")
+        if (why != peer.trouble and not is_known) or now - peer.trouble_at > _REPEAT_SECONDS:
             peer.trouble_at = now
             is_expected = now < self._quiet_until_s and not peer.counters.bytes_in
             log = self._log.info if is_expected else self._log.warning
@@ -452,12 +461,18 @@ class Dialer(ABC):
             self._logged.clear()
         self._logged[key] = now
         # A map reaches the nodes one by one: that is part of each join and removal.
-        is_usual = self.epoch and reason.removeprefix("by peer: ") in ("removed", "unknown")
+        cause = reason.removeprefix("by peer: ")
+        is_usual = bool(self.epoch) and cause in ("removed", "unknown")
+        is_named = resolver.is_name(self._own.host)
+        is_usual |= is_named and cause in _STALE_NAME_REASONS
         log = self._log.info if is_usual and last is None else self._log.error
-        log(event, peer=where, reason=reason, why=c.printable(text))
+        # A node that is dialled under another's name cannot prove that name.
+        may_pass = is_named and last is None and cause in ("certificate", "password")
+        log, note = (self._log.warning, {"note": _IF_STALE}) if may_pass else (log, {})
+        log(event, peer=where, reason=reason, why=c.printable(text), **note)
 
 
 def _address(link: Link[Peer]) -> str:
     """Return the host and port of a connection's other end, for the log."""
     found = link.transport.get_extra_info("peername")
-    return f"{found[0]} port {found[1]}" if isinstance(found, tuple) else "an unknown address"
+    return f"{host_of(found)} port {found[1]}" if isinstance(found, tuple) else "an unknown address"

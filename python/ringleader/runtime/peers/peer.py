@@ -51,6 +51,13 @@ class PeerNode(Protocol):
     def second_port(self) -> int:
         """The node's port for Redis Cluster clients, or 0 if it has none."""
 
+    @property
+    def client_host(self) -> str:
+        """The host that the node advertises to clients, or "" if that is `host`."""
+
+    def listen_port(self, kind: str) -> int:
+        """Return the port on which the node listens for an advertised one, such as "peer_port"."""
+
 
 @dataclass(slots=True)
 class PeerCounters:

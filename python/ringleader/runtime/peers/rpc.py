@@ -24,11 +24,13 @@ from typing import Any, NamedTuple
 from ringleader.consensus.raft.wire import CODEC
 from ringleader.errors import FormatError, RefusedError, UnreachableError
 from ringleader.limits import PEER_HANDSHAKE_SECONDS, PEER_READ_BYTES, PEER_RPC_SECONDS
+from ringleader.runtime.net import resolver
 from ringleader.runtime.net.handshake import (
     certificate_names,
     describe_failure,
     original_tls_errors,
 )
+from ringleader.runtime.net.listener import host_of
 from ringleader.runtime.peers import auth
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.link import Link
@@ -82,7 +84,7 @@ class RpcCall:
 
     def __init__(self, link: Link[Any], knock: c.Knock, handler: RpcHandler, key: bytes) -> None:
         self.key = key
-        self.host: str = (link.transport.get_extra_info("peername") or [""])[0]
+        self.host = host_of(link.transport.get_extra_info("peername"))
         certificate = link.transport.get_extra_info("peercert")
         #: The names in the client's certificate; None without TLS.
         self.names = certificate_names(certificate) if certificate else None
@@ -137,7 +139,7 @@ async def rpc_call(
         async with asyncio.timeout(min(seconds, PEER_HANDSHAKE_SECONDS)) as limit:
             end_s = asyncio.get_running_loop().time() + seconds
             with original_tls_errors():
-                reader, writer = await asyncio.open_connection(*address, ssl=context)
+                reader, writer = await resolver.open_connection(*address, context)
             try:
                 seal, frames = RpcCipher(purpose, key), FrameReader(CODEC)
                 if peer is not None:

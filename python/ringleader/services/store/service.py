@@ -122,7 +122,7 @@ class StoreService(Service):
         config, limits = runtime.config, runtime.config.limits
         settings = ClientSettings(
             host=runtime.own.listen,
-            port=runtime.own.port,
+            port=runtime.own.listen_port("port"),
             password=config.password,
             second_password=config.second_password,
             is_protected=self._is_protected,
@@ -181,14 +181,15 @@ class StoreService(Service):
         the shards that will not be split soon, after the cluster map has changed."""
         self.server.state.stable_shards = stable_shards(map, self.name)
         self.dc = self.runtime.config.node(self.name).dc
-        self.server.state.redirects.use(self.runtime.config)
+        self.server.state.redirects.use(self.runtime.config, self.runtime.peers.client_host)
         self.databases.check()
 
     async def start(self) -> None:
         """Open the port for Redis clients, and the second port for cluster clients if it is set."""
         own = self.runtime.own
         await listen(own, "port", self.server.start())
-        await listen(own, "second_port", self.server.listen_on_second_port(own.second_port))
+        second_port = own.listen_port("second_port")
+        await listen(own, "second_port", self.server.listen_on_second_port(second_port))
 
     async def drain(self) -> None:
         """Stop accepting Redis clients, answer their commands, and close their connections."""
@@ -246,7 +247,11 @@ class StoreService(Service):
         self.server.state.pubsub.receive(peer, data)
 
     def peer_connected(self) -> None:
-        """Close the subscribers, which may have missed messages while the link was broken."""
+        """Close the subscribers, which may have missed messages while the link was broken.
+
+        The peer may also have reported another host for clients, which redirects must name.
+        """
+        self.server.state.redirects.use(self.runtime.config, self.runtime.peers.client_host)
         self.server.state.pubsub.link_changed()
         self._announce_messages()
 

@@ -32,7 +32,7 @@ def topology(config: ClusterConfig, router: Router, peers: Peers) -> Topology:
             NodeView(
                 each.name,
                 node_id(cluster_id, each.name),
-                each.host,
+                peers.client_host(each),
                 each.port,
                 each.dc,
                 each.zone,

@@ -92,7 +92,7 @@ def _node(node: NodeDescriptor, in_file: NodeConfig | None, is_local: bool) -> N
     file_fields = node.file_fields if in_file and not is_local else ()
     fields = {key: getattr(in_file if key in file_fields else node, key) for key in ADDRESS + PLACE}
     fields["locks_port"] = fields["locks_port"] or LOCKS_PORT
-    return NodeConfig(node.name, bind=in_file.bind if in_file else "", **fields)
+    return NodeConfig(node.name, **fields, **(in_file.binding if in_file else {}))
 
 
 def stored_map(directory: Path, *, refetch: bool = False) -> ClusterMap | None:

@@ -10,6 +10,7 @@ from typing import Any, cast
 
 from ringleader.limits import CELL_UNAUTHENTICATED_MAX, CLIENT_BACKLOG_MAX, CLIENT_TLS_SECONDS
 from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.net import sockets
 from ringleader.runtime.net.listener import TlsListener, host_of, is_local_connection
 from ringleader.services.locks.cell import Cell
 from ringleader.services.locks.connection import ClientConnection
@@ -65,7 +66,7 @@ class LockListener:
             OSError: the address is not available.
         """
         if context is None:
-            self._listener = await asyncio.get_running_loop().create_server(
+            self._listener = await sockets.create_server(
                 lambda: _Connection(self), host, port, backlog=CLIENT_BACKLOG_MAX
             )
         else:

@@ -12,7 +12,7 @@ import asyncio
 import os
 import resource
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -50,9 +50,12 @@ def _is_commit_notice(message: Message) -> bool:
     return message.block is None and not message.round
 
 
-def _config_text(nodes: Sequence[NodeConfig]) -> bytes:
-    """Return the content of ZooKeeper's /zookeeper/config for these nodes, with election port 0."""
-    hosts = [f"[{node.host}]" if ":" in node.host else node.host for node in nodes]
+def _config_text(nodes: Sequence[NodeConfig], host_of: Callable[[NodeConfig], str]) -> bytes:
+    """Return the content of ZooKeeper's /zookeeper/config for these nodes, with election port 0.
+
+    Only clients read it, so it has the hosts for clients, which `host_of` returns.
+    """
+    hosts = [f"[{host}]" if ":" in host else host for host in map(host_of, nodes)]
     return "".join(
         f"server.{id}={host}:{node.peer_port}:0:participant;{host}:{node.locks_port}\n"
         for id, (node, host) in enumerate(zip(nodes, hosts, strict=True), 1)
@@ -135,7 +138,7 @@ class LockService(Service):
     async def _listen(self) -> None:
         """Open the port for ZooKeeper clients. Raise OSError if it is not available."""
         context = self.runtime.contexts.locks
-        await self._listener.start(self._own.listen, self._own.locks_port, context)
+        await self._listener.start(self._own.listen, self._own.listen_port("locks_port"), context)
 
     async def _listen_later(self) -> None:
         """Open the ZooKeeper port on a running node that has got a replica of the lock service, and
@@ -145,7 +148,8 @@ class LockService(Service):
             await self._listen()
             self._listen_error = None
         except OSError as error:  # `poll` tries again
-            why = f"cannot listen at locks_port {self._own.locks_port}: {error.strerror}"
+            port = self._own.listen_port("locks_port")
+            why = f"cannot listen at locks_port {port}: {error.strerror}"
             if why != self._listen_error:
                 self.logger.error("the lock service accepts no clients on this node", why=why)
             self._listen_error = why
@@ -232,7 +236,7 @@ class LockService(Service):
             return
         names = tuple(sorted({*self.lock_membership.replicas, self._move_target} - {""}))
         nodes = [self.config.node(name) for name in names if self._has_moved]
-        self.cell.reconfigure(names, _config_text(nodes), self.config.epoch)
+        self.cell.reconfigure(names, _config_text(nodes, self.peers.client_host), self.config.epoch)
         # The group's own log counts first, because the map may stall in the middle of a move.
         if self._move_target != self.peers.name or self.replica.is_voter:
             self._listener.cell = self.cell
@@ -295,6 +299,7 @@ class LockService(Service):
         service's group with a data directory that it has lost since."""
         with suppress(OSError, RingleaderError):  # `CellBootstrap.bootstrap` tries again
             self.lock_membership.observe_peers(self.peers.abouts())
+        self._reconfigure()  # the peer may have reported another host for clients
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send the group's consensus messages, except commit notices to nodes without clients.

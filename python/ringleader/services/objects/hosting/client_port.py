@@ -21,6 +21,7 @@ from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.groups.refusals import RefusalKind, refusal_kind
 from ringleader.runtime.groups.routing import Origin
 from ringleader.runtime.monitor.health import LocalNodeStatus
+from ringleader.runtime.net import sockets
 from ringleader.runtime.net.listener import TlsListener, keep_alive
 from ringleader.runtime.service import Service
 from ringleader.runtime.start import listen
@@ -76,8 +77,9 @@ class ClientPort(Service):
 
     async def _listen(self) -> None:
         own, factory = self.runtime.own, partial(ClientConnection, self)
+        port = own.listen_port("port")
         if self._context is None:
-            self._listener = await self.runtime.loop.create_server(factory, own.listen, own.port)
+            self._listener = await sockets.create_server(factory, own.listen, port)
         else:
             self._listener = TlsListener(
                 factory,
@@ -86,7 +88,7 @@ class ClientPort(Service):
                 admits=self._admits_handshake,
                 failed=lambda address, error: self.refusals.update(["client certificate"]),
             )
-            await self._listener.listen(own.listen, own.port, limits.CLIENT_BACKLOG_MAX)
+            await self._listener.listen(own.listen, port, limits.CLIENT_BACKLOG_MAX)
         for each in self._listener.sockets:
             keep_alive(each)
 

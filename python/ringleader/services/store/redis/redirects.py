@@ -21,10 +21,11 @@ lists all keys of the cluster, so a client that scanned two main ports would see
 from __future__ import annotations
 
 from collections.abc import Callable
+from operator import attrgetter
 
 from ringleader.limits import MOVED_SECONDS
 from ringleader.runtime.base.replies import Reply, ReplyError
-from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.routing import CommandRouter, Origin, ReplyWaiter
 from ringleader.services.store.machine.commands import DataCommand
@@ -95,9 +96,13 @@ class Redirects:
         self._preferred: dict[int, str] = {}
         self._until_s: dict[int, float] = {}
 
-    def use(self, config: ClusterConfig) -> None:
+    def use(
+        self,
+        config: ClusterConfig,
+        host_of: Callable[[NodeConfig], str] = attrgetter("host_for_clients"),
+    ) -> None:
         """Update the -MOVED redirects from a new cluster configuration, and note which shards have
-        got another preferred leader."""
+        got another preferred leader. `host_of` returns the host at which clients reach a node."""
         before = self._preferred
         self._preferred = {it.number: it.replicas[0] for it in config.layout.slot_shards}
         until_s = self._clock_s() + MOVED_SECONDS
@@ -105,8 +110,10 @@ class Redirects:
             if name != before.get(number):
                 self._until_s[number] = until_s
         others = [node for node in config.nodes if node.name != self._name]
-        self.first.addresses = {it.name: f"{it.host}:{it.port}" for it in others}
-        self.second.addresses = {it.name: f"{it.host}:{it.second_port or it.port}" for it in others}
+        self.first.addresses = {it.name: f"{host_of(it)}:{it.port}" for it in others}
+        self.second.addresses = {
+            it.name: f"{host_of(it)}:{it.second_port or it.port}" for it in others
+        }
         self._mode = config.moved
         self._update_ports()
 

@@ -45,6 +45,7 @@ from ringleader.limits import (
     CLIENTS_MAX,
 )
 from ringleader.runtime.groups.routing import ClusterInfo, CommandRouter
+from ringleader.runtime.net import sockets
 from ringleader.runtime.net.listener import TlsListener, is_local_connection, keep_alive
 from ringleader.services.store.redis.commands.table import TABLE
 from ringleader.services.store.redis.connection import RedisConnection, WriteBatch
@@ -255,7 +256,7 @@ class RedisServer:
         host, tls = self.settings.host, self.settings.tls
         listener: asyncio.Server | TlsListener
         if tls is None:
-            listener = await self.loop.create_server(
+            listener = await sockets.create_server(
                 self._accepted, host, port, backlog=CLIENT_BACKLOG_MAX
             )
         else:

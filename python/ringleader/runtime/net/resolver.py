@@ -1,0 +1,128 @@
+"""Looks up host names without delaying the event loop or other lookups, and connects to them.
+
+The event loops' own lookups share a few threads, so some slow names would hold up all others, and
+the process could not exit before they end. Here each lookup has a daemon thread, which its
+concurrent callers share. No answer is cached.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import ipaddress
+import os
+import socket
+import ssl
+import threading
+from collections.abc import Sequence
+from concurrent.futures import Future
+from typing import Any, TypeAlias
+
+from ringleader.limits import CONNECT_NEXT_ADDRESS_SECONDS
+
+#: An address family, and a socket address of that family.
+Endpoint: TypeAlias = tuple[socket.AddressFamily, Any]
+
+#: The lookups in progress, by host and port.
+_lookups: dict[tuple[str, int], Future[list[Endpoint]]] = {}
+os.register_at_fork(after_in_child=_lookups.clear)  # their threads do not exist in the child
+
+
+def is_name(host: str) -> bool:
+    """Return whether a host is a name that must be looked up, as opposed to an IP address."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return True
+    return False
+
+
+def look_up(host: str, port: int) -> list[Endpoint]:
+    """Return the addresses of a host. This blocks if the host is a name.
+
+    Raises:
+        socket.gaierror: the name does not resolve.
+        UnicodeError: the text is not a valid name.
+    """
+    try:
+        found = socket.getaddrinfo(host, port, socket.AF_UNSPEC, socket.SOCK_STREAM)
+    except socket.gaierror as error:
+        why = (error.strerror or "").lower()
+        raise socket.gaierror(error.errno, f"the name {host} does not resolve: {why}") from None
+    return list(dict.fromkeys((info[0], info[4]) for info in found))
+
+
+async def resolve(host: str, port: int) -> list[Endpoint]:
+    """Return the addresses that a host has now. The errors are those of `look_up`."""
+    if not is_name(host):
+        return look_up(host, port)
+    new: Future[list[Endpoint]] = Future()
+    new.set_running_or_notify_cancel()  # a caller that gives up must not cancel it for the others
+    lookup = _lookups.setdefault((host, port), new)
+
+    def run() -> None:
+        try:
+            try:
+                found = look_up(host, port)
+            finally:
+                del _lookups[host, port]
+        except Exception as error:
+            new.set_exception(error)
+        else:
+            new.set_result(found)
+
+    if lookup is new:
+        try:
+            threading.Thread(target=run, name=f"look up {host}", daemon=True).start()
+        except RuntimeError as error:  # the process has reached its limit of threads
+            del _lookups[host, port]
+            new.set_exception(OSError(errno.EAGAIN, f"cannot look up {host}: {error}"))
+    return await asyncio.wrap_future(lookup)
+
+
+async def connect(endpoints: Sequence[Endpoint]) -> socket.socket:
+    """Return a TCP connection to the first of these addresses that accepts one.
+
+    Each address but the last gets only a short time, because an outdated one may never answer.
+
+    Raises:
+        OSError: the error of the last address.
+    """
+    for endpoint in endpoints[:-1]:
+        with contextlib.suppress(OSError):
+            async with asyncio.timeout(CONNECT_NEXT_ADDRESS_SECONDS):
+                return await _connect(*endpoint)
+    return await _connect(*endpoints[-1])
+
+
+async def _connect(family: socket.AddressFamily, address: Any) -> socket.socket:
+    """Connect to one address. uvloop's `sock_connect` would look it up again, in its threads."""
+    loop = asyncio.get_running_loop()
+    sock = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
+    try:
+        sock.setblocking(False)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if (number := sock.connect_ex(address)) == errno.EINPROGRESS:
+            has_ended = asyncio.Event()
+            loop.add_writer(sock.fileno(), has_ended.set)
+            try:
+                await has_ended.wait()
+            finally:
+                loop.remove_writer(sock.fileno())
+            number = sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+        if number:
+            raise OSError(number, os.strerror(number))
+    except BaseException:
+        sock.close()
+        raise
+    return sock
+
+
+async def open_connection(
+    host: str, port: int, context: ssl.SSLContext | None = None
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """Open a stream like `asyncio.open_connection`, with this module's lookup."""
+    sock = await connect(await resolve(host, port))
+    name = host if context else None
+    return await asyncio.open_connection(sock=sock, ssl=context, server_hostname=name)

@@ -1,0 +1,95 @@
+"""Finds the addresses of this machine on which to listen for a host, and opens ports there.
+
+The host "::" stands for all addresses of both families. Each family gets its own socket, so an IPv4
+client never appears with an IPv4-mapped IPv6 address.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import socket
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from ringleader.runtime.net.resolver import Endpoint, look_up, resolve
+
+ALL: Final = "::"
+_NOT_HERE: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.EPROTONOSUPPORT)
+#: For each host, the addresses of this machine to which it last resolved.
+_last_found: dict[str, list[str]] = {}
+
+
+def has_ipv6() -> bool:
+    """Return whether this machine can listen on IPv6 addresses."""
+    return _is_local((socket.AF_INET6, (ALL, 0)))
+
+
+def _is_local(endpoint: Endpoint) -> bool:
+    """Return whether an address, whose port must be 0, belongs to this machine."""
+    try:
+        with socket.socket(endpoint[0]) as probe:
+            probe.bind(endpoint[1])
+    except OSError as error:
+        if error.errno in _NOT_HERE:
+            return False
+        raise
+    return True
+
+
+def _local(host: str, found: Sequence[Endpoint]) -> list[str]:
+    """Return those of a host's addresses that this machine has. Raise OSError if it has none."""
+    if host == ALL:
+        return [ALL, "0.0.0.0"] if has_ipv6() else ["0.0.0.0"]
+    flags = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
+    if local := [socket.getnameinfo(each[1], flags)[0] for each in found if _is_local(each)]:
+        return local
+    shown = ", ".join(sorted(address[0] for _, address in found))
+    why = f"{host} resolves to {shown}, which is not an address of this machine"
+    raise OSError(errno.EADDRNOTAVAIL, os.strerror(errno.EADDRNOTAVAIL) if shown == host else why)
+
+
+async def listen_addresses(host: str) -> list[str]:
+    """Return the IP addresses on which to listen for a host.
+
+    While a change spreads, DNS servers give different answers. So once a name has resolved to this
+    machine, a later answer that does not is ignored.
+
+    Raises:
+        OSError: the host does not resolve, or only to addresses of other machines.
+    """
+    try:
+        _last_found[host] = _local(host, await resolve(host, 0))
+    except OSError:
+        if host not in _last_found:
+            raise
+    return _last_found[host]
+
+
+async def create_server(
+    factory: Callable[[], asyncio.Protocol], host: str, port: int, *, backlog: int = 100
+) -> asyncio.Server:
+    """Accept connections on a port at all addresses of a host. Raise OSError if that fails."""
+    addresses = await listen_addresses(host)
+    return await asyncio.get_running_loop().create_server(factory, addresses, port, backlog=backlog)
+
+
+def listening_sockets(addresses: Sequence[str], port: int, backlog: int) -> list[socket.socket]:
+    """Return a listening socket for each IP address. On an OSError, none stays open."""
+    made: list[socket.socket] = []
+    try:
+        for each in addresses:
+            family, address = look_up(each, port)[0]
+            made.append(socket.create_server(address, family=family, backlog=backlog))
+    except BaseException:
+        for sock in made:
+            sock.close()
+        raise
+    return made
+
+
+def check_port(host: str, port: int) -> None:
+    """Raise OSError unless this machine can listen on a port at a host. A lookup blocks."""
+    for sock in listening_sockets(_local(host, look_up(host, 0)), port, 1):
+        sock.close()
