@@ -110,6 +110,10 @@ class Place:
     listen: str
     peer_port: int
     second_port: int = 0
+    client_host: str = ""
+
+    def listen_port(self, kind: str) -> int:
+        return self.peer_port
 
 
 @dataclass(frozen=True)
