@@ -11,7 +11,14 @@ from typing import Any
 import pytest
 
 import ringleader
-from ringleader.runtime.config.cluster import ClusterConfig, Limits, Locks, NodeConfig, Tls
+from ringleader.runtime.config.cluster import (
+    BIND_PORTS,
+    ClusterConfig,
+    Limits,
+    Locks,
+    NodeConfig,
+    Tls,
+)
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.config.tables import TomlTable
 
@@ -60,6 +67,8 @@ VALUES: dict[str, Any] = {
     "nodes.second_port": 7995,
     "nodes.weight": 2.0,
     "nodes.bind": "0.0.0.0",
+    **{f"nodes.{key}": 7994 for key in BIND_PORTS},
+    "nodes.client_host": "outside",
     **{f"limits.{each.name}": each.default + 2**18 for each in fields(Limits)},  # type: ignore[operator]
     "limits.command_args_max": 2**19,
     "limits.command_bytes_max": 2**26 - 1,

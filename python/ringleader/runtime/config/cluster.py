@@ -173,7 +173,14 @@ class NodeConfig:
     def listen_port(self, kind: str) -> int:
         """Return the port to listen on for an advertised one, such as "http_port"; 0: none."""
         advertised: int = getattr(self, kind)
-        return advertised and (getattr(self, f"bind_{kind}") or advertised)
+        bound = {
+            "port": self.bind_port,
+            "peer_port": self.bind_peer_port,
+            "http_port": self.bind_http_port,
+            "locks_port": self.bind_locks_port,
+            "second_port": self.bind_second_port,
+        }
+        return advertised and (bound[kind] or advertised)
 
     @property
     def binding(self) -> dict[str, Any]:
