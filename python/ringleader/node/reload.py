@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import fields, replace
 from typing import Final
 
@@ -35,10 +36,14 @@ class Reloader:
 
     Args:
         first: the settings with which the node was started.
+        load: reads the settings again, if they come from neither file.
     """
 
-    def __init__(self, node: Node, first: ClusterConfig) -> None:
+    def __init__(
+        self, node: Node, first: ClusterConfig, load: Callable[[], ClusterConfig] | None = None
+    ) -> None:
         self._node = node
+        self._load = load
         self._first = node.loaded = first
 
     def _save_settings(self, config: ClusterConfig) -> None:
@@ -93,9 +98,12 @@ class Reloader:
         This is everything in a reload that can fail or take long, so it runs in a thread.
         """
         first = self._first
-        config = (
-            standalone.load(self._node.directory)[0] if first.is_local else load_config(first.path)
-        )
+        if self._load is not None:
+            config = self._load()
+        elif first.is_local:
+            config = standalone.load(self._node.directory)[0]
+        else:
+            config = load_config(first.path)
         config.node(self._node.name)
         config.identity()  # takes long for many shards, and is kept
         # The ports and open connections were set up with or without each of these.

@@ -10,7 +10,7 @@ import contextlib
 import gc
 import os
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 
 from ringleader._cgroup import read_limits
@@ -54,21 +54,38 @@ def run(
     """
     where = directory if directory is not None else config.directory(name)
 
-    async def serve() -> int:
+    async def serve(logger: logs.Logger, stop: asyncio.Event, reload: asyncio.Event) -> bool:
+        runner = NodeRunner(
+            fitted(config, logger), name, where, logger, replicated_services,
+            refetch=refetch, is_new=is_new,
+        )  # fmt: skip
+        runner.as_written, runner.reload = as_written or config, reload
+        return await runner.run(stop)
+
+    return run_process(config, name, serve)
+
+
+def run_process(
+    config: ClusterConfig,
+    name: str,
+    serve: Callable[[logs.Logger, asyncio.Event, asyncio.Event], Awaitable[bool]],
+) -> int:
+    """Set up the event loop, the signals and the log, and return the exit code of `serve`.
+
+    `serve` gets the log and the events that request a stop and a reload. It returns False if the
+    node has failed.
+    """
+
+    async def main() -> int:
         stop, reload = _signals()
         logger = logs.configure(config.log_level, config.log_format, node=name)
-        fitted = _fitted(config, logger)
-        runner = _NodeRunner(
-            fitted, name, where, logger, replicated_services, refetch=refetch, is_new=is_new
-        )
-        runner.as_written, runner.reload = as_written or config, reload
-        return 0 if await runner.run(stop) else 1
+        return 0 if await serve(logger, stop, reload) else 1
 
     with asyncio.Runner(loop_factory=new_loop) as loop:
-        return loop.run(serve())
+        return loop.run(main())
 
 
-def _fitted(config: ClusterConfig, logger: logs.Logger) -> ClusterConfig:
+def fitted(config: ClusterConfig, logger: logs.Logger) -> ClusterConfig:
     """Return the settings with the limits that follow from the cgroup's, and log those."""
     memory_bytes, cpus = read_limits()
     found = sizing.fit(config, memory_bytes)
@@ -79,16 +96,18 @@ def _fitted(config: ClusterConfig, logger: logs.Logger) -> ClusterConfig:
     return found.config
 
 
-class _NodeRunner(Runner):
+class NodeRunner(Runner):
     """Runs a `Node`, tunes the garbage collector for it, and reloads its settings on request.
 
     Attributes:
         as_written: the settings with which a reload compares the cluster file.
         reload: is set to request a reload.
+        load: reads the settings for a reload, if they come from no file.
     """
 
     as_written: ClusterConfig
     reload: asyncio.Event
+    load: Callable[[], ClusterConfig] | None = None
 
     def create(self, on_step: Callable[[str], None]) -> Node:
         """Build the node, and exempt the data that it has loaded from garbage collection."""
@@ -114,7 +133,7 @@ class _NodeRunner(Runner):
     async def while_serving(self, runtime: Runtime) -> None:
         """Reload the node's settings each time that SIGHUP arrives."""
         assert isinstance(runtime, Node)
-        await Reloader(runtime, self.as_written).follow(self.reload)
+        await Reloader(runtime, self.as_written, self.load).follow(self.reload)
 
 
 @contextlib.contextmanager

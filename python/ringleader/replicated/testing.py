@@ -30,9 +30,9 @@ from ringleader.errors import (
     SettingError,
     SettingTypeError,
 )
+from ringleader.replicated import new_secret
 from ringleader.replicated.handles import Handle
 from ringleader.replicated.member import Member, replicate
-from ringleader.runtime.config.cluster_secret import new_secret
 from ringleader.services.objects.caller import Call
 from ringleader.services.objects.schema import Schema
 from ringleader.sim.scenarios.objects.replay import compare_processes

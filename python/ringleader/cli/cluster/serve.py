@@ -23,6 +23,7 @@ from ringleader.errors import ClusterFileError
 from ringleader.limits import OBJECT_CLIENTS_MAX
 
 if TYPE_CHECKING:
+    from ringleader.node.from_environment import EnvironmentNode
     from ringleader.runtime.config.cluster import ClusterConfig
 
 #: The open files that a node needs besides connections: the log, snapshots, ports and Python's own.
@@ -86,6 +87,9 @@ def serve(
     needs no cluster file, and reads its settings from DIR/node.toml. For a node of `ringleader up`,
     --node is enough.
 
+    Without --config, and with RINGLEADER_PEERS set, the node takes all its settings from
+    environment variables. It then founds a cluster with those peers, or joins theirs by itself.
+
     With --class, the node is a member that replicates a Python class, as with `replicate`. Give it
     --node, --dir, --secret-file and each --member, and --port for the clients of `connect`. With
     --class and --port alone, it is a temporary cluster of one on this machine.
@@ -119,6 +123,16 @@ def serve(
         raise click.UsageError(
             "Give only one: --refetch is for a node that held data, --new for one that never did."
         )
+    from ringleader.runtime.config import environment
+
+    if file is None and environment.is_selected():
+        from ringleader.node.from_environment import EnvironmentNode
+
+        found_env = environment.read(name=name, directory=directory)
+        _serve_environment(
+            EnvironmentNode(found_env, refetch=refetch, is_new=is_new), check, until_eof
+        )
+        return
     from ringleader._cgroup import read_limits
     from ringleader.node import sizing
     from ringleader.runtime.datadir import identity
@@ -159,6 +173,18 @@ def serve(
         code = run(
             _with_files(config), name, data, refetch=refetch, is_new=is_new, as_written=config
         )
+    _exit(code, until_eof=until_eof)
+
+
+def _serve_environment(node: EnvironmentNode, check: bool, until_eof: bool) -> None:
+    """Run a node that its environment configures, or only say what it would do."""
+    if check:
+        warnings, summary = node.describe()
+        for line in (*(f"warning: {warning}" for warning in warnings), summary):
+            click.echo(line)
+        return
+    with _serving(until_eof=until_eof):
+        code = node.run(_with_files)
     _exit(code, until_eof=until_eof)
 
 

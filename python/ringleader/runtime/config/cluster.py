@@ -245,6 +245,8 @@ class ClusterConfig:
             and replicas.
         is_embedded: whether the node runs inside a program, so that messages name arguments.
             Its groups then begin only once all their replicas have met.
+        is_from_environment: whether the settings come from environment variables. Nodes with a
+            certificate of the cluster may then join without an operator's invitation.
     """
 
     name: str
@@ -283,6 +285,7 @@ class ClusterConfig:
     mapped: MapPlacement | None = field(default=None, repr=False)
     is_local: bool = False
     is_embedded: bool = False
+    is_from_environment: bool = False
 
     @property
     def service(self) -> str:
@@ -502,8 +505,20 @@ class ClusterConfig:
         expected = self.round_trips or self.wan
         if expected and (warning := self._timing_warning(self._expected_ms(), "there are")):
             found.append(warning)
-        open_hosts = [n.name for n in self.nodes if not is_loopback(n.listen)]
-        if open_hosts and not self.password and self.protected_mode and not self.service:
+        return found + self.security_warnings()
+
+    def security_warnings(self, only: str = "") -> list[str]:
+        """Return the warnings about passwords, TLS and open ports, for all nodes or `only` one."""
+        found: list[str] = []
+        nodes = [self.node(only)] if only else self.nodes
+        open_hosts = [n.name for n in nodes if not is_loopback(n.listen)]
+        is_protected = open_hosts and not self.password and self.protected_mode and not self.service
+        if is_protected and self.is_from_environment:
+            found.append(
+                "RINGLEADER_PASSWORD: is not set, so this node refuses clients on other machines "
+                "and in other containers. To serve everybody, set RINGLEADER_PROTECTED_MODE=false"
+            )
+        elif is_protected:
             found.append(
                 "password: none: set password_file. Without it, a new cluster serves only clients "
                 "on a node's own machine, and a cluster made by an older release serves everybody "

@@ -65,8 +65,10 @@ _LOG = "log"
 REFETCH_LABELS = "refetched"
 #: The folder with the TLS files that follow from a cluster's secret. A node needs them to join.
 CERTIFICATES = "certificates"
+#: The file with the description on which the initial nodes have agreed (`membership.discovery`).
+FOUNDING = "founding.json"
 #: The names that do not count in an empty directory, such as the file system's own folder.
-_IGNORED_NAMES = {f"{FILE_NAME}.new", "lost+found", CERTIFICATES}
+_IGNORED_NAMES = {f"{FILE_NAME}.new", "lost+found", CERTIFICATES, FOUNDING, f"{FOUNDING}.new"}
 
 
 def qualified_name(service: str, name: str) -> str:

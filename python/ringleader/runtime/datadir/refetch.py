@@ -17,6 +17,15 @@ FILE_NAME: Final = "refetch.json"
 FORMAT: Final = 1
 
 
+def record_lost_directory(directory: Path, groups: Iterable[int]) -> None:
+    """Record in a new directory, before it has an identity, that it must fetch these groups.
+
+    Raises OSError if the record cannot be written.
+    """
+    fields = {"format": FORMAT, "incarnation": 1, "moves_log": False, "shards": sorted(groups)}
+    checksummed.write(directory / FILE_NAME, fields)
+
+
 class Refetch:
     """The durable record of the shards that a node must fetch again after it lost its data.
 

@@ -26,7 +26,7 @@ from ringleader.errors import FormatError, RefusedError, UnreachableError
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir.identity import describe_service
-from ringleader.runtime.membership import joining
+from ringleader.runtime.membership import discovery, joining
 from ringleader.runtime.membership.agent import Agent
 from ringleader.runtime.membership.joining import (
     InvitationRequest,
@@ -115,10 +115,18 @@ class AdminServer:
         self._settings = settings
         self._enter = enter
         self._exchanges: dict[str, asyncio.Task[None]] = {}
+        #: The handlers that need no cluster map.
+        self._unmapped: dict[str, RpcHandler] = {}
         #: The admin keys that were replaced within `_WATCH_S`, followed by the current one.
         self._recent_keys: list[bytes] = []
         # the first cipher loads a library, which must not stall the event loop later
         RpcCipher(_MAP, b"")
+
+    def answer_discovery(self, base: discovery.Presence) -> None:
+        """Tell nodes without data about this cluster from now on, even before it has a map."""
+        handler = discovery.handler(lambda name: discovery.presence_in(self._agent.map, base, name))
+        self._unmapped = {discovery.PURPOSE: handler}
+        self._peers.rpc_handlers |= self._unmapped
 
     def use(self, map: cluster_map.ClusterMap, config: ClusterConfig) -> None:
         """Register the RPC handlers with the admin keys and join secrets of a new cluster map."""
@@ -130,7 +138,7 @@ class AdminServer:
                 self._peers.loop.call_later(_WATCH_S, self._recent_keys.pop, 0)
             self._recent_keys += current
         self._peers.on_map_mismatch = self._on_map_mismatch
-        self._peers.rpc_handlers = {
+        self._peers.rpc_handlers = self._unmapped | {
             _MAP: RpcHandler(first, self._serve_map, _WRONG_KEY, is_for_peers=True)
         }
         if self._peers.name in map.nodes:  # a removed node leaves these calls to the others
@@ -143,10 +151,11 @@ class AdminServer:
             self._peers.rpc_handlers |= {
                 admin.PAGE: RpcHandler(current, self._serve_page, _WRONG_KEY),
                 admin.RAISE_LEVEL: RpcHandler(current, self._serve_level, _WRONG_KEY),
-                joining.INVITE: RpcHandler(
-                    [joining.INVITE_KEY], self._serve_invite, _WRONG_SECRET, is_for_peers=True
-                ),
             }
+        if self._peers.name in map.nodes and (config.service or config.is_from_environment):
+            self._peers.rpc_handlers[joining.INVITE] = RpcHandler(
+                [joining.INVITE_KEY], self._serve_invite, _WRONG_SECRET, is_for_peers=True
+            )
 
     def close(self) -> None:
         """Cancel the exchanges of cluster maps that this node has started.
@@ -227,6 +236,9 @@ class AdminServer:
             self._deny(call, why)
         elif invitation and hmac.compare_digest(invitation.secret, asked.key):
             call.reply(encode(Invited()))
+        elif asked.name in map.nodes and asked.replaces == asked.name:
+            self._enter()
+            self._agent.submit(Replace(asked.name, asked.name, asked.key, has_lost_disk=True), done)
         elif asked.name in map.nodes:
             self._deny(
                 call,
@@ -236,7 +248,8 @@ class AdminServer:
         else:
             pending = invitation if invitation and not invitation.disk else None
             old = asked.replaces or (pending.replaces if pending else "")
-            place = pending.node if pending else asked
+            has_place = self._config.is_from_environment and (asked.dc or asked.zone)
+            place = pending.node if pending and not has_place else asked
             add = Add(asked.name, asked.key, place.dc, place.zone, place.weight)
             self._enter()
             self._agent.submit(Replace(old, asked.name, asked.key) if old else add, done)
@@ -312,7 +325,7 @@ class AdminServer:
 
         This node only dials, so its own ports need not be open.
         """
-        if self._peers.rpc_handlers:
+        if _MAP in self._peers.rpc_handlers:
             others = [node for node in self._config.nodes if node.name != self._peers.name]
             await asyncio.gather(*(self._exchange(node, pause_s=0) for node in others))
 

@@ -10,8 +10,9 @@
 After a crash, the same command continues with the same token. Disk ids are public and tokens are
 not, so a secret that has been used is of no use to anybody else.
 
-With another service than the store, a machine needs no operator's invitation. It first sends an
-`InvitationRequest`, for which its TLS certificate is the only proof.
+With another service than the store, or if the nodes are configured by their environment, a machine
+needs no operator's invitation. It first sends an `InvitationRequest`, for which its TLS certificate
+is the only proof.
 """
 
 from __future__ import annotations
@@ -96,7 +97,8 @@ class InvitationRequest(Struct):
 
     Attributes:
         service: the service that the machine runs.
-        replaces: the node whose replicas it takes over, or "".
+        replaces: the node whose replicas it takes over, or "". A member that has lost its
+            directory names itself.
         dc, zone, weight: as in `requests.Add`. A replacement takes those of the old node.
     """
 
@@ -121,6 +123,11 @@ def stored_token(directory: Path) -> bytes:
         durable.make_directory(directory)
         checksummed.write(path, fields)
     return bytes.fromhex(fields["token"])
+
+
+def own_key(directory: Path) -> bytes:
+    """Return the key of a machine's own `InvitationRequest`, which follows from its join token."""
+    return hashlib.sha256(INVITE_KEY + stored_token(directory)).digest()
 
 
 def disk_of(token: bytes, key: bytes) -> bytes:
@@ -176,7 +183,10 @@ class JoinClient:
     not answer or has no coordinator in time, and FormatError for a malformed reply.
     """
 
-    def __init__(self, address: tuple[str, int], key: bytes, tls: Tls) -> None:
+    def __init__(
+        self, address: tuple[str, int], key: bytes, tls: Tls, patience_s: float | None = None
+    ) -> None:
+        self._patience_s = patience_s or TIMEOUT_S
         self._address = address
         self._key = key
         self._context = peer_dial(tls)
@@ -206,12 +216,12 @@ class JoinClient:
     ) -> _T:
         """Send a request of the join protocol, and retry it while the cluster says to try again.
 
-        Retries end after `TIMEOUT_S`.
+        Retries end after `patience_s`, which is `TIMEOUT_S` by default.
 
         `on_refusal` is called only if the request has certainly had no effect.
         """
         purpose, key = (INVITE, INVITE_KEY) if kind is Invited else (PURPOSE, self._key)
-        end_s = time.monotonic() + TIMEOUT_S
+        end_s = time.monotonic() + self._patience_s
         while True:
             reply = asyncio.run(rpc_call(self._address, self._context, purpose, key, request))
             answer: _T | JoinDenied = decoded(reply, kind | JoinDenied)  # type: ignore[arg-type]

@@ -15,13 +15,14 @@ from ringleader.errors import IdentityError, RingleaderError
 from ringleader.runtime.config import node_file
 from ringleader.runtime.config.cluster import ClusterConfig, Tls
 from ringleader.runtime.config.parse import read_toml
-from ringleader.runtime.datadir import addresses, identity
+from ringleader.runtime.datadir import addresses, identity, refetch
 from ringleader.runtime.membership import joining
 from ringleader.runtime.membership.map import map_file
-from ringleader.runtime.membership.map.cluster_map import ClusterMap
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap
 from ringleader.runtime.membership.map.effective import config_at_start, stored_map
 from ringleader.runtime.membership.map.interfaces import AgentState
 from ringleader.runtime.membership.map.relocation import overridden
+from ringleader.runtime.peers import admin
 from ringleader.runtime.peers.seal import label
 from ringleader.storage import durable
 
@@ -89,7 +90,8 @@ def write_directory(
 ) -> None:
     """Write the data directory of a node that has just joined, from the map and a peer's settings.
 
-    The identity file is written last. If a crash comes before that, the join is repeated.
+    The identity file is written last. If a crash comes before that, the join is repeated. A member
+    that has joined again with a new directory begins with a refetch.
 
     Raises:
         OSError: a file cannot be written.
@@ -102,10 +104,51 @@ def write_directory(
     config = node_file.parse(tomllib.loads(found.toml), directory / node_file.FILE_NAME, fields)
     node_file.write(directory, replace(config, tls=tls), binding)
     map_file.write(directory, AgentState(map))
+    if (invitation := map.invitations.get(name)) and invitation.replaces == name:
+        groups = {number for number, group in map.groups.items() if name in group.nodes}
+        refetch.record_lost_directory(directory, groups | {MAP_GROUP})
     identity.write_joined(
         directory, fields | {identity.MAPPED: True, identity.JOINED: label(key).hex()}
     )
     (directory / joining.FILE_NAME).unlink()
+
+
+def delete_passwords(directory: Path) -> None:
+    """Delete the password files that `write_directory` has written. May raise OSError."""
+    for file in _PASSWORD_FILES:
+        (directory / file).unlink(missing_ok=True)
+
+
+def reset(directory: Path) -> Path | None:
+    """Prepare the directory of a removed node for a new join. Return where its log is kept.
+
+    The directory counts as a removed node's until nothing else of that node is left in use.
+
+    Raises:
+        OSError, StorageError: a file cannot be changed, or another process uses the log.
+    """
+    record = refetch.Refetch(directory, starts_over=True)
+    record.moves_log = True
+    kept = record.move_log_aside()
+    for name in (refetch.FILE_NAME, addresses.FILE_NAME, identity.FOUNDING, admin.FILE_NAME):
+        (directory / name).unlink(missing_ok=True)
+    durable.sync_names(directory)
+    (directory / identity.FILE_NAME).unlink()
+    return kept
+
+
+def override_address(directory: Path, name: str, values: Mapping[str, Any]) -> None:
+    """Make these fields of a node's address take effect, where its cluster map has other values.
+
+    The node then puts them into the map, as after `ringleader readdress`.
+    """
+    if (map := stored_map(directory)) is not None:
+        overrides = addresses.read(directory).overrides
+        changes = {key: (getattr(map.nodes[name], key), value) for key, value in values.items()}
+        pairs = overrides.get(name, {}) | changes
+        differing = {key: (old, new) for key, (old, new) in pairs.items() if old != new}
+        if differing != overrides.get(name, {}):
+            addresses.update(directory, overrides=overrides | {name: differing})
 
 
 def load(directory: Path, *, secrets: bool = True) -> tuple[ClusterConfig, str]:

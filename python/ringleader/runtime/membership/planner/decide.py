@@ -313,6 +313,9 @@ class _Draft:
             )
         node = replace(map.nodes.get(name, invitation.node), **_given(request, "secret"))
         old = invitation.replaces
+        if old == name and not invitation.disk:
+            validate.check_lost_disk(map, name, self.observed)
+            node = replace(node, file_fields=())  # from now on, only this directory is valid
         validate.check_address(map, node, but=old if old in self.observed.down else "")
         if invitation.disk:
             self.map = map.with_nodes(node)
@@ -322,7 +325,10 @@ class _Draft:
             invitation, disk=request.disk, expires_ms=self.observed.now_ms + INVITATION_MS
         )
         self.map = replace(map, invitations=map.invitations | {name: used})
-        yield from self.admit(node, old)
+        if old == name:
+            self.map = self.map.with_nodes(node)
+        else:
+            yield from self.admit(node, old)
 
     def admit(self, node: NodeDescriptor, replaces: str) -> Steps[None]:
         """Add a node to the cluster map, and plan the moves that bring replicas to it.
@@ -392,6 +398,13 @@ class _Draft:
 
         An unknown node is invited first.
         """
+        if request.has_lost_disk:
+            node = validate.check_lost_disk(self.map, request.old, self.observed)
+            validate.check_range("the secret's length", len(request.secret), 1, 64)
+            expires_ms = self.observed.now_ms + INVITATION_MS
+            invited = {node.name: Invitation(node, request.secret, expires_ms, node.name)}
+            self.map = replace(self.map, invitations=self.map.invitations | invited)
+            return
         if request.old in self.map.removed and request.new in self.map.nodes:
             return
         old = validate.existing_node(self.map, request.old)

@@ -157,12 +157,14 @@ class Remove(_AdminRequest, frozen=True, tag="Remove"):
 class Replace(_AdminRequest, frozen=True, tag="Replace"):
     """An admin request to move all replicas of node `old` to node `new`, and then remove `old`.
 
-    If `new` is not a member yet, it is invited with `secret`.
+    If `new` is not a member yet, it is invited with `secret`. With `has_lost_disk`, both names are
+    the same, and the invitation lets that node return with a new data directory.
     """
 
     old: str
     new: str
     secret: bytes = b""
+    has_lost_disk: bool = False
 
 
 class Rebalance(_AdminRequest, frozen=True, tag="Rebalance"):

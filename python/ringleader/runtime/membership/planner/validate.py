@@ -351,6 +351,38 @@ def check_gone(map: ClusterMap, name: str, observed: Observations) -> None:
                 )
 
 
+def check_lost_disk(map: ClusterMap, name: str, observed: Observations) -> NodeDescriptor:
+    """Return a member that wants to return with a new data directory, or refuse that.
+
+    Its old directory becomes invalid, so each of its groups must be able to do without it.
+    """
+    node = existing_node(map, name)
+    if map.head.level < level.TRANSACTIONS:
+        raise AdminRequestRefused("first run `ringleader cluster upgrade --finish`")
+    if node.leaving:
+        raise AdminRequestRefused(f"{name} is being removed")
+    if name not in observed.down:
+        raise AdminRequestRefused(f"another process runs as {name}: give each node its own name")
+    for number, group in map.groups.items():
+        if name not in group.nodes or not goal.holds_data(group):
+            continue
+        lost = f"{name} has an empty directory, and {group.title}"
+        if not (others := set(group.nodes) - {name}):
+            raise AdminRequestRefused(
+                f"{lost} has no other replica: mount its disk, or restore a backup"
+            )
+        down = sorted(others & observed.down.keys())
+        if down and not observed.has_majority(group.nodes):
+            raise AdminRequestRefused(
+                f"{lost} has no majority: mount its disk, or start {listed(down)}"
+            )
+        if number in observed.damaged_groups:
+            raise AdminRequestRefused(
+                f"{lost} has lost another replica: mount its disk, or wait for that repair"
+            )
+    return node
+
+
 def check_majorities(old: ClusterMap, new: ClusterMap, observed: Observations) -> Steps[None]:
     """Refuse to plan replica moves for a group that has no quorum now, or would have none after.
 

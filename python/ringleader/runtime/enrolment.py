@@ -1,0 +1,311 @@
+"""Makes a node without usable data an initial node of a new cluster, or a member of a running one.
+
+The node asks all its peers, again and again (`membership.discovery`), until a rule applies:
+
+1. If a peer has a cluster map, the node joins. A member that has lost its directory gets its name
+   back, and fetches its replicas. A node that was removed waits for an operator's invitation.
+2. If a peer has stored a `Founding` that lists this node, the node copies it.
+3. The initial node with the first name stores a `Founding` once all the others answer, in one
+   round, that they have no data and would found the same cluster.
+
+So a cluster is founded only while no initial node has data. Each step is durable or can be
+repeated. Meanwhile the HTTP port reports that the node is alive but not ready, and why.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import contextlib
+import os
+import threading
+import time
+from collections.abc import Callable
+from typing import Final
+
+from ringleader import __version__
+from ringleader.errors import ClusterFileError, FormatError, RefusedError, UnreachableError
+from ringleader.runtime.admission import QUIET_WAIT_S
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.environment import Environment, Peer, variable_of
+from ringleader.runtime.datadir import identity, level, prior_cluster
+from ringleader.runtime.membership import discovery, joining, standalone
+from ringleader.runtime.membership.discovery import Founding, Presence
+from ringleader.runtime.membership.map import cluster_map
+from ringleader.runtime.monitor.health import LocalNodeStatus
+from ringleader.runtime.monitor.http_server import HealthServer
+from ringleader.runtime.monitor.logs import Logger
+from ringleader.runtime.monitor.metrics import Metrics
+from ringleader.runtime.net import resolver, sockets, tls
+from ringleader.runtime.peers.rpc_server import RpcServer
+from ringleader.runtime.start import listen, listen_http
+
+#: The pause between two rounds is a tenth of the wait so far, within these bounds.
+_PAUSE_S_MIN: Final = 0.2
+_PAUSE_S_MAX: Final = 3.0
+#: An unchanged reason to wait is logged again after this many seconds.
+_LOG_AGAIN_S: Final = 60.0
+#: How long a joining node stays with one peer that has no coordinator.
+_JOIN_PATIENCE_S: Final = 3.0
+
+
+class Enrolment:
+    """Waits until a node has founded or joined a cluster, and writes its data directory.
+
+    Args:
+        config: the node's validated settings, with its own address and its TLS files.
+        proposal: the cluster that this node would found.
+        check: raises ClusterFileError if the node could not run with this description.
+        refetch: whether an initial node copies the `Founding` instead of joining, because the
+            caller then starts it with `--refetch`.
+        is_new: whether to found a cluster although nodes of an earlier one connect.
+    """
+
+    def __init__(
+        self,
+        env: Environment,
+        config: ClusterConfig,
+        proposal: Founding,
+        check: Callable[[Founding], object],
+        logger: Logger,
+        *,
+        refetch: bool = False,
+        is_new: bool = False,
+    ) -> None:
+        self._env, self._config, self._proposal, self._check = env, config, proposal, check
+        self._logger, self._refetch, self._is_new = logger, refetch, is_new
+        self._name, self._directory, self._own = env.name, env.directory, config.node(env.name)
+        self._others = [peer for peer in env.peers if peer.name != env.name]
+        self._context = tls.peer_dial(config.tls)
+        self._server = RpcServer(discovery.PURPOSE, discovery.handler(self._presence))
+        self._was_removed = (env.directory / identity.FILE_NAME).exists()
+        #: Whether this node knows of a running cluster, and so must not found another one.
+        self._knows_cluster = self._was_removed or (env.directory / joining.FILE_NAME).exists()
+        self._founding: Founding | None = None
+        self._started_s = time.time()
+        self._why = "it asks its peers for their cluster"
+
+    async def run(self, stop: asyncio.Event) -> bool:
+        """Return True once the directory has a cluster map or a `Founding`, or False on `stop`.
+
+        Raises:
+            ClusterFileError: the variables do not fit the cluster.
+            OSError: a port is not available, or the directory cannot be written.
+        """
+        own, health = self._own, HealthServer(self._status, Metrics(self._status).page)
+        async with contextlib.AsyncExitStack() as stack:
+            stack.push_async_callback(health.stop)
+            stack.push_async_callback(self._server.stop)
+            context = tls.peer_port(self._config.tls)
+            port = own.listen_port("peer_port")
+            await listen(own, "peer_port", self._server.start(own.listen, port, context))
+            await listen_http(own, health)
+            rounds, stopped = asyncio.create_task(self._rounds()), asyncio.create_task(stop.wait())
+            stack.callback(rounds.cancel)
+            stack.callback(stopped.cancel)
+            await asyncio.wait((rounds, stopped), return_when=asyncio.FIRST_COMPLETED)
+            if rounds.done():
+                rounds.result()
+        return not stop.is_set()
+
+    def _presence(self, asker: str) -> Presence:
+        """Return this node's answer to another node without data."""
+        is_free = not (self._knows_cluster or self._founding)
+        proposal = self._proposal if is_free else None
+        return Presence(self._name, self._config.name, proposal, self._founding)
+
+    def _status(self) -> LocalNodeStatus:
+        """Return the status of a node that is in no cluster: not ready, no shards."""
+        own = self._own
+        return LocalNodeStatus(
+            name=own.name, dc=own.dc, host=own.host, port=own.port, pid=os.getpid(),
+            version=__version__, level=level.FIRST, knows=level.NEWEST, started=self._started_s,
+            ready=False, failed=None, waiting=self._why, consensus=self._config.consensus,
+            shards=[], peers={},
+        )  # fmt: skip
+
+    async def _rounds(self) -> None:
+        """Ask the peers until the node is enrolled, and log why it waits."""
+        began_s, logged, logged_s = time.monotonic(), "", 0.0
+        while why := await self._round(time.monotonic() - began_s):
+            self._why, now_s = why, time.monotonic()
+            is_due = why != logged or now_s > logged_s + _LOG_AGAIN_S
+            if is_due and (self._was_removed or now_s > began_s + QUIET_WAIT_S):
+                self._logger.warning("this node is in no cluster, and waits", why=why)
+                logged, logged_s = why, now_s
+            await asyncio.sleep(min(max(_PAUSE_S_MIN, (now_s - began_s) / 10), _PAUSE_S_MAX))
+
+    async def _round(self, waited_s: float) -> str:
+        """Ask all peers once, and apply the rules. Return why the node must wait, or ""."""
+        asked = (discovery.ask(peer, self._name, self._context) for peer in self._others)
+        replies = dict(zip(self._others, await asyncio.gather(*asked), strict=True))
+        answers = {peer: it for peer, it in replies.items() if isinstance(it, Presence)}
+        silent = [f"{peer.name} ({it})" for peer, it in replies.items() if isinstance(it, str)]
+        absent = "; ".join(silent[:3]) + (f"; and {len(silent) - 3} more" if silent[3:] else "")
+        running = sorted(
+            (it for it in answers if answers[it].epoch), key=lambda it: -answers[it].epoch
+        )
+        founding = next((it.founding for it in answers.values() if it.founding), None)
+        is_founder = founding is not None and founding.has(self._name) and not self._was_removed
+        if founding and is_founder and (self._refetch or not (running or self._knows_cluster)):
+            self._check_cluster(str(founding.cluster.get("name")))
+            return self._store(founding)
+        if running:
+            self._check_cluster(answers[running[0]].cluster)
+            self._knows_cluster = True
+            return await self._join_running(running, answers[running[0]])
+        if self._was_removed:
+            return self._removal
+        if self._knows_cluster or founding or not self._env.is_initial:
+            why = f"no answer from {absent}" if absent else "they have not formed a cluster yet"
+            return f"it joins as soon as one of its peers is in a running cluster: {why}"
+        if absent:
+            return f"a new cluster needs all nodes of RINGLEADER_PEERS: no answer from {absent}"
+        return self._found(answers, waited_s)
+
+    def _check_cluster(self, name: str) -> None:
+        """Refuse the peers' cluster if the variables name another one."""
+        if "name" in self._env.settings and name != self._config.name:
+            raise ClusterFileError(
+                f"RINGLEADER_CLUSTER: is {self._config.name!r}, but the nodes of RINGLEADER_PEERS "
+                f"belong to {name!r}: correct one of the two variables"
+            )
+
+    # --- founding -------------------------------------------------------------------------------
+
+    def _found(self, answers: dict[Peer, Presence], waited_s: float) -> str:
+        """Found the cluster, if that is this node's task and is safe. Return why not, or ""."""
+        mine = self._proposal
+        nodes = {node["name"]: node for node in mine.nodes}
+        for peer, answer in answers.items():
+            if (theirs := answer.proposal) is None:
+                return (
+                    f"{peer.name} has belonged to a cluster, so no new one is founded: start the "
+                    "nodes of that cluster, or empty the directories of all nodes"
+                )
+            if variable := _difference(mine, theirs):
+                return f"{peer.name} has another {variable}: give all initial nodes the same"
+            nodes[peer.name] = next(it for it in theirs.nodes if it["name"] == peer.name)
+        founding = Founding(mine.cluster, list(nodes.values()))
+        self._check(founding)
+        if (first := min(nodes)) != self._name:
+            return f"it waits for {first} to found the cluster"
+        # Every node of a cluster that has outgrown its initial nodes dials within this time.
+        if not self._is_new and self._server.was_dialled_within(3 * prior_cluster.LISTEN_S):
+            return (
+                "a node of a running cluster connects to it, so it founds no new one: add that "
+                "cluster's other nodes to RINGLEADER_PEERS, or stop them"
+            )
+        if not self._is_new and waited_s < prior_cluster.LISTEN_S:
+            return "it listens briefly for nodes of an earlier cluster"
+        self._logger.info("founding a new cluster", nodes=",".join(nodes))
+        return self._store(founding)
+
+    def _store(self, founding: Founding) -> str:
+        """Make this node an initial node of the described cluster."""
+        self._check(founding)
+        discovery.write_founding(self._directory, founding)
+        self._founding = founding
+        return ""
+
+    # --- joining --------------------------------------------------------------------------------
+
+    @property
+    def _removal(self) -> str:
+        """The reason why a removed node waits, with the remedy."""
+        return (
+            f"{self._name} was removed from the cluster, and can be shut down. To let it join "
+            f"again, run `ringleader cluster add {self._name}` on another node"
+        )
+
+    async def _join_running(self, running: list[Peer], newest: Presence) -> str:
+        """Join through one of these peers, if the newest map allows it. Return why not, or ""."""
+        if self._was_removed and newest.is_member:
+            return (
+                f"the cluster knows {self._name} with another data directory: mount that one. If "
+                f"it is lost, empty {self._directory}"
+            )
+        if (self._was_removed or newest.is_removed) and not newest.is_invited:
+            return self._removal
+        own = self._own
+        for key in self._config.port_kinds:  # the cluster must not count on a node that fails
+            if key not in ("peer_port", "http_port"):
+                await listen(own, key, _try_port(own.listen, own.listen_port(key)))
+        why = ""
+        for peer in running:
+            try:
+                await _in_daemon_thread(self._join, peer, newest.is_member)
+            except RefusedError as error:
+                return f"the cluster refuses it: {error}"
+            except (UnreachableError, FormatError) as error:
+                why = why or f"it cannot join yet: {error}"
+            else:
+                return ""
+        if newest.is_member:
+            why += (
+                f". {self._name} has lost its data, and fetches it once the other nodes have a "
+                "majority. In a cluster of two nodes, run `ringleader serve --refetch` once"
+            )
+        return why
+
+    def _join(self, peer: Peer, is_member: bool) -> None:
+        """Join through one peer, and write the data directory. This blocks."""
+        own, directory, config = self._own, self._directory, self._config
+        try:
+            resolver.look_up(own.host, own.peer_port)
+        except OSError as error:
+            raise UnreachableError(
+                f"its own name {own.host} does not resolve: check RINGLEADER_HOST"
+            ) from error
+        key, replaces = joining.own_key(directory), own.name if is_member else ""
+        client = joining.JoinClient((peer.host, peer.port), key, config.tls, _JOIN_PATIENCE_S)
+        place = own.dc or None, own.zone, own.weight
+        request = joining.InvitationRequest(config.service, own.name, key, replaces, *place)
+        client.request_invitation(request)
+        if self._was_removed:
+            if kept := standalone.reset(directory):
+                self._logger.warning("moved the old log aside", kept=str(kept))
+            self._was_removed = False
+        ports = {kind: getattr(own, kind) for kind in cluster_map.PORTS}
+        accepted = client.apply(directory, own.host, ports)
+        map = cluster_map.decode(accepted.map)
+        standalone.write_directory(
+            directory, own.name, key, map, accepted.settings, config.tls, own.binding
+        )
+        standalone.delete_passwords(directory)  # the node has them from its environment
+        if is_member:
+            self._logger.warning("its directory was empty: fetching all shards from other replicas")
+        self._logger.info("joined", cluster=map.head.name, through=peer.name, epoch=map.epoch)
+
+
+def _difference(mine: Founding, theirs: Founding) -> str:
+    """Return the variable in which two proposals differ, or "" if they describe one cluster."""
+    for key, value in mine.cluster.items():
+        if theirs.cluster.get(key) != value:
+            return variable_of(key)
+    first, second = (
+        [(node.get("name"), node.get("host"), node.get("peer_port")) for node in it.nodes]
+        for it in (mine, theirs)
+    )
+    return variable_of("nodes") if first != second else ""
+
+
+async def _try_port(host: str, port: int) -> None:
+    """Open a port and close it again. Raises OSError if it is not available."""
+    if port:
+        (await sockets.create_server(asyncio.Protocol, host, port)).close()
+
+
+async def _in_daemon_thread(function: Callable[..., None], *args: object) -> None:
+    """Call a function that blocks, in a thread that does not delay the end of the process."""
+    result: concurrent.futures.Future[None] = concurrent.futures.Future()
+    result.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            result.set_result(function(*args))
+        except Exception as error:
+            result.set_exception(error)
+
+    threading.Thread(target=run, name="joining", daemon=True).start()
+    await asyncio.wrap_future(result)

@@ -1,0 +1,132 @@
+"""Lets a node without data ask its peers whether their cluster exists, and agree on its founding.
+
+A node that is configured by its environment knows only its own datacenter and zone. But all initial
+nodes must begin with the same description of the cluster, because the placement of the shards
+follows from it. So one of them asks the others, and stores a `Founding`, which the others copy.
+`runtime.enrolment` has the rules.
+
+The key of the RPC is public. TLS authenticates both sides, unless all nodes are on one machine.
+"""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+from msgspec import Struct
+
+from ringleader.errors import FormatError, IdentityError, RefusedError, UnreachableError
+from ringleader.limits import PEER_HANDSHAKE_SECONDS
+from ringleader.runtime.config.environment import Peer
+from ringleader.runtime.datadir import checksummed, identity
+from ringleader.runtime.membership.joining import decoded
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
+from ringleader.runtime.peers.rpc import RpcHandler, rpc_call
+from ringleader.storage import durable
+
+PURPOSE: Final = "discover"
+_KEY: Final = b"ringleader discover 1"
+
+
+class Founding(Struct, frozen=True):
+    """The description with which a cluster begins, in the keys of a cluster file.
+
+    Attributes:
+        cluster: the top-level keys on which all initial nodes must agree, such as `shards`.
+        nodes: the `[[nodes]]` table of each initial node.
+    """
+
+    cluster: dict[str, Any]
+    nodes: list[dict[str, Any]]
+
+    def has(self, name: str) -> bool:
+        """Return whether the named node is an initial node."""
+        return any(node.get("name") == name for node in self.nodes)
+
+
+class Presence(Struct, frozen=True, omit_defaults=True):
+    """A node's answer to a node without data, which has sent its own name.
+
+    Attributes:
+        name, cluster: the names of the answering node and of its cluster.
+        proposal: the cluster that the answering node would found, if it has no data either. It has
+            only the addresses of the other initial nodes.
+        founding: the description with which its cluster began, if the node has stored that.
+        epoch: the epoch of its cluster map, or 0 if it has none. The other fields are about the
+            asking node, according to that map.
+        is_member: whether the name belongs to a node of the cluster.
+        is_removed: whether a node of that name was removed.
+        is_invited: whether the name has an unused invitation.
+    """
+
+    name: str
+    cluster: str
+    proposal: Founding | None = None
+    founding: Founding | None = None
+    epoch: int = 0
+    is_member: bool = False
+    is_removed: bool = False
+    is_invited: bool = False
+
+
+def presence_in(map: ClusterMap | None, base: Presence, asker: str) -> Presence:
+    """Add to a running node's answer what its cluster map says about the asking node."""
+    if map is None:
+        return base
+    invitation = map.invitations.get(asker)
+    return msgspec.structs.replace(
+        base,
+        epoch=map.epoch,
+        is_member=asker in map.nodes,
+        is_removed=asker in map.removed,
+        is_invited=invitation is not None and not invitation.disk,
+    )
+
+
+def handler(answer: Callable[[str], Presence]) -> RpcHandler:
+    """Return the handler of the RPC. `answer` gets the name of the asking node."""
+    return RpcHandler(
+        [_KEY],
+        lambda call, request: call.reply(msgspec.msgpack.encode(answer(decoded(request, str)))),
+        "the nodes run different releases",
+    )
+
+
+async def ask(peer: Peer, name: str, context: ssl.SSLContext | None) -> Presence | str:
+    """Ask a peer on behalf of the node `name`. Return its answer, or why there is none."""
+    address, request = (peer.host, peer.port), msgspec.msgpack.encode(name)
+    try:
+        reply = await rpc_call(address, context, PURPOSE, _KEY, request, PEER_HANDSHAKE_SECONDS)
+        found = decoded(reply, Presence)
+    except RefusedError as error:
+        return f"{error}: check that both nodes have the same RINGLEADER_SECRET"
+    except (UnreachableError, FormatError) as error:
+        return str(error)
+    if found.name != peer.name:
+        return f"the node at its address is called {found.name[:64]!r}: check RINGLEADER_NODE there"
+    return found
+
+
+def read_founding(directory: Path) -> Founding | None:
+    """Return the description of the cluster's founding in a data directory, or None.
+
+    Raises:
+        IdentityError: the file is damaged.
+        OSError: the file cannot be read.
+    """
+    path = directory / identity.FOUNDING
+    try:
+        return msgspec.convert(checksummed.read(path), Founding)
+    except FileNotFoundError:
+        return None
+    except msgspec.ValidationError:
+        raise IdentityError(f"{path}: damaged: copy it from another initial node") from None
+
+
+def write_founding(directory: Path, founding: Founding) -> None:
+    """Store the description of the cluster's founding, durably. May raise OSError."""
+    durable.make_directory(directory)
+    checksummed.write(directory / identity.FOUNDING, msgspec.structs.asdict(founding))

@@ -1,0 +1,210 @@
+"""Nodes that their environment alone configures: founding, joining, lost volumes, scaling down."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+import redis
+from support.ports import free_ports
+
+from ringleader.runtime.config.cluster_secret import new_secret
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
+from ringleader.runtime.membership.map.effective import stored_map
+
+pytestmark = pytest.mark.soak
+PASSWORD = "correct-horse"
+RINGLEADER = [sys.executable, "-m", "ringleader"]
+
+
+def until(condition: Callable[[], object]) -> None:
+    end_s = time.monotonic() + 40
+    while not condition():
+        assert time.monotonic() < end_s
+        time.sleep(0.1)
+
+
+class Pods:
+    """Processes of `ringleader serve`, each with the variables that a container would have."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder, self.secret, self.peers = folder, new_secret(), "abc"
+        self.ports = {name: free_ports(4) for name in "abcde"}
+        self.extra: dict[str, dict[str, str]] = {name: {} for name in self.ports}
+        self.running: dict[str, subprocess.Popen[bytes]] = {}
+
+    def environment(self, name: str) -> dict[str, str]:
+        kinds = ("CLIENT_PORT", "PEER_PORT", "HTTP_PORT", "LOCKS_PORT")
+        given = dict(zip(kinds, map(str, self.ports[name]), strict=True)) | {
+            "PEERS": ",".join(f"{it}=127.0.0.1:{self.ports[it][1]}" for it in self.peers),
+            "NODE": name,
+            "HOST": "127.0.0.1",
+            "BIND": "127.0.0.1",
+            "DIR": str(self.folder / name / "data"),
+            "SECRET": self.secret,
+            "PASSWORD": PASSWORD,
+            "SHARDS": "2",
+            "DC": "eu",
+            "ZONE": f"zone-{name}",
+            "TIMING_ELECTION_MS": "1000",
+            **self.extra[name],
+        }
+        return os.environ | {f"RINGLEADER_{key}": value for key, value in given.items()}
+
+    def start(self, names: str) -> None:
+        for name in names:
+            with (self.folder / f"{name}.log").open("wb") as log:
+                self.running[name] = subprocess.Popen(
+                    [*RINGLEADER, "serve"], env=self.environment(name), stderr=log
+                )
+
+    def stop(self, names: str, *, wipe: bool = False) -> None:
+        for name in names:
+            self.running[name].terminate()
+        for name in names:
+            assert self.running[name].wait(20) == 0
+            assert self.secret not in self.log(name)
+            assert PASSWORD not in self.log(name)
+            if wipe:
+                shutil.rmtree(self.folder / name)
+
+    def log(self, name: str) -> str:
+        return (self.folder / f"{name}.log").read_text()
+
+    def run(self, name: str, *words: str, code: int = 0) -> str:
+        done = subprocess.run(
+            [*RINGLEADER, *words], env=self.environment(name), capture_output=True, text=True
+        )
+        assert done.returncode == code, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    def page(self, name: str, path: str) -> bytes:
+        assert self.running[name].poll() is None, self.log(name)
+        try:
+            with urllib.request.urlopen(f"http://127.0.0.1:{self.ports[name][2]}{path}") as page:
+                return bytes(page.read())
+        except (urllib.error.URLError, ConnectionError):
+            return b""
+
+    def waits(self, name: str, words: str) -> None:
+        until(
+            lambda: words in (json.loads(self.page(name, "/status") or "{}").get("waiting") or "")
+        )
+        assert self.page(name, "/live")
+        assert not self.page(name, "/ready")
+
+    def map(self, name: str = "a") -> ClusterMap:
+        found = stored_map(self.folder / name / "data")
+        assert found is not None
+        return found
+
+    def settle(self, names: str) -> None:
+        for name in names:
+            until(lambda name=name: (self.folder / name / "data" / "admin.key").exists())
+            until(lambda name=name: self.page(name, "/health"))
+        until(lambda: not any(it.goal or it.move for it in self.map(names[0]).groups.values()))
+
+    def client(self, name: str, password: str = PASSWORD) -> redis.Redis:
+        return redis.Redis("127.0.0.1", self.ports[name][0], password=password)
+
+
+@pytest.fixture
+def pods(tmp_path: Path) -> Iterator[Pods]:
+    made = Pods(tmp_path)
+    yield made
+    for name, process in made.running.items():
+        process.kill()
+        process.wait()
+        sys.stdout.write(made.log(name)[-1500:])
+
+
+def test_founding_spreads_by_labels_and_variables_change_at_a_restart(pods: Pods) -> None:
+    pods.peers = "abcd"
+    pods.extra["d"]["ZONE"] = "zone-c"
+    pods.start("dba")
+    pods.waits("a", "no answer from c")
+    pods.start("c")
+    pods.settle("abcd")
+    map = pods.map()
+    assert [map.nodes[name].zone for name in "abcd"] == ["zone-a", "zone-b", "zone-c", "zone-c"]
+    assert all({"a", "b"} < set(shard.nodes) for shard in map.slot_shards)
+    with pods.client("d") as client:
+        assert client.set("key", "value")
+    pods.run("b", "status", "--wait", "20")
+    pods.run("b", "backup", str(pods.folder / "backup"))
+    pods.stop("d")
+    pods.extra["d"] = {"CLUSTER": "other"}
+    assert "RINGLEADER_CLUSTER" in pods.run("d", "serve", code=2)
+    pods.peers = "abcde"
+    pods.ports["d"][0] = free_ports(1)[0]
+    pods.extra["d"] = {"PASSWORD": "new", "LIMITS_MEMORY_BYTES_MAX": "1GB"}
+    pods.start("d")
+    until(lambda: pods.map().nodes["d"].zone == "zone-d")
+    until(lambda: pods.map().nodes["d"].port == pods.ports["d"][0])
+    assert json.loads(pods.page("d", "/status"))["memory_bytes_max"] == 10**9
+    with pods.client("d", "new") as client:
+        assert client.get("key") == b"value"
+
+
+def test_nodes_join_at_once_and_a_removed_one_waits_for_an_invitation(pods: Pods) -> None:
+    pods.start("de")
+    pods.waits("d", "no answer")
+    pods.start("abc")
+    pods.settle("abcde")
+    assert pods.map().nodes["e"].zone == "zone-e"
+    pods.run("a", "cluster", "remove", "e")
+    pods.waits("e", "cluster add e")
+    pods.stop("e")
+    pods.start("e")
+    pods.waits("e", "cluster add e")
+    assert "e" not in pods.map().nodes
+    pods.run("a", "cluster", "add", "e")
+    until(lambda: "e" in pods.map().nodes)
+    pods.settle("ae")
+    assert any("e" in group.nodes for group in pods.map().groups.values())
+
+
+def test_a_lost_volume_is_refetched_only_when_that_is_safe(pods: Pods) -> None:
+    pods.start("abc")
+    pods.settle("abc")
+    with pods.client("a") as client:
+        assert client.set("key", "value")
+    pods.stop("ab")
+    (pods.folder / "a").rename(pods.folder / "old")
+    disk = pods.map("c").nodes["a"].disk
+    pods.start("a")
+    pods.waits("a", "majority")
+    assert not (pods.folder / "a" / "data" / "identity.json").exists()
+    pods.start("b")
+    pods.settle("abc")
+    assert pods.map().nodes["a"].disk != disk
+    pods.stop("b", wipe=True)
+    pods.start("b")
+    pods.settle("abc")
+    pods.stop("c")
+    with pods.client("a") as client:
+        until(lambda: pods.page("a", "/ready"))
+        assert client.get("key") == b"value"
+    pods.start("c")
+    pods.stop("a", wipe=True)
+    (pods.folder / "old").rename(pods.folder / "a")
+    pods.start("a")
+    pods.waits("a", "another data directory")
+
+
+def test_a_single_initial_node_founds_no_second_cluster(pods: Pods) -> None:
+    pods.peers = "a"
+    pods.start("ab")
+    pods.settle("ab")
+    pods.stop("a", wipe=True)
+    pods.start("a")
+    pods.waits("a", "founds no new one")
