@@ -78,10 +78,11 @@ def test_keys_are_shown_for_the_password(tmp_path: Path) -> None:
         nginx(tmp_path, cluster) as port,
         chromium(tmp_path / "profile") as browser,
     ):
-        cluster.start()
+        cluster.launch()
         named = LOGIN | {"Host": "console.example"}
         right = named | {"Ringleader-Password": "s%C3%A9same%20100%25"}
-        assert [code(port, "/ringleader", it) for it in ({}, named, right)] == [401, 403, 200]
+        wait_until(lambda: code(port, "/ringleader", right) == 200, "the node serves", 30, 0.2)
+        assert [code(port, "/ringleader", it) for it in ({}, named)] == [401, 403]
         assert code(port, "/ringleader", right, "OPTIONS") == 405  # no other site may send headers
 
         url = f"127.0.0.1:{port}/ringleader/"

@@ -90,7 +90,7 @@ def test_databases_are_placed_and_shown(cluster: CellCluster, tmp_path: Path) ->
         assert "database 2" in run(cluster, "cluster drain eu-2 --dry-run").output
         cluster.kill("eu-2")
         statuses(cluster, "no majority")
-        problem = "database 2 has no majority without eu-1, eu-2"
+        problem = "no majority answers for database 2"
         assert problem in run(cluster, "status --check", 1).output
         assert problem in run(cluster, "cluster status", 1).output
         browser.sees("database 2 has no majority", "#headline")

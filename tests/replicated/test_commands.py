@@ -62,7 +62,7 @@ def test_status_and_upgrade_need_only_the_peer_port(
         assert "member.backup(" in run("backup", tmp_path / "file", *at, code=2).stderr
         cluster.nodes["b"].stop()
         screen = run("status", *at, "--check", code=1).stdout
-        assert "b: no answer" in screen
+        assert "b is down" in screen
         assert re.search(r"commit\W+objects", screen)
 
 

@@ -150,7 +150,7 @@ def test_absent_nodes_and_troubled_shards_come_first(why: str, heard: set[str], 
     answers["a"]["shards"][500]["role"] = "candidate"
     now = finish(overview.summary(CONFIG, answers, {}, heard, None))
     assert now["problems"][0].startswith(words)
-    assert "no leader for shard 500;" in now["problems"][0]
+    assert "no leader for shard 500" in now["problems"][0]
     assert now["problem_count"] == 2
     assert now["problems"][1].startswith("a: the disk is nearly full")
     shards = now["shards"]

@@ -17,7 +17,7 @@ from ringleader.runtime.membership.map.cluster_map import (
 from ringleader.runtime.membership.map.interfaces import AgentState
 from ringleader.runtime.membership.moves import coordinator
 from ringleader.runtime.membership.planner import requests
-from ringleader.runtime.membership.report import BEYOND_REPAIR
+from ringleader.runtime.membership.report import BEYOND_REPAIR, with_coordinator_problems
 
 
 @pytest.fixture(params=["raft", "paxos"])
@@ -124,6 +124,8 @@ def test_nobody_stands_in_for_a_voter_that_may_have_gone_on_alone(consensus):
     world.run(45)
     assert not world.leader(0)
     assert f"{BEYOND_REPAIR}: shard 0" in world.ask().problems[0]
+    shown, *_ = with_coordinator_problems(["b is down"], world.ask(), is_led=False)
+    assert shown.startswith(f"b is down; {BEYOND_REPAIR}")
 
 
 def test_a_node_that_is_gone_is_given_up_only_on_request(consensus):

@@ -13,7 +13,7 @@ from ringleader.node.console.gather import Poller, StatusCollector, Traffic
 from ringleader.node.console.interfaces import ConsoleHost
 from ringleader.node.console.tasks import Steps, TaskRunner
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.membership.report import NO_COORDINATOR, ClusterStatus, change_problems
+from ringleader.runtime.membership.report import ClusterStatus, with_coordinator_problems
 from ringleader.runtime.monitor import causes, collect
 from ringleader.runtime.monitor.health import LocalNodeStatus
 
@@ -116,9 +116,8 @@ def summary(
         )
         yield
     problems = seen["problems"]
-    for text in change_problems(changes) if changes else ():
-        if not (seen["leaderless"] and text == NO_COORDINATOR):
-            problems.append(text)
+    if changes:
+        problems = with_coordinator_problems(problems, changes, not seen["leaderless"])
     while seen["shards"]:  # free the shards in short steps, and not all at the return
         del seen["shards"][-256:]
         yield

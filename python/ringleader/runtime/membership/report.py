@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -41,6 +41,7 @@ BEYOND_REPAIR: Final = (
     "lost disks may have had the only copy of acknowledged writes; restore a backup, or make one "
     "with `ringleader backup --accept-loss`"
 )
+_ONE_OF_TWO: Final = "one of two replicas"
 NO_MAP: Final = "the cluster has no map yet"
 NO_COORDINATOR: Final = "no coordinator answers, so the cluster cannot change"
 
@@ -225,10 +226,18 @@ def _problems(
     return [*follows, *found, *own]
 
 
-def change_problems(status: ClusterStatus) -> list[str]:
-    """Return the problems that only the coordinator knows: those of the map and of the moves."""
-    starts = (NO_MAP, NO_COORDINATOR, "a move stands still", "moves wait for room")
-    return [it for it in status.problems if it.startswith(starts) or it.endswith(": restart it")]
+def with_coordinator_problems(
+    found: Sequence[str], status: ClusterStatus, is_led: bool
+) -> list[str]:
+    """Add what only the coordinator knows to the problems that the nodes' own statuses show: the
+    problems of the map and of the moves, and the remedies for lost replicas. `is_led` says that
+    every group has a leader. If not, that explains why no coordinator answers."""
+    starts = (NO_MAP, "a move stands still", "moves wait for room", *[NO_COORDINATOR] * is_led)
+    own = [it for it in status.problems if it.startswith(starts) or it.endswith(": restart it")]
+    marks = (BEYOND_REPAIR, _ONE_OF_TWO)
+    remedies = [it[min(at) :] for it in status.problems if (at := {*map(it.find, marks)} - {-1})]
+    first = [*found[:1], *remedies]
+    return ["; ".join(first)] * bool(first) + [*found[1:], *own]
 
 
 def _databases(
@@ -471,7 +480,7 @@ class _Tally:
             if len(voters) == len(whole) == 2 and len(down := set(whole) - up.keys()) == 1:
                 name = down.pop()
                 remedy = "--refetch" if group.number == MAP_GROUP else f"`remove {name} --gone`"
-                return f"one of two replicas is on {name}; if its disk is lost, use {remedy}"
+                return f"{_ONE_OF_TWO} is on {name}; if its disk is lost, use {remedy}"
         return ""
 
     def _obstacle(self, group: GroupDescriptor, target: str) -> str:
