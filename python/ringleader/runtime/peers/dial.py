@@ -466,8 +466,8 @@ class Dialer(ABC):
         is_named = resolver.is_name(self._own.host)
         is_usual |= is_named and cause in _STALE_NAME_REASONS
         log = self._log.info if is_usual and last is None else self._log.error
-        # A node that is dialled under another's name cannot prove that name.
-        may_pass = is_named and last is None and cause in ("certificate", "password")
+        # The proof of a password covers the name of the node that the caller expects.
+        may_pass = is_named and last is None and cause == "password"
         log, note = (self._log.warning, {"note": _IF_STALE}) if may_pass else (log, {})
         log(event, peer=where, reason=reason, why=c.printable(text), **note)
 
