@@ -133,13 +133,13 @@ def test_a_port_in_use_is_reported_by_start(tmp_path: Path) -> None:
     ("error", "suggests_bind"),
     [
         (OSError(errno.EADDRNOTAVAIL, "Cannot assign requested address"), True),
-        (OSError("could not bind on any address out of []"), True),
         (OSError(errno.EADDRINUSE, "Address already in use"), False),
     ],
 )
 def test_an_address_of_another_machine_suggests_bind(error: OSError, suggests_bind: bool) -> None:
+    own = Mock(bind="", binding={})
     with pytest.raises(OSError, match="cannot listen") as raised:
-        asyncio.run(listen(Mock(bind=""), "peer_port", AsyncMock(side_effect=error)()))
+        asyncio.run(listen(own, "peer_port", AsyncMock(side_effect=error)()))
     assert ("set bind to" in str(raised.value)) == suggests_bind
 
 

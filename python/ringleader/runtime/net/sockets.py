@@ -68,7 +68,7 @@ async def listen_addresses(host: str) -> list[str]:
 
 
 async def create_server(
-    factory: Callable[[], asyncio.Protocol], host: str, port: int, *, backlog: int = 100
+    factory: Callable[[], asyncio.BaseProtocol], host: str, port: int, *, backlog: int = 100
 ) -> asyncio.Server:
     """Accept connections on a port at all addresses of a host. Raise OSError if that fails."""
     addresses = await listen_addresses(host)
