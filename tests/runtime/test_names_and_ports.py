@@ -26,6 +26,7 @@ from ringleader.runtime.config.names import is_loopback
 from ringleader.runtime.config.parse import parse_config, to_toml
 from ringleader.runtime.monitor.collect import fetch
 from ringleader.runtime.net import resolver, sockets
+from ringleader.services.locks.hosting.service import _config_text
 
 HOST = "127.0.0.1"
 #: An address for documentation, which no machine has. The tests never dial it.
@@ -211,6 +212,12 @@ def test_the_environment_has_listening_and_advertised_ports() -> None:
     for wrong in ({"ADVERTISED_PEER_PORT": "30002"}, {"ADVERTISED_HTTP_PORT": "0"}):
         with pytest.raises(ClusterFileError, match=next(iter(wrong))):
             read(**wrong)
+
+
+def test_the_lock_service_gives_clients_the_advertised_address() -> None:
+    node = NodeConfig("a", "", "", "a", 1, 2, 3, locks_port=4, bind_locks_port=5, client_host="::1")
+    text = _config_text([node], lambda it: it.host_for_clients)
+    assert text.endswith(b";[::1]:4\n")
 
 
 @asynccontextmanager
