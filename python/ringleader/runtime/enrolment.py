@@ -140,6 +140,12 @@ class Enrolment:
         asked = (discovery.ask(peer, self._name, self._context) for peer in self._others)
         replies = dict(zip(self._others, await asyncio.gather(*asked), strict=True))
         answers = {peer: it for peer, it in replies.items() if isinstance(it, Presence)}
+        for peer, answer in answers.items():
+            if (service := identity.service_of(answer.cluster)) != self._config.service:
+                return (
+                    f"{peer.name} runs {identity.describe_service(service)}: set RINGLEADER_CLASS "
+                    "on all nodes or on none"
+                )
         silent = [f"{peer.name} ({it})" for peer, it in replies.items() if isinstance(it, str)]
         absent = "; ".join(silent[:3]) + (f"; and {len(silent) - 3} more" if silent[3:] else "")
         running = sorted(
@@ -148,7 +154,8 @@ class Enrolment:
         founding = next((it.founding for it in answers.values() if it.founding), None)
         is_founder = founding is not None and founding.has(self._name) and not self._was_removed
         if founding and is_founder and (self._refetch or not (running or self._knows_cluster)):
-            self._check_cluster(str(founding.cluster.get("name")))
+            name = str(founding.cluster.get("name"))
+            self._check_cluster(identity.qualified_name(self._config.service, name))
             return self._store(founding)
         if running:
             self._check_cluster(answers[running[0]].cluster)

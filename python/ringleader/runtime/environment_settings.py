@@ -1,4 +1,4 @@
-"""Builds the settings of a node of the store from its environment and its data directory.
+"""Builds the settings of a node from its environment and its data directory.
 
 Until the node has a cluster map, the stored `Founding` takes the place of a cluster file. From then
 on, the node runs as `serve --dir` does, with the environment in the place of `node.toml`.
@@ -35,7 +35,7 @@ _CHANGEABLE: Final = tuple(key for key in ADDRESS if key not in ("host", "peer_p
 
 def proposal(env: Environment) -> Founding:
     """Return the cluster that this node would found. It knows only the addresses of its peers."""
-    defaults = _CLUSTER | {"replicas": min(_REPLICAS, len(env.peers))}
+    defaults = _CLUSTER | {"replicas": min(_REPLICAS, len(env.peers))} | env.defaults
     own = {key: value for key, value in _own(env).items() if key not in _binding(env)}
     return Founding(
         {key: env.settings.get(key, default) for key, default in defaults.items()},
@@ -66,7 +66,9 @@ def provisional(env: Environment, *, may_found: bool) -> ClusterConfig:
     if not may_found:
         counts = cluster["replicas"], env.settings.get("locks", {}).get("replicas", 1)
         names = [f"placeholder.{at}" for at in range(int(min(max(counts), VOTERS_MAX - 1)))]
-    others = [{"name": name, "host": f"{at}.invalid"} for at, name in enumerate(names)]
+    others = [
+        {"name": name, "host": f"{at}.invalid", "peer_port": 1} for at, name in enumerate(names)
+    ]
     nodes = [_own(env), *others]
     config = env.parse(_local(env) | cluster | {"nodes": nodes}, is_local=True)
     _check_protection(env, config)
@@ -107,8 +109,9 @@ def check_unchanged(env: Environment, current: ClusterConfig) -> None:
     Raises:
         ClusterFileError: the message names the variable and the remedy.
     """
-    for key in ("name", "consensus"):
-        if env.settings.get(key, value := getattr(current, key)) != value:
+    name = current.name.removeprefix(f"{env.service}/")
+    for key, value in (("name", name), ("consensus", current.consensus)):
+        if env.settings.get(key, value) != value:
             raise ClusterFileError(
                 f"{variable_of(key)}: is {env.settings[key]!r}, but the data in {env.directory} "
                 f"has {value!r}, which never changes: set the variable back"

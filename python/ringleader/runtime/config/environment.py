@@ -127,6 +127,8 @@ class Environment:
         has_locks: whether the node should host the lock service.
         target: the class of `serve --class`, or "".
         warnings: one for each unknown variable.
+        service: the service that owns the shards, or "" for the store.
+        defaults: that service's values for the top-level keys that are not set.
     """
 
     name: str
@@ -138,6 +140,8 @@ class Environment:
     has_locks: bool
     target: str
     warnings: tuple[str, ...]
+    service: str = ""
+    defaults: dict[str, Any] = field(default_factory=dict)
 
     @property
     def is_initial(self) -> bool:
@@ -148,7 +152,7 @@ class Environment:
         """Validate a decoded cluster file as `parse_config` does, but name variables in errors."""
         path = options.pop("path", "environment")
         with naming_variables(path, self.name):
-            return parse_config(given, path=path, **options)
+            return parse_config(given, path=path, service=self.service, **options)
 
 
 def variable_of(key: str) -> str:

@@ -1,0 +1,183 @@
+"""Takes a node that its environment configures through the states of its directory.
+
+This is the part that all services share. The caller builds and runs the runtime.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from ringleader.errors import ClusterFileError, IdentityError
+from ringleader.runtime import environment_settings as settings
+from ringleader.runtime.config import node_file
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.environment import Environment
+from ringleader.runtime.datadir import identity
+from ringleader.runtime.enrolment import Enrolment
+from ringleader.runtime.membership import discovery, joining, standalone
+from ringleader.runtime.membership.map.effective import config_at_start, stored_map
+from ringleader.runtime.membership.planner.requests import AdminReply, SetNode
+from ringleader.runtime.monitor import certificates
+from ringleader.runtime.monitor.logs import Logger
+from ringleader.runtime.peers.secret_files import write_certificates
+from ringleader.runtime.runtime import Runtime
+
+#: The pause before a node asks again to have its datacenter, zone or weight changed.
+_ASK_AGAIN_S: Final = 1.0
+_REFUSED_AGAIN_S: Final = 30.0
+
+
+class BaseEnvironmentNode:
+    """One node, with its variables validated against its data directory. Nothing is written yet.
+
+    Args:
+        refetch, is_new: the arguments of `Runtime`.
+
+    Raises:
+        ClusterFileError: a variable is invalid, or contradicts the data. The message names it.
+        IdentityError, OSError: the directory is damaged, or is not this node's.
+    """
+
+    def __init__(self, env: Environment, *, refetch: bool = False, is_new: bool = False) -> None:
+        self.env, self.refetch, self.is_new = env, refetch, is_new
+        self._check_directory()
+        is_empty = not (env.directory / identity.FILE_NAME).exists()
+        self.provisional = settings.provisional(env, may_found=env.is_initial and is_empty)
+        if not env.secrets:
+            found = certificates.check_certificate(self.provisional, env.name)
+            if faults := found.fatal + found.faults:
+                raise ClusterFileError("\n".join(faults))
+        self.current = None
+        if load := self._loader():
+            self.current = config_at_start(load(), env.name, env.directory, refetch=refetch)
+            settings.check_unchanged(env, self.current)
+
+    def _check_directory(self) -> None:
+        """Refuse a directory with other files, or with the data of another node or service."""
+        name, directory = self.env.name, self.env.directory
+        if directory.exists() and not directory.is_dir():
+            raise ClusterFileError(f"RINGLEADER_DIR: {directory} is not a directory")
+        found = identity.contents(directory) if directory.exists() else []
+        if identity.FILE_NAME in found:
+            identity.check_service(directory, fields := identity.read(directory), self.env.service)
+            if fields["node"] != name:
+                raise ClusterFileError(
+                    f"RINGLEADER_NODE: this node is called {name}, but {directory} has the data of "
+                    f"{fields['node']}: set the variable to that name, or use another directory"
+                )
+        elif found and not any(each.startswith(joining.FILE_NAME) for each in found):
+            raise ClusterFileError(
+                f"RINGLEADER_DIR: {directory} is not a node's directory, but contains "
+                f"{', '.join(found[:4])}: choose an empty one, such as {directory / name}"
+            )
+
+    def _loader(self) -> Callable[[], ClusterConfig] | None:
+        """Return the function that builds the node's settings, or None if it is in no cluster."""
+        env, directory = self.env, self.env.directory
+        if map := stored_map(directory, refetch=self.refetch):
+            if not (directory / identity.FILE_NAME).exists():
+                return None  # a join was interrupted
+            is_member = map.has(env.name, identity.read(directory)[identity.DISK])
+            return partial(settings.mapped, env) if is_member else None
+        if founding := discovery.read_founding(directory):
+            return partial(settings.founded, env, founding)
+        if (directory / identity.FILE_NAME).exists():
+            raise IdentityError(
+                f"{directory}: it has no usable cluster map: start the node with its cluster file. "
+                "If it has none, empty the directory, and the node fetches its data again"
+            )
+        return None
+
+    def _warnings(self) -> list[str]:
+        """Return the warnings about variables that are unknown or have no effect."""
+        ignored = settings.ignored_variables(self.env, self.current) if self.current else ()
+        return [*self.env.warnings, *ignored]
+
+    def describe(self) -> tuple[list[str], str]:
+        """Return the warnings, and one sentence on what the node would do, for `serve --check`."""
+        env, config = self.env, self.current or self.provisional
+        own, advice = self.provisional.node(env.name), config.warnings()
+        if self.current:
+            state = f"is a member of {config.name}, which has {len(config.nodes)} nodes"
+        else:
+            advice = self.provisional.security_warnings(env.name)
+            peers = ", ".join(peer.name for peer in env.peers)
+            state = f"has no data, and joins the cluster of {peers}"
+            if (env.directory / identity.FILE_NAME).exists():
+                state = f"was removed, and waits for `ringleader cluster add {env.name}`"
+            elif env.is_initial:
+                state += f", or founds {config.name} with {config.shards} shards"
+        where = f"keeps its data in {env.directory}, and serves clients at {own.host}:{own.port}"
+        return [*self._warnings(), *advice], f"{env.name} {state}; it {where}"
+
+    def begin(self, logger: Logger) -> None:
+        """Log the warnings about the variables, and write the TLS files of the secret."""
+        env, name, directory = self.env, self.env.name, self.env.directory
+        for warning in self._warnings():
+            logger.warning("advice on the environment", advice=warning)
+        if env.secrets:
+            write_certificates(directory, name, env.secrets)
+
+    async def enrol(
+        self, logger: Logger, stop: asyncio.Event
+    ) -> Callable[[], ClusterConfig] | None:
+        """Wait until the node is in a cluster, and return the function that builds its settings.
+
+        Return None once `stop` is set.
+        """
+        env, directory = self.env, self.env.directory
+        while not stop.is_set():
+            if load := self._loader():
+                return load
+            await Enrolment(
+                env, self.provisional, settings.proposal(env), partial(settings.founded, env),
+                logger, refetch=self.refetch, is_new=self.is_new,
+            ).run(stop)  # fmt: skip
+            self.refetch &= stored_map(directory) is None  # a join refetches by itself
+        return None
+
+    def save(self, config: ClusterConfig) -> None:
+        """Write the settings where the node and the commands in its container find them."""
+        name, directory = self.env.name, self.env.directory
+        own = self.provisional.node(name)
+        (directory / joining.FILE_NAME).unlink(missing_ok=True)
+        if config.is_local:
+            standalone.override_address(directory, name, settings.changeable_address(own))
+        else:
+            config.check_identity(directory, name)  # this claims an empty directory
+        with contextlib.suppress(OSError):  # a node must start on a full disk
+            node_file.write(directory, config, own.binding)
+
+
+def answer_discovery(runtime: Runtime) -> None:
+    """Have a node that is about to start tell nodes without data about its cluster."""
+    founding = discovery.read_founding(runtime.directory)
+    base = discovery.Presence(runtime.name, runtime.config.name, founding=founding)
+    runtime.admin_server.answer_discovery(base)
+
+
+async def keep_place(runtime: Runtime, wanted: dict[str, Any]) -> None:
+    """Put this node's datacenter, zone and weight into the cluster map, if they differ."""
+    host = runtime.agent_host
+    while True:
+        own = runtime.config.node(runtime.name)
+        if not (changes := {k: it for k, it in wanted.items() if getattr(own, k) != it}):
+            return
+        pause_s = _ASK_AGAIN_S
+        if host.agent.map is not None:
+            replies: asyncio.Queue[AdminReply] = asyncio.Queue()
+            host.enter()
+            host.agent.submit(SetNode(runtime.name, **changes), replies.put_nowait)
+            if (reply := await replies.get()).outcome == "refused":
+                variables = ", ".join(f"RINGLEADER_{key.upper()}" for key in changes)
+                event = f"the cluster refuses the new {variables}"
+                runtime.admission.log_once(event, runtime.name, reply.reason)
+                pause_s = _REFUSED_AGAIN_S
+            elif reply.outcome == "done":
+                runtime.logger.info("the cluster map has this node's new place", **changes)
+                return
+        await asyncio.sleep(pause_s)
