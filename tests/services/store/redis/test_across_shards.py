@@ -11,9 +11,10 @@ from services.store.redis.nodes import Client, Cluster
 from support.node_group import NAMES
 
 from ringleader.limits import MSETNX_KEYS_MAX
-from ringleader.runtime.base.replies import ReplyError
+from ringleader.runtime.base.replies import CommandError, ReplyError
 from ringleader.runtime.datadir.level import Level
 from ringleader.services.store.machine import scripts, two_phase
+from ringleader.services.store.machine.commands import COMMANDS, divided
 from ringleader.services.store.machine.cross_shard import CROSSSLOT, SPLIT_MEANWHILE
 from ringleader.services.store.redis.commands import keyspace, transactions
 
@@ -291,7 +292,15 @@ def test_only_a_stable_shard_takes_a_pipeline_at_once(lines: str) -> None:
     assert (stable.router.widest_count, other.router.widest_count) == (3, 1)
 
 
-@pytest.mark.parametrize("lines", SEVERAL_SLOTS)
+def test_a_split_that_overtakes_a_pipelined_mset_does_not_divide_it() -> None:
+    router = begun_three_times("MSET a 1 b 1", {0}).router
+    args, halves = router.queues[0][0][0], [0] * 8192 + [1] * 8192
+    assert len(divided(COMMANDS[b"MSET"], [b"MSET", *args[1:]], halves, [0, 1])[0]) == 2
+    with pytest.raises(CommandError, match="split meanwhile"):
+        divided(COMMANDS[b"MSET"], args, halves, [0, 1])
+
+
+@pytest.mark.parametrize("lines", [it for it in SEVERAL_SLOTS if it.split()[0] != "MSET"])
 def test_a_split_that_overtakes_a_pipeline_asks_to_try_again(lines: str) -> None:
     talk = begun_three_times(lines, {0})
     talk.router.shard_count += 1

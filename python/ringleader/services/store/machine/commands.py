@@ -493,6 +493,8 @@ def divided(
         return [(number, args) for number in children], cross_shard.merge_of(name, args)
     if len(set(numbers)) == 1:
         return [(numbers[0], args)], itemgetter(0)
+    if args[0] is cross_shard.WHOLE_MSET:
+        raise CommandError(cross_shard.SPLIT_MEANWHILE)
     if name not in cross_shard.DIVISIBLE:
         raise CommandError(cross_shard.CROSSSLOT)
     return cross_shard.by_shard(name, args, numbers)

@@ -25,6 +25,9 @@ CROSSSLOT: Final = (
 SPLIT_MEANWHILE: Final = "TRYAGAIN a shard was split meanwhile: this transaction was not executed"
 #: The commands with several keys that do the same when they run once for each key.
 DIVISIBLE: Final = frozenset(b"MGET MSET DEL UNLINK EXISTS TOUCH WATCH".split())
+#: The name of an MSET that a split must not divide. Only its identity marks it, and only on the
+#: client's node, which alone divides commands.
+WHOLE_MSET: Final = bytes(bytearray(b"MSET"))
 _PARTLY: Final = "UNCERTAIN parts of this command on other shards took effect, this one did not: "
 
 

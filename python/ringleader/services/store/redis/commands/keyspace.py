@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Sequence
-from functools import partial
 from operator import itemgetter
 from typing import Final
 
@@ -23,13 +22,7 @@ from ringleader.limits import (
 from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
 from ringleader.runtime.base.scheduler import DeferredReply, Job, Steps
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.groups.routing import (
-    PENDING,
-    Gather,
-    MappedWaiter,
-    ReplyWaiter,
-    execute_deferred,
-)
+from ringleader.runtime.groups.routing import PENDING, Gather, ReplyWaiter, execute_deferred
 from ringleader.services.store.machine.commands import COMMANDS as DATA
 from ringleader.services.store.machine.commands import (
     INTERNAL,
@@ -37,7 +30,7 @@ from ringleader.services.store.machine.commands import (
     check_level,
     check_sizes,
 )
-from ringleader.services.store.machine.cross_shard import by_shard, error_of, merge_of
+from ringleader.services.store.machine.cross_shard import WHOLE_MSET, by_shard, error_of, merge_of
 from ringleader.services.store.machine.generic import parse_cursor
 from ringleader.services.store.redis import cursors
 from ringleader.services.store.redis.commands import atomic
@@ -126,11 +119,10 @@ def _in_waves(
     return replies
 
 
-def _is_transaction(session: RedisSession, mset: list[bytes]) -> bool:
+def _is_transaction(mset: list[bytes]) -> bool:
     """Return whether an MSET runs as a transaction, because its keys may be in several shards."""
     return (
         3 < len(mset) <= 1 + 2 * MSET_ATOMIC_KEYS_MAX
-        and atomic.may_span_shards(session)
         and sum(map(len, mset)) <= TRANSACTION_BYTES_MAX
         and not all(map(slot_of(mset[1]).__eq__, map(slot_of, mset[3::2])))
     )
@@ -145,24 +137,8 @@ def _atomic_mset(session: RedisSession, args: list[bytes]) -> Steps[Reply]:
         some = args[start : start + SCHEDULER_STEP_ITEMS]
         check_sizes(DATA[b"MSET"], args[:1] + some)
         slots.update(map(slot_of, some[::2]))
-    return _only_reply((yield from atomic.running(session, {}, [args], slots)))
-
-
-def _only_reply(reply: Reply) -> Reply:
-    """Return the reply to the only command of a transaction, or the transaction's error."""
+    reply = yield from atomic.running(session, {}, [args], slots)
     return reply[0] if reply.__class__ is list else reply
-
-
-def _begin_atomic_mset(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Begin MSET as a transaction, and return its reply, PENDING or BLOCKED."""
-    is_short = len(args) <= 2 * SCHEDULER_STEP_ITEMS
-    shard = atomic.stable_shard(session, set(map(slot_of, args[1::2]))) if is_short else None
-    if shard is None:
-        return session.run_alone(atomic.answering(session, _atomic_mset(session, args), waiter))
-    check_sizes(DATA[b"MSET"], args)
-    mapped = MappedWaiter(waiter, _only_reply)
-    send = partial(atomic.send, session, {}, [args], shard)  # a split would divide a bare MSET
-    return mapped.answer(atomic.pipelined(session, send, mapped))
 
 
 def _splitter(name: bytes) -> Run[RedisSession]:
@@ -174,16 +150,20 @@ def _splitter(name: bytes) -> Run[RedisSession]:
         """Run a multi-key command on the shards of its keys, and merge their replies."""
         if step == 2 and len(args) % 2 == 0:
             raise wrong_arity(args[0])
-        if step == 2 and _is_transaction(session, args):
-            return _begin_atomic_mset(session, args, waiter)
-        if len(args) > 2 * SCHEDULER_STEP_ITEMS:
-            return session.run_alone(_long(session, command, args, waiter))
+        is_long = len(args) > 2 * SCHEDULER_STEP_ITEMS
         shards = session.shards
-        keys = args[1::step]
-        numbers = [shards[slot_of(key)] for key in keys]
-        first = numbers[0]
-        if numbers.count(first) == len(numbers):
-            return session.execute(command, args, first, waiter)
+        numbers = [] if is_long else [shards[slot_of(key)] for key in args[1::step]]
+        is_in_one = not is_long and numbers.count(numbers[0]) == len(numbers)
+        if step == 2 and atomic.may_span_shards(session):
+            if is_in_one and numbers[0] in session.state.stable_shards:
+                return session.execute(command, [WHOLE_MSET, *args[1:]], numbers[0], waiter)
+            if _is_transaction(args):
+                steps = _atomic_mset(session, args)
+                return session.run_alone(atomic.answering(session, steps, waiter))
+        if is_long:
+            return session.run_alone(_long(session, command, args, waiter))
+        if is_in_one:
+            return session.execute(command, args, numbers[0], waiter)
         check_sizes(command, args)  # before any part is begun
         parts, merge = by_shard(name, args, numbers)
         gather = Gather(waiter, len(parts), merge)
