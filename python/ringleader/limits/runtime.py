@@ -171,6 +171,8 @@ READONLY_CHOICE_S: Final = 0.25  # the nearest replica is chosen again after thi
 READONLY_FALLBACK_S: Final = 0.5  # after it has failed a read, the leader is asked for this long
 #: Commands of a node's clients that wait for a leader. Further commands are refused.
 PENDING_COMMANDS_MAX: Final = 2**17
+#: When a shard has a leader again, each tick reduces the commands that wait for it by this many.
+PARKED_STEP_COMMANDS: Final = 1024
 #: Writes that share one request id, and their bytes. Held commands that leave in one turn.
 REQUEST_SHARED_COMMANDS_MAX: Final = 2**8
 REQUEST_SHARED_BYTES_MAX: Final = 2**18

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import count
 from random import Random
 from typing import Any
 
@@ -12,7 +13,7 @@ from support.scale import seeds
 
 from ringleader.runtime.base.replies import OK
 from ringleader.runtime.base.timers import Timers
-from ringleader.runtime.groups import holds, requests
+from ringleader.runtime.groups import holds, parking, requests
 from ringleader.runtime.groups.holds import BEHIND_LOCKED, LOCKED, STALE_LOCKED, TOO_MANY_HELD
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.request_ids import NONCE, OPEN, REQUEST_ID
@@ -381,6 +382,45 @@ def test_a_split_refuses_held_commands_and_lets_a_commit_pass(node: str) -> None
     shard.leader.generation = 0
     shard.wait(3)
     assert got == [[2], [3]]
+
+
+@anywhere
+@pytest.mark.parametrize("event", ["new leader", "same leader", "split"])
+def test_many_held_commands_are_routed_again_in_steps_and_in_order(
+    monkeypatch: pytest.MonkeyPatch, node: str, event: str
+) -> None:
+    monkeypatch.setattr(parking, "PARKED_STEP_COMMANDS", 8)
+    monkeypatch.setattr(holds, "SHARD_HOLD_TIMEOUTS_MAX", 8)
+    shard, origin, soon = Shard(), Origin(0.0), []
+    for each in shard.group.nodes.values():  # each step takes a whole turn
+        each.router.timeout_s = 10.0
+        each.router.scheduler._call_soon = soon.append
+        each.router.scheduler.clock_s = count().__next__
+    shard.lock(1, "b")  # the table of slots has it in shard 0
+    got = [shard.send(node, "APPEND b a", origin) for _ in range(30)]
+    shard.wait(2)
+    if event == "new leader":
+        shard.group.lead("b")
+    elif event == "same leader":
+        shard.leader.drain()
+        shard.leader.generation = 0
+    else:  # the table stays the same, so only the routers take part
+        for each in shard.group.nodes.values():
+            each.router.use_map([NAMES] * 3, each.router.shard_of_slot[:], [1, 0, 0])
+            each.shards[0].machine.generation = 1
+    shard.wait(1)
+    assert soon
+    committed = shard.send("b", two_phase.commit_args(shard.id(1)))
+    for _ in range(100):
+        got.append(shard.send(node, "APPEND b a", origin))
+        for _ in range(len(soon)):
+            soon.pop(0)()
+        shard.wait(1)
+    shard.wait(20)
+    assert committed == [COMMITTED]
+    assert got == [[length] for length in range(2, 132)]
+    assert origin.parked_count == shard.group[node].router.parked == 0
+    assert not shard.leader.holds.garbage
 
 
 def test_released_versions_read_a_request_with_a_connection() -> None:

@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Hashable, Iterable
 from heapq import heapify, heappop, heappush
 from itertools import chain
-from operator import attrgetter
+from operator import itemgetter
 from typing import Any, Final, TypeAlias, final
 
 from ringleader.limits import (
@@ -93,6 +93,7 @@ class Holds:
         connections: the held commands of each connection, in order. The first waits for a lock.
         failed: the commands that will never be executed, with their replies. The replica delivers
             and removes them.
+        garbage: what `take_all` has left for `sweep`, because freeing it at once would take long.
     """
 
     def __init__(self, rules: LockRules, has_time: Callable[[], bool]) -> None:
@@ -102,6 +103,9 @@ class Holds:
         self.count = 0
         self.connections: dict[Hashable, deque[_Held]] = {}
         self.failed: list[tuple[ReplyWaiter, ReplyError]] = []
+        self.garbage: deque[_Held] = deque()
+        #: The commands in `connections` by their `order`, which saves `take_all` a long sort.
+        self._by_order: dict[int, Queued] = {}
         #: The commands that are not examined yet, each with the time of its arrival, and the steps
         #: that remain to find the slots of the first.
         self._new: deque[tuple[Queued, float]] = deque()
@@ -219,13 +223,14 @@ class Holds:
             held.wait_s = max(budget_s - SHARD_HOLD_MARGIN_S, budget_s / 2)
         elif origin is not None and origin.readonly and self._rules.is_read(args):
             held.wait_s, held.error = origin.lag_max_s, STALE_LOCKED
+        self._by_order[held.order] = held.queued
         self.connections.setdefault(_connection(held.queued), deque()).append(held)
 
     def _retry(self, connection: Hashable) -> None:
         """Admit the first held command of a connection, if it need not wait any longer."""
         held = self.connections[connection]
         if self._try(held[0]):
-            held.popleft()
+            del self._by_order[held.popleft().order]
             if held:
                 heappush(self._retries, (held[0].order, connection))
             else:
@@ -338,7 +343,8 @@ class Holds:
                 if now_s - held.since_s <= min(timeout_s, held.wait_s):
                     break
                 is_locked = held is first and held.error is BEHIND_LOCKED
-                failed.append((commands.popleft().queued[1], LOCKED if is_locked else held.error))
+                del self._by_order[commands.popleft().order]
+                failed.append((held.queued[1], LOCKED if is_locked else held.error))
             if not commands:
                 del self.connections[connection]
         while self._new and len(failed) < most and now_s - self._new[0][1] > timeout_s:
@@ -350,11 +356,18 @@ class Holds:
 
     def take_all(self) -> list[Queued]:
         """Remove and return all commands that are kept here, in order of arrival."""
-        held = sorted(chain.from_iterable(self.connections.values()), key=attrgetter("order"))
-        commands = [each.queued for each in held] + [queued for queued, _ in self._new]
+        commands = [*self._by_order.values(), *map(itemgetter(0), self._new)]
+        if len(self._by_order) > SHARD_HOLD_TIMEOUTS_MAX:
+            self.garbage += chain.from_iterable(self.connections.values())
+        self._by_order.clear()
         self.connections.clear()
         self._new.clear()
         self._retries.clear()
         self._reserved.clear()
         self._finding, self.count, self.is_due = None, 0, False
         return commands
+
+    def sweep(self) -> None:
+        """Free a part of `garbage`."""
+        for _ in range(min(len(self.garbage), SHARD_HOLD_TIMEOUTS_MAX)):
+            self.garbage.pop()

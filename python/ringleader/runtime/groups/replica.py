@@ -252,7 +252,7 @@ class Replica(StaleReader):
         The node skips the periodic work of such a replica.
         """
         is_used = self.reads or self.stale_reads or self._stale or self.holds.count
-        return self.driver.on_wake is not None and not is_used
+        return self.driver.on_wake is not None and not (is_used or self.holds.garbage)
 
     @property
     def queued(self) -> int:
@@ -670,9 +670,10 @@ class Replica(StaleReader):
         wrong generation. A split waits for the locks to end, so urgent commands are proposed."""
         urgent: list[Queued] = []
         if self.machine.locked and self.leads and self.failed is None and self.chain.is_ready():
+            found = set(map(id, filter(self.is_urgent, self._commands)))  # no held one is urgent
             self._queue_held()
-            for at in reversed(range(len(self._commands))):
-                if self.is_urgent(self._commands[at]):
+            for at in reversed(range(len(self._commands) if found else 0)):
+                if id(self._commands[at]) in found:
                     queued = self._commands.pop(at), self._waiters.pop(at), self._origins.pop(at)
                     urgent.insert(0, queued)
             self.settled += len(urgent)
@@ -692,6 +693,8 @@ class Replica(StaleReader):
         """
         now_s = self.clock.now_s()
         old_s = now_s - timeout_s
+        if self.holds.garbage:
+            self.holds.sweep()
         if self.holds.count:
             self._time_out_held(now_s, timeout_s)
         self._arrivals.note(self.sequence, now_s, self.settled)

@@ -48,6 +48,7 @@ from ringleader.runtime.groups.interfaces import ReplicaClock
 from ringleader.runtime.groups.leader_cache import LeaderCache, PeerCalls
 from ringleader.runtime.groups.leader_calls import LeaderCalls
 from ringleader.runtime.groups.machine import CommandTable, RoutedCommand
+from ringleader.runtime.groups.parking import Parking
 from ringleader.runtime.groups.pending import (
     REMOVED,
     UNANSWERED,
@@ -160,8 +161,8 @@ class Router(LeaderCache):
         self.pipelined_count = 0
         #: The forwarded commands that are not answered yet, by node and by order.
         self.in_flight: dict[str, dict[int, PendingCommand]] = {}
-        self._parked: dict[int, list[PendingCommand]] = {}
-        self._parked_count = 0
+        self._parking = Parking(self.scheduler, lambda number: number in self._splits.draining)
+        self._parked = self._parking.commands
         self._last_order = 0
         #: The current epoch of requests, by node and shard. The first epoch is 0.
         self._epochs: dict[tuple[str, int], int] = {}
@@ -217,21 +218,25 @@ class Router(LeaderCache):
         splits = self._splits
         is_drained = splits.drain_replicas()
         forwarded = (each.number for sent in self.in_flight.values() for each in sent.values())
-        if not is_drained or not splits.draining.isdisjoint(forwarded):
+        if not is_drained or self._parking.filling or not splits.draining.isdisjoint(forwarded):
             return
         children_of = splits.switch()
         self.shard_count = len(self.slot_shards)
         for number, children in children_of.items():
-            for pending in self._unpark(number):
-                self._park_parts(pending, children)
+            commands = self._parking.take(number)
+            park = partial(self._park_parts, children, _EARLIER)
+            self._parking.fill(children, [it.origin for it in commands], park, zip(commands))
 
-    def _park_parts(self, pending: PendingCommand, children: list[int]) -> None:
-        """Divide a command among the shards `children` of a split, and queue the parts."""
+    def _park_parts(self, children: list[int], earlier: int, pending: PendingCommand) -> None:
+        """Divide a command among the shards `children` of a split, and queue the parts. Their order
+        is lowered by `earlier`."""
         origin, command = pending.origin, pending.command
         since_s = pending.deadline_s - self.timeout_s
         parts = self._splits.divide(self.commands, command, pending.args, children, pending.waiter)
         for number, args, waiter in parts:
-            self.park(PendingCommand(self, origin, command, args, number, waiter, since_s))
+            part = PendingCommand(self, origin, command, args, number, waiter, since_s)
+            part.order -= earlier
+            self.park(part)
 
     def execute_after_split(
         self,
@@ -248,7 +253,7 @@ class Router(LeaderCache):
         divided among the shards that have resulted from it since.
         """
         pending = PendingCommand(self, origin, command, args, number, waiter, self.clock.now_s())
-        self._park_parts(pending, self._splits.children(number, old_count))
+        self._park_parts(self._splits.children(number, old_count), 0, pending)
         return PENDING
 
     def divide(self, held: HeldCommand) -> list[HeldCommand]:
@@ -320,7 +325,7 @@ class Router(LeaderCache):
                 if reply is PENDING and self.clock.now_s() - replica.fresh_s <= origin.lag_max_s:
                     origin.is_paused = True
                 return reply
-        if self._parked_count >= PENDING_COMMANDS_MAX:
+        if self._parking.count >= PENDING_COMMANDS_MAX:
             return BUSY
         pending = PendingCommand(self, origin, command, args, number, waiter, self.clock.now_s())
         if number not in self._parked:
@@ -345,7 +350,7 @@ class Router(LeaderCache):
 
     def submit(self, pending: PendingCommand) -> None:
         """Send a command to its shard's leader as it is, or park it behind earlier ones."""
-        if self._parked_count >= PENDING_COMMANDS_MAX:
+        if self._parking.count >= PENDING_COMMANDS_MAX:
             pending.waiter.resolve(BUSY)
         elif pending.number not in self._parked:
             self._send(pending)
@@ -398,7 +403,7 @@ class Router(LeaderCache):
             self.relay.level.active < pipelines.LEVEL
             or count > PEER_PIPELINE_COMMANDS_MAX
             or self.pipelined_count + count > PEER_CALLS_MAX
-            or self._parked_count >= PENDING_COMMANDS_MAX
+            or self._parking.count >= PENDING_COMMANDS_MAX
             or (leader := self._remote_leader(origin, number)) is None
         ):
             return False
@@ -526,17 +531,7 @@ class Router(LeaderCache):
 
     def park(self, pending: PendingCommand) -> None:
         """Hold a command until its shard has a reachable leader, or the command times out."""
-        self._parked_count += 1
-        pending.origin.parked_count += 1
-        self._parked.setdefault(pending.number, []).append(pending)
-
-    def _unpark(self, number: int) -> list[PendingCommand]:
-        """Remove and return the commands that wait here for a shard's leader, oldest first."""
-        commands = self._parked.pop(number)
-        self._parked_count -= len(commands)
-        for pending in commands:
-            pending.origin.parked_count -= 1
-        return sorted(commands, key=_order)
+        self._parking.add(pending)
 
     def end_epoch(self, peer: str, number: int, epoch: int) -> None:
         """Let `peer` accept forwarded commands for a shard again, after it has refused one.
@@ -581,6 +576,8 @@ class Router(LeaderCache):
         """Send the commands that await a leader if there is one now, and fail overdue ones."""
         now_s = self.clock.now_s()
         for number in list(self._parked):
+            if number in self._parking.filling or number not in self._parked:
+                continue
             replica = self.local_replicas[number]
             leader = self.leader_of(number)
             is_known = (
@@ -590,9 +587,10 @@ class Router(LeaderCache):
             )
             if not is_known and replica is None:
                 self._hints[number] = self._next_replica(number, leader)
-            commands = self._unpark(number)
-            if is_draining := number in self._splits.draining:
-                self._parked[number] = []
+            is_draining = number in self._splits.draining
+            if (is_draining or not is_known) and self._must_all_wait(number, now_s):
+                continue
+            commands = self._parking.take(number, is_known and not is_draining)
             is_cut_off = self.is_removed and not all(
                 self.peers.connected(name)
                 for name in self.nodes_of_shard[number]
@@ -607,6 +605,13 @@ class Router(LeaderCache):
                     self._send(pending)
                 else:
                     self.park(pending)
+
+    def _must_all_wait(self, number: int, now_s: float) -> bool:
+        """Return whether a shard that takes no commands has some parked, and none can end now."""
+        commands = self._parked[number]
+        if self.is_removed or not commands:
+            return False
+        return not any(it.deadline_s <= now_s or it.origin.readonly for it in commands)
 
     def timeout_error(self, number: int) -> ReplyError:
         """Return the CLUSTERDOWN reply to a command that found no leader in time."""
@@ -636,23 +641,31 @@ class Router(LeaderCache):
             self.remove(replica)
         number, leader = replica.number, replica.leader
         hint = "" if leader is None or leader == self.name else str(leader)
-        for args, waiter, origin in zip(commands, waiters, origins, strict=True):
-            if type(waiter) is RemoteWaiter:
-                waiter.respond.refuse(waiter.request.id, number, waiter.request.epoch, hint)
-                continue
-            if type(waiter) is PipelineWaiter:
-                waiter.refuse(hint)
-                continue
-            if type(waiter) is PendingCommand:
-                pending = waiter
-            else:
-                command = self.commands.find(args[0])
-                assert command is not None, "only commands of the table are queued"
-                assert origin is not None, "commands of clients here have one"
-                pending = PendingCommand(self, origin, command, args, number, waiter, since_s)
-            # The command is older than every parked one.
+        park = partial(self._park_refused, number, hint, since_s)
+        self._parking.fill((number,), origins, park, zip(commands, waiters, origins, strict=True))
+
+    def _park_refused(
+        self, number: int, hint: str, since_s: float, args: Args, waiter: Any, origin: Origin | None
+    ) -> None:
+        """Park one refused command, or return it to its sender with `hint` as the leader."""
+        if type(waiter) is RemoteWaiter:
+            waiter.respond.refuse(waiter.request.id, number, waiter.request.epoch, hint)
+            return
+        if type(waiter) is PipelineWaiter:
+            waiter.refuse(hint)
+            return
+        if type(waiter) is PendingCommand:
+            pending = waiter
+        else:
+            command = self.commands.find(args[0])
+            assert command is not None, "only commands of the table are queued"
+            assert origin is not None, "commands of clients here have one"
+            pending = PendingCommand(self, origin, command, args, number, waiter, since_s)
+        # The command is older than every parked one. If it was refused before, it keeps its place
+        # ahead of those that were refused with it, and are still parked.
+        if pending.order >= 0:
             pending.order = self.next_order() - _EARLIER
-            self.park(pending)
+        self.park(pending)
 
     def unknown(self, replica: Replica, commands: list[Args], waiters: list[ReplyWaiter]) -> None:
         """Tell the senders of these commands that it is unknown whether they took effect."""
@@ -696,6 +709,7 @@ class Router(LeaderCache):
                     (
                         epoch >> _GENERATION_SHIFT != replica.generation
                         or respond.refuses(number, epoch)
+                        or number in self._parking.filling
                     )
                     and not replica.is_urgent(args)
                 )
@@ -758,8 +772,4 @@ class Router(LeaderCache):
     @property
     def parked(self) -> int:
         """Return the number of commands that wait for a leader."""
-        return self._parked_count
-
-
-def _order(pending: PendingCommand) -> int:
-    return pending.order
+        return self._parking.count
