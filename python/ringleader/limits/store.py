@@ -177,6 +177,8 @@ SCAN_COUNT_MAX: Final = 2**12
 STORE_STEP_ITEMS: Final = 2**10
 STORE_STEP_BYTES: Final = 2**18
 STORE_STEP_PAGES: Final = 16
+#: Up to this size, a shard checks whether its part of a transaction has only plain SETs.
+TRANSACTION_PLAIN_BYTES_MAX: Final = 2**12
 #: A command with more arguments than this is applied in steps.
 STORE_FEW_ARGS: Final = 16
 #: The keys that SUNION, PFCOUNT, XREAD and similar commands read, and the fields of one XADD.

@@ -23,6 +23,7 @@ from ringleader.limits import (
     TRANSACTION_NAME_BYTES_MAX,
     TRANSACTION_PAUSE_MS,
     TRANSACTION_PAUSES_MAX,
+    TRANSACTION_PLAIN_BYTES_MAX,
     TRANSACTIONS_REPORTED_MAX,
 )
 from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError, pack
@@ -37,11 +38,18 @@ from ringleader.runtime.groups.request_ids import (
     SPLIT,
 )
 from ringleader.services.store.machine import scripts, two_phase
-from ringleader.services.store.machine.batches import BAD_BATCH, Joined, decoding_commands, joining
+from ringleader.services.store.machine.batches import (
+    BAD_BATCH,
+    Joined,
+    decode_commands,
+    decoding_commands,
+    joining,
+)
 from ringleader.services.store.machine.footprints import WRITES_ALL, finding_slots, only_slot
 from ringleader.services.store.machine.internal import SUMMARY, decode_watches, is_unchanged
 from ringleader.services.store.machine.keys import HIDE_NONE, SLOTS, Keys
 from ringleader.services.store.machine.records import DONE, Records, recording
+from ringleader.services.store.machine.strings import set_plain
 from ringleader.services.store.machine.transactions import Committed, Prepared, Transactions
 from ringleader.services.store.machine.two_phase import (
     ABANDONED,
@@ -205,6 +213,8 @@ def _preparing(store: Participant, args: list[bytes]) -> Steps:
         transactions.lock(prepared := admitted)
     if not store.answering:
         return None
+    if (sets := _plain_sets(store, prepared)) is not None:
+        return [PREPARED, [OK] * len(sets)]
     _, replies = yield from _running(store, prepared, store.data.copy(), True)
     return [PREPARED, replies]
 
@@ -252,6 +262,20 @@ def _admitting(
     return new if is_unchanged(store, watches) else WATCH_FAILED
 
 
+def _plain_sets(store: Participant, prepared: Prepared) -> list[list[bytes]] | None:
+    """Return the commands of a short transaction if all are `SET key value`, or else None.
+
+    Such commands depend on neither the keys nor the time. So they need no copy and no view.
+    """
+    if len(prepared.commands) > TRANSACTION_PLAIN_BYTES_MAX or store.transactions.suspended:
+        return None
+    commands = decode_commands(prepared.commands)
+    for args in commands:
+        if len(args) != 3 or args[0] not in (b"SET", b"set"):
+            return None
+    return commands
+
+
 def _running(
     store: Participant, prepared: Prepared, data: keyspace.Keyspace, answering: bool
 ) -> Generator[None, None, tuple[Participant, Reply]]:
@@ -279,9 +303,12 @@ def _commit(store: Participant, args: list[bytes]) -> Reply:
 def _committing(store: Participant, prepared: Prepared, is_answered: bool) -> Steps:
     is_awaited = store.records.awaits(prepared.id)
     needs_replies = is_awaited and not is_answered
-    view, replies = yield from _running(store, prepared, store.data, needs_replies)
-    store.watch_version = view.watch_version
-    store.faults += view.faults
+    if (sets := _plain_sets(store, prepared)) is not None:
+        replies: Reply = [set_plain(store, args) for args in sets]
+    else:
+        view, replies = yield from _running(store, prepared, store.data, needs_replies)
+        store.watch_version = view.watch_version
+        store.faults += view.faults
     if is_awaited:
         record = (yield from recording([COMMITTED, replies])) if needs_replies else DONE
         store.records.keep(prepared.id, store.now, record)
