@@ -73,6 +73,9 @@ class Scheduler:
         call_soon: calls a function in the next turn. If it is None, jobs run at once, until they
             wait for a reply or end.
         after: is called after the steps of a turn, to send what they have queued.
+
+    Attributes:
+        is_due: whether jobs are running, or will run in the next turn.
     """
 
     def __init__(
@@ -85,7 +88,7 @@ class Scheduler:
         self._after = after
         self.clock_s = clock_s
         self._jobs: deque[Job] = deque()
-        self._is_due = False
+        self.is_due = False
 
     def add(self, job: Job) -> None:
         """Queue a generator to be run in short steps on the event loop.
@@ -97,8 +100,8 @@ class Scheduler:
 
     def _schedule(self) -> None:
         """Schedule a run of the queued jobs, unless there are none or one is scheduled already."""
-        if self._jobs and not self._is_due:
-            self._is_due = True
+        if self._jobs and not self.is_due:
+            self.is_due = True
             if self._call_soon is None:
                 self._run()
             else:
@@ -117,7 +120,7 @@ class Scheduler:
                 if self._call_soon is not None and self.clock_s() >= ends_s:
                     break
         finally:
-            self._is_due = False
+            self.is_due = False
             self._after()
             self._schedule()
 

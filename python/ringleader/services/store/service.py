@@ -219,7 +219,12 @@ class StoreService(Service):
             state.blocking.flush()
         if state.transactions.sleeping:
             state.transactions.tick()
-        if state.transactions.sender.deferred and state.bytes_in != self._deferred_at_bytes:
+        # A transaction that has just arrived begins as a job, and a turn follows each run of jobs.
+        if (
+            state.transactions.sender.deferred
+            and state.bytes_in != self._deferred_at_bytes
+            and not state.router.scheduler.is_due
+        ):
             self._send_commits()
 
     def needs_ticks(self) -> bool:
