@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
+from ringleader.limits import SHARDS_MAX
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.monitor import causes, verdict
 from ringleader.runtime.monitor.state import FAILED, LEADERLESS, Fault, NodeState, ReplicaStates
@@ -45,6 +46,13 @@ def test_a_partition_of_which_both_sides_answer() -> None:
         e=node(cut="abc"),
     )
     assert found.startswith("datacenter us (d, e) is not connected")
+    assert "no majority" not in found
+
+
+def test_the_majority_of_the_map_is_not_judged_from_a_part_of_its_replicas() -> None:
+    states = {"a": node(SHARDS_MAX), "b": node(), "c": node(cut="ab")}
+    health = finish(verdict.assess({SHARDS_MAX: "ac"}, states))
+    (found,) = finish(causes.problems(health, states, DCS))
     assert "no majority" not in found
 
 

@@ -172,11 +172,17 @@ class _Merger:
             if at % verdict.GROUPS_PER_STEP == 0:
                 yield
             blamed = [it[name] for it in (self.gone, self.cut) for name in placed if name in it]
-            if number in leaderless and not blamed:
-                if number == SHARDS_MAX:  # only the nodes that answer say that they hold the map
-                    blamed = self.causes
-                elif self.links and sum(name in self.links.nodes for name in placed) > 1:
-                    blamed = [self.links]
+            if number == SHARDS_MAX:  # the statuses do not name all replicas of the map
+                if number in leaderless:
+                    self.stopped[number] = self.causes[0]
+                    self.causes[0].add("no leader", [number])
+                continue
+            if (
+                number in leaderless
+                and self.links
+                and sum(it in self.links.nodes for it in placed) > 1
+            ):
+                blamed.append(self.links)
             if not blamed:
                 continue
             sides = Counter(self.side.get(name) for name in placed if name not in self.gone)
