@@ -78,6 +78,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is running out of disk space."
 
+      - alert: RingleaderMemoryLow
+        expr: ringleader_data_bytes / (ringleader_data_limit_bytes > 0) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has data above 80 % of memory_bytes_max, at which it refuses writes."
+
+      - alert: RingleaderProcessMemoryLow
+        expr: ringleader_memory_bytes / (ringleader_memory_limit_bytes > 0) > 0.9
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} is above 90 % of its cgroup's memory limit, at which the kernel kills it."
+
       - alert: RingleaderCertificateExpires
         expr: ringleader_certificate_left_seconds < 14 * 86400
         labels: {severity: warning}

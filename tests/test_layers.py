@@ -43,6 +43,8 @@ ALL_RUNTIME = {*UNDER_RUNTIME, *RUNTIME, "runtime"}
 STORE_PARTS = {f"services.store.{name}" for name in ("lua", "machine", "transactions")}
 STORE = {"services.store", "services.store.redis", *STORE_PARTS}
 LOCKS = {"services.locks", "services.locks.hosting"}
+DATA_VIEWS = {f"node.console.{name}" for name in ("access", "data", "interfaces", "keys", "locks")}
+CONSOLE = {"node.console", *DATA_VIEWS}
 SCENARIOS = {
     f"sim.scenarios.{name}"
     for name in ("store", "locks", "objects", "cluster", "queues", "transactions")
@@ -84,13 +86,16 @@ MAY_IMPORT: dict[str, set[str]] = {
     "services.objects": {"kernels", "consensus", "runtime.base", "runtime.groups"},
     "services.locks": {"locks", "consensus"},
     "services.locks.hosting": ALL_RUNTIME | LOCKS,
-    "node": ALL_RUNTIME | STORE | LOCKS,
+    # Members serve the console too, so only its views of keys and locks may know those services.
+    "node.console": ALL_RUNTIME,
+    **dict.fromkeys(("node", *DATA_VIEWS), ALL_RUNTIME | STORE | LOCKS | CONSOLE),
     "services.objects.hosting": {*ALL_RUNTIME, "services.objects"},
     "replicated": {
         "_extras",
         "_threads",
         "services.objects",
         "services.objects.hosting",
+        "node.console",
         *ALL_RUNTIME,
     },
     "replicated.testing": {"replicated", "services.objects", "sim.scenarios.objects"},

@@ -100,10 +100,13 @@ class Browser:
         features = [{"name": "prefers-color-scheme", "value": scheme}]
         command("Emulation.setEmulatedMedia", {"features": features})
 
-    def picture(self, path: Path, width: int = WIDE, scheme: str = "light") -> None:
-        """Save the whole page."""
+    def picture(
+        self, path: Path, width: int = WIDE, scheme: str = "light", until: str = "html"
+    ) -> None:
+        """Save the page, down to the end of the element `until`."""
         self.screen(width, 200, scheme)
-        self.screen(width, self.run("return document.documentElement.scrollHeight"), scheme)
+        end = "return document.querySelector(arguments[0]).getBoundingClientRect().bottom + scrollY"
+        self.screen(width, int(self.run(end, until)) + 8, scheme)
         path.parent.mkdir(parents=True, exist_ok=True)
         with Image.open(io.BytesIO(self.driver.get_screenshot_as_png())) as image:
             few = image.convert("RGB").quantize(256, Image.Quantize.MAXCOVERAGE, kmeans=1)

@@ -13,7 +13,8 @@ import statistics
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -22,15 +23,19 @@ import pytest
 from cluster.browser import Browser, chromium
 from cluster.cells import CellCluster, Client, rest
 from cluster.processes import ROOT, Cluster, Connection, wait_until
+from cluster.releases import FIRST, release
 from kazoo.security import make_digest_acl
+from support.ports import free_ports
 
 from ringleader.node.console.access import GUESSES
+from ringleader.replicated import command, new_secret, query, replicate
 from ringleader.runtime.config.slots import slot_of
 
 PASSWORD = "sésame 100%"
 MARKUP = "<img src=x onerror=alert(1)><b>&amp;"
 WANTS_PICTURES = "RINGLEADER_PICTURES" in os.environ
 MANUAL, MORE = ROOT / "docs" / "howto", ROOT / "build" / "pictures"
+MEMORY, DASH = 20_000_000, "\N{EN DASH}"
 WELL = "Every node answers"
 
 
@@ -94,7 +99,7 @@ def picture(page: Browser, path: Path, after_s: float = 0, **screen: Any) -> Non
     if WANTS_PICTURES:
         time.sleep(after_s)
         page.picture(path, **screen)
-        assert path.stat().st_size < 150_000
+        assert path.stat().st_size < 250_000
 
 
 @pytest.fixture(scope="module")
@@ -119,6 +124,7 @@ def orders(
     if not shared:
         settings = {"name": "orders", "shards": 6, "password_env": "PASSWORD", "locks": {}}
         settings["timing"] = {"election_ms": 500}
+        settings["limits"] = {"memory_bytes_max": MEMORY}
         folder, dcs = tmp_path_factory.mktemp("console"), {"eu": 1, "us": 1, "ap": 1}
         shared.append(CellCluster(folder, dcs, settings, environment={"PASSWORD": PASSWORD}))
     heal(cluster := shared[0])
@@ -151,6 +157,13 @@ def test_it_loads_and_shows_traffic(page: Browser, orders: CellCluster) -> None:
     page.sees(WELL, "#headline")
     page.sees("Datacenter ap 1 of 1 up")
     assert len(page.rows("Shards")) == 6
+    page.sees("Requests 0 per second", ".chart")
+    page.sees("ap-1 started", "#view-now")
+    wait_until(lambda: all(" %" in row[3] for row in page.rows("Resources")), "CPU is shown")
+    assert all(" of 20 MB" in row[1] and " of " in row[2] for row in page.rows("Resources"))
+    assert page.rows("Addresses")[0][4] == str(port)
+    wait_until(lambda: page.rows("Round trips")[0][2].endswith("s"), "a round trip is shown")
+    picture(page, MORE / "idle.png")
     with writing(orders, "eu-1"):
 
         def has_traffic() -> bool:
@@ -158,7 +171,16 @@ def test_it_loads_and_shows_traffic(page: Browser, orders: CellCluster) -> None:
             return rows[0][5] not in "0\N{EN DASH}" and any(row[7].endswith("s") for row in rows)
 
         wait_until(has_traffic, "requests and latency are shown")
-        picture(page, MORE / "light.png", 12)
+        page.leave()
+
+        def has_history() -> bool:
+            return sum(it["rate"] > 0 for it in get(orders, "us-1", "history")[1]["samples"]) > 1
+
+        wait_until(has_history, "the nodes have recorded the load", step=1)
+        page.open(port)
+        line = "return document.querySelector('.chart path.series-0:not(.area)')?.getAttribute('d')"
+        wait_until(lambda: (page.run(line) or "").count(",") > 2, "the chart has the past")
+        picture(page, MORE / "light.png", 3)
         picture(page, MORE / "dark.png", scheme="dark")
         picture(page, MORE / "narrow.png", width=375)
 
@@ -222,7 +244,7 @@ def claim(client: Client, lock: str, who: str, marker: str = "__lock__") -> str:
 
 
 @pytest.mark.soak
-def test_locks_with_waiters_and_a_session_in_doubt(page: Browser, orders: CellCluster) -> None:
+def test_locks_with_waiters_and_a_session_in_jeopardy(page: Browser, orders: CellCluster) -> None:
     leader, follower, other = orders.whole()
     auth = [("digest", f"default:{PASSWORD}")]
     first, second = (orders.client(name, auth_data=auth) for name in (follower, other))
@@ -237,7 +259,7 @@ def test_locks_with_waiters_and_a_session_in_doubt(page: Browser, orders: CellCl
 
     page.open(orders.nodes[follower].http_port, "locks")  # it has to ask the leader
     page.enter("password", PASSWORD)
-    page.sees("ACLs hide 1 lock. No session is in doubt.")
+    page.sees("ACLs hide 1 lock. No session is in jeopardy.")
     assert [row[:3] for row in page.rows("Locks")] == [
         ["/config/schema 3 claims"],
         ["holds", "api-1", "shared"],
@@ -249,7 +271,7 @@ def test_locks_with_waiters_and_a_session_in_doubt(page: Browser, orders: CellCl
         ["waits", "cron@db-1", "exclusive"],
     ]
 
-    def is_seen_in_doubt() -> bool:
+    def is_seen_in_jeopardy() -> bool:
         """A client stands still.  On a busy machine, its session may expire between two looks."""
         stalled = orders.client(leader, timeout=9 if WANTS_PICTURES else 6, auth_data=auth)
         own, goes_on = claim(stalled, "/leader/billing", "billing-3"), threading.Event()
@@ -258,7 +280,7 @@ def test_locks_with_waiters_and_a_session_in_doubt(page: Browser, orders: CellCl
         try:
             while first.retry(first.exists, own):
                 text = page.text("#view-locks")
-                if " in doubt Silent for" in text and "holds in doubt billing-3" in text:
+                if " in jeopardy Silent for" in text and "holds in jeopardy billing-3" in text:
                     picture(page, MANUAL / "console-locks.png", scheme="dark")
                     return True
                 time.sleep(0.1)
@@ -267,7 +289,7 @@ def test_locks_with_waiters_and_a_session_in_doubt(page: Browser, orders: CellCl
         finally:
             goes_on.set()
 
-    wait_until(is_seen_in_doubt, "a session is shown in doubt")
+    wait_until(is_seen_in_jeopardy, "a session is shown in jeopardy")
 
     first.delete(held)
     claim(first, f"/{MARKUP}", MARKUP)
@@ -288,7 +310,7 @@ def test_it_follows_a_leaders_death_and_a_node_that_hangs(
     page.open(orders.nodes["eu-1"].http_port)
     wait_until(lambda: "us-1" in leaders(), "us-1 leads a shard")
     with writing(orders, "eu-1"):
-        time.sleep(12 * WANTS_PICTURES)
+        time.sleep(22 * WANTS_PICTURES)
         orders.kill("us-1")
         page.sees("us-1 is down; all shards have a leader", "#headline")
         page.sees("us-1 is down: connection refused", "#problems li")
@@ -298,9 +320,14 @@ def test_it_follows_a_leaders_death_and_a_node_that_hangs(
             next(row for row in page.rows("Nodes") if row[0].startswith("us-1"))[8] == "\N{EN DASH}"
         )
         assert "us-1" not in leaders()
-        picture(page, MANUAL / "console-now.png", 7)
+        picture(page, MANUAL / "console-now.png", 17, until='[aria-label="Events"]')
     heal(orders)
     page.sees(WELL, "#headline")
+    page.go("Events")
+    page.sees("us-1 stopped answering (seen by ap-1, eu-1)", "#view-events")
+    assert page.text("#view-events").count("us-1 stopped answering") == 1
+    page.sees("became the leader of", "#view-events")
+    picture(page, MANUAL / "console-events.png", 4)
 
     orders.pause("ap-1")
     try:
@@ -310,6 +337,113 @@ def test_it_follows_a_leaders_death_and_a_node_that_hangs(
         page.sees("ap-1 does not answer", "#headline")
     finally:
         orders.resume("ap-1")
+
+
+@pytest.mark.soak
+def test_without_a_majority(page: Browser, orders: CellCluster) -> None:
+    page.open(orders.nodes["eu-1"].http_port)
+    orders.kill("us-1", "ap-1")
+    page.sees("0 of 6 with a leader")
+    page.sees("No leader was elected for shards 0, 1, 2, 3, 4, 5")
+    assert [row[1:] for row in page.rows("Resources")[1:]] == [[DASH] * 4] * 2
+    picture(page, MORE / "no-majority.png")
+
+
+@pytest.mark.soak
+def test_databases_and_low_memory(page: Browser, orders: CellCluster) -> None:
+    orders.admin("eu-1", "set", "--db", "2", "leaders", "us", "memory", "18MB")
+    with connect(orders) as connection:
+        write(connection, "SELECT", 2)
+        for number in range(34):
+            write(connection, "SET", f"blob:{number}", "x" * 500_000)
+        page.open(orders.nodes["eu-1"].http_port)
+        page.sees("eu-1, us-1, ap-1: memory is low", "#problems")
+        page.sees("Datacenter us 1 of 1 up, leads 2 shards and 1 database")
+        ((number, _, policy, _, keys, size, _),) = page.rows("Databases")
+        assert (number, policy, keys) == ("2", "3 replicas; leader in us", "34")
+        assert size == "17 MB of 18 MB"
+        picture(page, MORE / "databases-memory.png", 2)
+        page.go("Where is my key?")
+        page.enter("password", PASSWORD)
+        page.enter("key-name", "blob:1")
+        page.sees("blob:1 does not exist")
+        page.driver.find_element("id", "key-db").send_keys("2")
+        page.enter("key-name", "blob:1")
+        page.sees("blob:1 is a string of 500 kB")
+        picture(page, MORE / "key-database.png")
+        write(connection, "FLUSHDB")
+    right = {"Ringleader-Password": quote(PASSWORD)}
+    for database in ("3", "99", "-1", "x", "9" * 5000):
+        assert list(get(orders, "eu-1", "key", f"key=k&db={database}", **right)[1]) == ["error"]
+    assert [it["number"] for it in orders.healthy("eu-1")["databases"]] == [2]
+
+
+@dataclass
+class Counter:
+    total: int = 0
+
+    @command
+    def add(self, amount: int) -> int:
+        self.total += amount
+        return self.total
+
+    @query
+    def read(self) -> int:
+        return self.total
+
+
+@pytest.mark.soak
+def test_a_member_shows_its_objects(browser: Browser, tmp_path: Path) -> None:
+    ports, secret = free_ports(5), new_secret()
+    addresses = {name: f"127.0.0.1:{port}" for name, port in zip("abc", ports, strict=False)}
+    with ExitStack() as stack:
+        members = [
+            replicate(
+                Counter,
+                me=name,
+                members=addresses,
+                directory=tmp_path / name,
+                secret=secret,
+                **({"http_port": port} if port else {}),
+            )
+            for name, port in zip("abc", (*ports[3:], 0), strict=True)
+        ]
+        for member in members:
+            stack.callback(member.start().stop)
+        counter = members[0].get("visits")
+        assert [counter.add(1) for _ in range(5)][-1] == counter.read() == 5
+        browser.open(ports[3], "key")  # which a member does not have
+        browser.sees(WELL, "#headline")
+        assert "key" not in browser.text("nav")
+        browser.sees("add 5 5 5 0", '[aria-label="Calls"]')
+        assert [row[:4] for row in browser.rows("Members")] == [
+            [name, "Counter", "Counter", "1"] for name in "abc"
+        ]
+        browser.sees("Requests 0 per second", ".chart")
+        browser.sees("c started")
+        assert [row[-1] for row in browser.rows("Addresses")] == [*map(str, ports[3:]), DASH]
+        picture(browser, MORE / "objects.png", 3)
+        browser.leave()
+
+
+@pytest.mark.soak
+def test_a_node_of_an_older_release_shows_dashes(browser: Browser, tmp_path: Path) -> None:
+    old = release(FIRST, tmp_path / "old")
+    with Cluster(tmp_path / "c", {"eu": 2}, {"replicas": 2}) as cluster:
+        for node in cluster.nodes.values():
+            node.release = old
+        cluster.start()
+        cluster.stop("eu-1")
+        cluster.nodes["eu-1"].release = None
+        cluster.start("eu-1")
+        browser.open(cluster.nodes["eu-1"].http_port)
+        browser.sees("2 of 2 up")
+        browser.sees("eu-1 started")
+        wait_until(lambda: " %" in browser.rows("Resources")[0][3], "CPU is shown")
+        assert browser.rows("Resources")[1][:4] == ["eu-2", DASH, DASH, DASH]
+        assert not browser.errors()
+        picture(browser, MORE / "older-release.png")
+        browser.leave()
 
 
 def test_secrets_stay_shut(orders: CellCluster) -> None:
@@ -365,6 +499,10 @@ def test_a_plan_changes_nothing_and_moves_show_progress(page: Browser, orders: C
     picture(page, MORE / "moves.png", 1)
     page.go("Now")
     page.sees("Datacenter ap 2 of 2 up")
+    page.go("Events")
+    page.sees("ap-2 joined the cluster")
+    page.sees("moved from ap-1 to ap-2")
+    picture(page, MORE / "move-events.png")
 
 
 @pytest.mark.soak

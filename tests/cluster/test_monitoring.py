@@ -32,6 +32,8 @@ ALERTS = [
     ("ReplicaFallsBehind", "ringleader_lag_entries", "0+500x30"),
     ("PeerLost", "ringleader_peer_connected", "0+0x30"),
     ("DiskLow", "ringleader_disk_low", "1+0x30"),
+    ("MemoryLow", "ringleader_data_bytes", "850000000+0x30"),
+    ("ProcessMemoryLow", "ringleader_memory_limit_bytes", "1000000+0x30"),
     ("CertificateExpires", "ringleader_certificate_left_seconds", "86400-60x30"),
     ("LeadersChange", "ringleader_shard_term", "1+1x30"),
     ("Timing", "ringleader_timing_unsuitable", "1+0x30"),
@@ -48,7 +50,10 @@ RESTART = {
     "ringleader_slow_turns_seconds_total": "7 8 0+1x28",
 }
 #: These depend on the machine that runs the test.
-MACHINE = dict.fromkeys(("ringleader_disk_low", "ringleader_timing_unsuitable"), "0+0x30")
+MACHINE = dict.fromkeys(
+    ("ringleader_disk_low", "ringleader_timing_unsuitable", "ringleader_memory_limit_bytes"),
+    "0+0x30",
+)
 
 
 @pytest.fixture(scope="module")
@@ -58,6 +63,7 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CellCluster]:
     cert = ca.issue("nodes", "subjectAltName=DNS:eu-1,DNS:eu-2,DNS:eu-3")
     tls = {"cert": str(cert), "key": str(cert.with_suffix(".key")), "ca": str(ca.pem)}
     settings = {"shards": 3, "locks": {}, "tls": {**tls, "peers": True}, "log": {"level": "debug"}}
+    settings["limits"] = {"memory_bytes_max": 10**9}
     with CellCluster(folder / "c", settings=settings) as cluster:
         yield cluster
 
@@ -117,7 +123,8 @@ def test_each_alert_fires_for_its_cause_alone(well: CellCluster, tmp_path: Path)
         }
         return {"interval": "1m", "input_series": series, "promql_expr_test": [fired]}
 
-    cases = [case({}), case(RESTART)]
+    unlimited = {"ringleader_data_bytes": "850000000+0x30", "ringleader_data_limit_bytes": "0+0x30"}
+    cases = [case({}), case(RESTART), case(unlimited)]
     cases += [case({metric: values}, alert) for alert, metric, values in ALERTS]
     path = tmp_path / "cases.yml"
     path.write_text(json.dumps({"rule_files": [str(RULES)], "tests": cases}), encoding="utf-8")

@@ -17,6 +17,7 @@ from msgspec import inspect
 from ringleader.cli.cluster import download
 from ringleader.limits import DISK_ID_BYTES
 from ringleader.node.console import gather as console_gather
+from ringleader.node.console import history as console_history
 from ringleader.node.console import locks as console_locks
 from ringleader.runtime.backup import file as backup_file
 from ringleader.runtime.config import outline
@@ -81,6 +82,7 @@ JSON: dict[str, Any] = {
     "backup pauses": download._WithPauses,
     "cluster outline": outline.Outline,
     "node status": console_gather.StatusSample,
+    "node history": console_history.NodeHistory,
 }
 ROOTS = MSGPACK | JSON
 

@@ -150,6 +150,14 @@ DISK_SILENT_S: Final = 1.0
 DISK_BUSY_BYTES: Final = 2**20
 #: Period in which a node adapts its election timeouts to the measured round trips.
 ROUND_TRIP_PERIOD_S: Final = 2.0
+#: For the console, a node keeps an hour of samples of its figures, and so many events of each kind.
+CONSOLE_SAMPLE_PERIOD_S: Final = 10
+CONSOLE_SAMPLES_MAX: Final = 360
+CONSOLE_EVENTS_MAX: Final = 128
+#: The console does not count the commands of clients with this name as requests.
+PROBE_CLIENT_NAME: Final = b"ringleader-probe"
+#: From this part of its memory limit on, a node's data gets a warning.
+MEMORY_WARNING_PART: Final = 0.8
 #: A node's clock corrects its difference from the system's clock by at most this fraction of the
 #: elapsed time. If the difference is at least CLOCK_JUMP_MS, it reports a jump.
 CLOCK_SLEW: Final = 0.05

@@ -6,8 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ringleader.node.backup.source import BackupSource
-from ringleader.node.console import locks as console_locks
-from ringleader.node.console.site import Console
+from ringleader.node.console.data import DataConsoleService
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.monitor.logs import Logger
@@ -41,7 +40,7 @@ class Node(Runtime):
         on_step: Callable[[str], None] = lambda step: None,
     ) -> None:
         self.store, self.locks = replicated_services()
-        services = self.store, self.locks, _BackupService(self), _ConsoleService(self)
+        services = self.store, self.locks, _BackupService(self), DataConsoleService(self)
         super().__init__(
             config,
             name,
@@ -81,26 +80,3 @@ class _BackupService(Service):
     def poll(self) -> None:
         """End the backup transfers whose clients have left, or that have waited too long."""
         self._source.poll()
-
-
-class _ConsoleService(Service):
-    """Serves the web console on the node's HTTP port."""
-
-    prefix = console_locks.PREFIX
-
-    def __init__(self, node: Node) -> None:
-        self._node = node
-
-    def attach(self, runtime: ServiceContext) -> None:
-        """Add the console's pages to the node's HTTP server."""
-        super().attach(runtime)
-        self._console = Console(self._node)
-        self._node.health.console = self._console.route
-
-    def receive(self, peer: str, data: bytes) -> None:
-        """Handle another node's request for the list of locks, or its answer to this node's."""
-        self._console.locks.receive(peer, data)
-
-    def close(self) -> None:
-        """Cancel the console's unfinished work."""
-        self._console.close()

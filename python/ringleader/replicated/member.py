@@ -27,6 +27,7 @@ from ringleader.limits import (
     OBJECT_START_WAIT_S,
     POLL_PERIOD_S,
 )
+from ringleader.node.console.service import ConsoleService
 from ringleader.replicated import backups, operations
 from ringleader.replicated.blocking import in_thread, with_aio
 from ringleader.replicated.embedded import EmbeddedNode
@@ -176,9 +177,11 @@ class Member(Generic[T]):
 
     def _make_services(self) -> Sequence[Service]:
         settings = self._node.settings
-        if not settings.own.port:
-            return [self._service, self._backups]
-        return [self._service, self._backups, ClientPort(self._calls, settings.client_tls)]
+        # Without an HTTP port, a member still keeps its history for the consoles of the others.
+        services: list[Service] = [self._service, self._backups, ConsoleService()]
+        if settings.own.port:
+            services.append(ClientPort(self._calls, settings.client_tls))
+        return services
 
     # --- start and stop -------------------------------------------------------------------------
 

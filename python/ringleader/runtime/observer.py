@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
+from ringleader._cgroup import machine_memory_bytes, read_limits
 from ringleader.errors import StorageError
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.config.cluster import ClusterConfig
@@ -26,6 +27,7 @@ from ringleader.runtime.monitor.health import (
 )
 from ringleader.runtime.monitor.leaders import LeaderChangeLogger, group_label
 from ringleader.runtime.monitor.logs import Logger
+from ringleader.runtime.monitor.metrics import resident_bytes
 from ringleader.runtime.monitor.space import DiskMonitor
 from ringleader.runtime.monitor.state import Fault, describe_error
 from ringleader.runtime.monitor.turns import SlowTurns
@@ -58,10 +60,11 @@ class NodeObserver:
         self._layout = config.layout
         self._shards = config.layout.of(peers.name)
         warn_after_s = ELECTIONS_QUIET * config.election_ms / 1000
-        self._leaders = LeaderChangeLogger(
+        self.leaders = LeaderChangeLogger(
             config.groups_of(peers.name), logger, self._absence, warn_after_s
         )
         self._own_absence = ""
+        self._cgroup = read_limits()
         self.memory = MemoryGuard(config, logger, router, peers)
         # The following hold the state as it was last logged.
         self._disk_state = self._own_disk_state()
@@ -74,7 +77,7 @@ class NodeObserver:
         self._layout = config.layout
         self._shards = config.layout.of(self.peers.name)
         self.memory.use(config)
-        self._leaders.use(config.groups_of(self.peers.name))
+        self.leaders.use(config.groups_of(self.peers.name))
 
     def label(self, number: int) -> str:
         """Return the name of a consensus group in log lines, such as "3", "db2" or "map"."""
@@ -190,7 +193,7 @@ class NodeObserver:
                 self._snapshots[number] = index
                 self.logger.debug("snapshot", shards=self.label(number), index=index)
         self._replicas = replicas
-        self._leaders.observe(replicas, time.monotonic())
+        self.leaders.observe(replicas, time.monotonic())
 
     def _absence(self, name: str) -> str:
         """Return why a node cannot lead now, as words that follow its name, or "" if it can."""
@@ -208,7 +211,7 @@ class NodeObserver:
         return "" if about.state == disks.MEMBER else "lacks its data"
 
     def status(self) -> LocalNodeStatus:
-        """Return the node's status fields on memory, disk, event-loop stalls and certificate."""
+        """Return the node's status fields on memory, CPU, disk, stalls and certificate."""
         leaders = filter(None, map(self.router.known_leader, self.router.slot_shards))
         status = LocalNodeStatus(
             cut_off=not any(it == self.peers.name or self.peers.connected(it) for it in leaders),
@@ -219,6 +222,11 @@ class NodeObserver:
             disk_short=self.space.is_short,
             slow_turns=self.turns.count,
             slow_turns_s=self.turns.seconds,
+            resident_bytes=resident_bytes(),
+            cgroup_memory_bytes=self._cgroup.memory_bytes or 0,
+            machine_memory_bytes=machine_memory_bytes(),
+            cpu_s=time.process_time(),
+            cgroup_cpus=self._cgroup.cpus or 0.0,
         )
         if (usage := self.space.usage) is not None:
             status["disk_free_bytes"], status["disk_size_bytes"] = usage

@@ -102,11 +102,12 @@ def status(name: str) -> Any:
 def test_a_status_comes_in_lines_or_from_an_older_release() -> None:
     whole = status("b")
     host: Any = SimpleNamespace(
+        own=CONFIG.node("b"),
         metrics=SimpleNamespace(write_counts=[1]),
         own_status=lambda: {"name": "b", "ready": True},
         shard_statuses=lambda: iter(whole["shards"]),
     )
-    page = finish(gather.status_lines(host))
+    page = finish(gather.status_lines(host, lambda: 0))
     assert page.count(b"\n") == 1 + 512 // gather.SHARDS_PER_LINE
     assert finish(gather.parse_status(page, "b")).items() >= whole.items()
     assert finish(gather.parse_status(msgspec.json.encode(whole) + b"\n", "b")) == whole
@@ -163,17 +164,18 @@ def test_rates_and_latencies() -> None:
 
     def add(at_s: float, commands: int, counts: list[int], started: float = 1.0) -> gather.Traffic:
         clients = {"commands": commands}
-        meter.add({"at_s": at_s, "clients": clients, "write_counts": counts, "started": started})
+        times: Any = {"at_s": at_s, "cpu_s": at_s / 2, "started": started}
+        meter.add(times | {"clients": clients, "write_counts": counts})
         return meter.traffic()
 
     assert add(0, 50, [5, 0]) == gather.Traffic()
-    assert add(2, 250, [6, 9]) == add(2, 250, [6, 9]) == (100, [1, 9])
-    assert add(11, 250, [6, 10]) == (0, [0, 1])
+    assert add(2, 250, [6, 9]) == add(2, 250, [6, 9]) == (100, [1, 9], 0.5)
+    assert add(11, 250, [6, 10]) == (0, [0, 1], 0.5)
     assert add(12, 900, [0, 0], started=2.0) == add(60, 999, [0, 0], 2.0) == gather.Traffic()
     counts = [0] * 10 + [98, 0, 2]
-    assert overview.quantile_ms(counts, 0.49) == pytest.approx(0.768)
-    assert overview.quantile_ms(counts, 0.99) == pytest.approx(3.072)
-    assert overview.quantile_ms([0, 0], 0.5) is None
+    assert gather.quantile_ms(counts, 0.49) == pytest.approx(0.768)
+    assert gather.quantile_ms(counts, 0.99) == pytest.approx(3.072)
+    assert gather.quantile_ms([0, 0], 0.5) is None
 
 
 def test_viewers_share_one_result_and_one_question_to_a_node_that_hangs() -> None:

@@ -51,7 +51,7 @@ def answers(down: str = "", **more: Any) -> dict[str, Any]:
 def test_a_database_is_listed_apart_from_the_shards() -> None:
     seen = collect.merge_statuses(outline.decode(outline.encode(CONFIG)).apply_to(FILE), answers())
     assert (collect.problems(seen), len(seen["shards"]), CONFIG.shards) == ([], 1, 1)
-    assert [(it["shards"], it["leads"]) for it in seen["nodes"][:3]] == [(0, 0), (0, 0), (1, 0)]
+    assert [(it["shards"], it["leads"]) for it in seen["nodes"][:3]] == [(0, 1), (0, 0), (1, 0)]
     (found,) = seen["databases"]
     assert [found[key] for key in ("number", "state", "leader", "keys")] == [7, "ready", "a", 2]
     assert found["survives"] == {"nodes": 1, "zones": 1, "dcs": 0, "fatal_dcs": ("eu",)}

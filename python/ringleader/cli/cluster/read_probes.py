@@ -7,6 +7,7 @@ import time
 from statistics import median
 
 from ringleader.cli.cluster.resp import RespConnection, RespError, tls
+from ringleader.limits import PROBE_CLIENT_NAME
 from ringleader.runtime.config.cluster import ClusterConfig
 
 #: Keys that are read to measure latency, and never written. They are in different shards.
@@ -83,6 +84,7 @@ class ReadProbes:
                 except OSError as error:
                     last = error
                     continue
+                await made.call(b"CLIENT", b"SETNAME", PROBE_CLIENT_NAME)
                 if stale:
                     await made.call(b"READONLY")
                 return made

@@ -18,11 +18,11 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 import msgspec
 
-from ringleader.node.console.interfaces import ConsoleHost
+from ringleader.errors import RingleaderError
 from ringleader.node.console.tasks import CachedResult, Steps, TaskRunner
 from ringleader.runtime.config.cluster import NodeConfig
 from ringleader.runtime.monitor.causes import LATE
-from ringleader.runtime.monitor.collect import fetch_page
+from ringleader.runtime.monitor.collect import ANSWER_SECONDS, fetch_page
 from ringleader.runtime.monitor.health import (
     LocalDatabaseStatus,
     LocalNodeStatus,
@@ -30,6 +30,8 @@ from ringleader.runtime.monitor.health import (
     ShardStatus,
 )
 from ringleader.runtime.monitor.state import ReplicaStates
+from ringleader.runtime.peers import admin
+from ringleader.runtime.runtime import Runtime
 
 T = TypeVar("T")
 
@@ -46,10 +48,12 @@ WINDOW_S: Final = 10.0
 
 
 class StatusSample(LocalNodeStatus, total=False):
-    """A node's status, with the node's monotonic time when it was taken (`at_s`) and the histogram
-    of its write latencies (`write_counts`)."""
+    """A node's status, with the node's monotonic time when it was taken (`at_s`), its number of
+    `requests`, its `http_port`, and the histogram of its write latencies (`write_counts`)."""
 
     at_s: float
+    requests: int
+    http_port: int
     write_counts: list[int]
     locks: LocksStatus | None  # inherited, but on Python 3.14 msgspec looks the name up here
     replica_states: ReplicaStates  # likewise
@@ -60,10 +64,15 @@ _SAMPLE = msgspec.json.Decoder(StatusSample)
 _SHARDS = msgspec.json.Decoder(list[ShardStatus])
 
 
-def status_lines(host: ConsoleHost) -> Steps[bytes]:
+def status_lines(host: Runtime, requests: Callable[[], int]) -> Steps[bytes]:
     """Build this node's status as lines of JSON, in short steps: first the node, then its
     shards."""
-    more = {"at_s": time.monotonic(), "write_counts": host.metrics.write_counts}
+    more = {
+        "at_s": time.monotonic(),
+        "requests": requests(),
+        "http_port": host.own.http_port,
+        "write_counts": host.metrics.write_counts,
+    }
     found = [msgspec.json.encode({**host.own_status(), **more})]
     shards = host.shard_statuses()
     yield
@@ -88,6 +97,22 @@ def parse_status(page: bytes, name: str) -> Steps[StatusSample | str]:
     if not all("id" in shard for shard in shards):
         return "its answer is damaged"
     return sample if sample.get("name") == name else f"{sample.get('name')!r} is at its address"
+
+
+async def fetch(host: Runtime, node: NodeConfig, path: str) -> bytes | str:
+    """Fetch a page from another node, or return why that failed.
+
+    Members need no HTTP port, and may not know each other's. They are asked on their peer ports.
+    """
+    if node.http_port:
+        return await fetch_page(node, path)
+    address = node.host, node.peer_port
+    try:
+        return await admin.ask_node(
+            host.directory, address, admin.PAGE, path.encode(), ANSWER_SECONDS
+        )
+    except (RingleaderError, OSError) as error:
+        return str(error)
 
 
 class Poller(Generic[T]):
@@ -127,12 +152,28 @@ class Poller(Generic[T]):
         self._took_s = 0.0 if isinstance(self._last, str) else time.monotonic() - begun_s
 
 
+def quantile_ms(counts: Sequence[int], share: float) -> float | None:
+    """Return a quantile of a latency histogram in milliseconds, or None if the histogram is empty.
+
+    Bucket n counts the latencies up to 2**n microseconds. The value is interpolated linearly within
+    its bucket, as in Prometheus.
+    """
+    rank = share * sum(counts)
+    for at, count in enumerate(counts):
+        if count and rank <= count:
+            low = 2**at // 2
+            return float(low + (2**at - low) * rank / count) / 1000
+        rank -= count
+    return None
+
+
 class Traffic(NamedTuple):
-    """A node's recent load: its commands per second if known, and a histogram of its recent write
-    latencies with the buckets of the node's metrics."""
+    """A node's recent load: its commands per second if known, a histogram of its recent write
+    latencies with the buckets of the node's metrics, and its CPU time per second if known."""
 
     rate: float | None = None
     write_counts: Sequence[int] = ()
+    cpu: float | None = None
 
 
 class TrafficMeter:
@@ -140,41 +181,48 @@ class TrafficMeter:
 
     def __init__(self) -> None:
         self._started: float | None = None
-        self._seen: deque[tuple[float, int, list[int]]] = deque(maxlen=64)
+        self._seen: deque[tuple[float, int | None, list[int], float | None]] = deque(maxlen=64)
 
     def add(self, sample: StatusSample) -> None:
         """Record the counters of a status sample, and drop samples older than `WINDOW_S`. If the
         node has restarted, drop all earlier samples."""
         seen, at_s = self._seen, sample.get("at_s", time.monotonic())
-        commands = sample.get("clients", {}).get("commands")
-        if not isinstance(commands, int):
-            return
-        if sample.get("started") != self._started or (seen and commands < seen[-1][1]):
-            seen.clear()  # the node has restarted, and its counters with it
+        counted = sample.get("requests", sample.get("clients", {}).get("commands"))
+        commands = counted if isinstance(counted, int) else None
+        if sample.get("started") != self._started or (
+            seen and (commands or 0) < (seen[-1][1] or 0)
+        ):
+            seen.clear()  # the node has restarted, or its counters were reset
         self._started = sample.get("started")
         if not seen or at_s > seen[-1][0]:
-            seen.append((at_s, commands, sample.get("write_counts", [])))
+            seen.append((at_s, commands, sample.get("write_counts", []), sample.get("cpu_s")))
         while at_s - seen[0][0] > WINDOW_S:
             seen.popleft()
 
     def traffic(self) -> Traffic:
-        """Return the command rate between the last two samples, and the write latencies since the
-        oldest. With fewer than two samples, both are unknown."""
+        """Return the command rate between the last two samples, and the write latencies and the
+        CPU use since the oldest. With fewer than two samples, all are unknown."""
         if len(self._seen) < 2:
             return Traffic()
-        (before_s, before, _), (at_s, commands, counts) = self._seen[-2], self._seen[-1]
-        recent = [max(0, new - old) for new, old in zip(counts, self._seen[0][2], strict=False)]
-        return Traffic((commands - before) / (at_s - before_s), recent)
+        first_s, _, first_counts, first_cpu_s = self._seen[0]
+        (before_s, before, *_), (at_s, commands, counts, cpu_s) = self._seen[-2], self._seen[-1]
+        rate = cpu = None
+        if commands is not None and before is not None:
+            rate = (commands - before) / (at_s - before_s)
+        if cpu_s is not None and first_cpu_s is not None:
+            cpu = (cpu_s - first_cpu_s) / (at_s - first_s)
+        recent = [max(0, new - old) for new, old in zip(counts, first_counts, strict=False)]
+        return Traffic(rate, recent, cpu)
 
 
 class StatusCollector:
     """Fetches the status of every node over HTTP, and measures each node's traffic. `own` is this
     node's status page at `PATH`, cached."""
 
-    def __init__(self, host: ConsoleHost, runner: TaskRunner) -> None:
-        self.own = CachedResult(runner, lambda: runner.run(status_lines(host)), KEEP_S)
+    def __init__(self, host: Runtime, runner: TaskRunner, requests: Callable[[], int]) -> None:
+        self.own = CachedResult(runner, lambda: runner.run(status_lines(host, requests)), KEEP_S)
         self.meters: dict[str, TrafficMeter] = {}
-        self._name = host.name
+        self._host = host
         self._runner = runner
         self._sources: dict[str, Poller[StatusSample]] = {}
 
@@ -194,7 +242,8 @@ class StatusCollector:
 
     async def _ask(self, node: NodeConfig, meter: TrafficMeter) -> StatusSample | str:
         """Fetch and parse one node's status, and add it to that node's traffic meter."""
-        page = await (self.own.get() if node.name == self._name else fetch_page(node, PATH))
+        is_own = node.name == self._host.name
+        page = await (self.own.get() if is_own else fetch(self._host, node, PATH))
         if isinstance(page, str):
             return page or "its answer is damaged"
         if not isinstance(sample := await self._runner.run(parse_status(page, node.name)), str):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from functools import partial
 from typing import Any, Final
 
 from ringleader.node.console.interfaces import ConsoleHost
@@ -30,12 +31,18 @@ class _Waiter:
             self.reply.set_result(reply)
 
 
-async def _read(host: ConsoleHost, origin: Origin, *args: bytes) -> Any:
+def _group(host: ConsoleHost, key: bytes, database: int) -> int:
+    """Return the number of the consensus group that holds a key of an open database."""
+    router = host.router
+    return router.shard_of_database[database] if database else router.shard_of_slot[slot_of(key)]
+
+
+async def _read(host: ConsoleHost, origin: Origin, database: int, *args: bytes) -> Any:
     """Run a Redis read command through the router, and return its reply. Raise `Unavailable` if the
     reply is an error."""
     command, router, waiter = COMMANDS[args[0]], host.router, _Waiter()
     assert not command.is_write
-    number = router.shard_of_slot[slot_of(args[1])]
+    number = _group(host, args[1], database)
     reply = router.execute(origin, command, list(args), number, waiter)
     if reply is PENDING:
         host.wake()
@@ -45,27 +52,33 @@ async def _read(host: ConsoleHost, origin: Origin, *args: bytes) -> Any:
     return reply
 
 
-async def find(host: ConsoleHost, key: bytes) -> dict[str, Any]:
+async def find(host: ConsoleHost, key: bytes, database: int = 0) -> dict[str, Any]:
     """Return a key's slot, shard, replicas and leader, with its type, size and the start of its
     value.
 
     If the key cannot be read, `trouble` says why, and its location is still returned. `took_ms` is
     the duration of one linearizable read.
+
+    Raises:
+        Unavailable: the database does not exist. Looking does not create it.
     """
+    if database and database not in host.router.shard_of_database:
+        raise Unavailable(f"Database {database} has no keys: no client has used it yet.")
     found: dict[str, Any] = {}
     origin, begun_s = Origin(0.0), time.perf_counter()
+    read = partial(_read, host, origin, database)
     try:
         async with asyncio.timeout(READ_S):
-            kind = await _read(host, origin, b"TYPE", key)
+            kind = await read(b"TYPE", key)
             found = {"type": kind, "took_ms": (time.perf_counter() - begun_s) * 1000}
             if kind != "none":
-                found["ttl_ms"] = await _read(host, origin, b"PTTL", key)
+                found["ttl_ms"] = await read(b"PTTL", key)
             if kind == "string":
-                found["bytes"] = await _read(host, origin, b"STRLEN", key)
-                start = await _read(host, origin, b"GETRANGE", key, b"0", b"%d" % VALUE_BYTES_SHOWN)
+                found["bytes"] = await read(b"STRLEN", key)
+                start = await read(b"GETRANGE", key, b"0", b"%d" % VALUE_BYTES_SHOWN)
                 found["value"] = preview(start, VALUE_BYTES_SHOWN)
             elif kind == "hash":
-                found["fields"] = await _read(host, origin, b"HLEN", key)
+                found["fields"] = await read(b"HLEN", key)
     except TimeoutError:
         found = {"trouble": f"no leader has answered within {READ_S:g} s"}
     except Unavailable as error:
@@ -73,8 +86,9 @@ async def find(host: ConsoleHost, key: bytes) -> dict[str, Any]:
     finally:
         origin.is_closed = True
     slot, router = slot_of(key), host.router
-    number = router.shard_of_slot[slot]
+    number = _group(host, key, database)
     return found | {
+        "database": database,
         "slot": slot,
         "shard": number,
         "replicas": router.nodes_of_shard[number],

@@ -12,19 +12,19 @@ from typing import Any, Final
 
 import msgspec
 
-from ringleader.node.console.interfaces import ConsoleHost
 from ringleader.node.console.tasks import Unavailable
 from ringleader.runtime.config import names
 from ringleader.runtime.membership.map.cluster_map import title
 from ringleader.runtime.membership.planner.requests import Add, AdminEnvelope, AdminReply
 from ringleader.runtime.membership.report import ClusterStatus
+from ringleader.runtime.runtime import Runtime
 
 MOVES_SHOWN: Final = 100
 JOBS_SHOWN: Final = 10
 NO_MAP: Final = "This cluster has no map yet. It gets one by `ringleader cluster upgrade --finish`."
 
 
-async def _ask(host: ConsoleHost, request: AdminEnvelope) -> bytes:
+async def _ask(host: Runtime, request: AdminEnvelope) -> bytes:
     """Send an admin request to the coordinator (the leader of the cluster map's group), and return
     its encoded reply."""
     answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
@@ -37,7 +37,7 @@ async def _ask(host: ConsoleHost, request: AdminEnvelope) -> bytes:
     return await answer
 
 
-async def status(host: ConsoleHost) -> ClusterStatus:
+async def status(host: Runtime) -> ClusterStatus:
     """Ask the coordinator (the leader of the cluster map's group) for the cluster's status, with
     the changes that operators have requested (jobs) and the replica moves."""
     return msgspec.msgpack.decode(await _ask(host, AdminEnvelope()), type=ClusterStatus)
@@ -61,7 +61,7 @@ def _with_title(move: Any) -> dict[str, Any]:
     return msgspec.structs.asdict(move) | {"title": title(move.group, move.database)}
 
 
-async def plan(host: ConsoleHost, dc: str, zone: str) -> dict[str, Any]:
+async def plan(host: Runtime, dc: str, zone: str) -> dict[str, Any]:
     """Return the replica moves that adding a node in `dc` and `zone` would cause. This is a dry
     run: the cluster map stays as it is, and no node is invited.
 

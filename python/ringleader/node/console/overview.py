@@ -2,39 +2,26 @@
 
 from __future__ import annotations
 
+import time
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from itertools import zip_longest
 from typing import Any, Final
 
-from ringleader.node.console import moves
-from ringleader.node.console.gather import Poller, StatusCollector, Traffic
-from ringleader.node.console.interfaces import ConsoleHost
+from ringleader.node.console import figures, moves
+from ringleader.node.console.gather import Poller, StatusCollector, Traffic, quantile_ms
 from ringleader.node.console.tasks import Steps, TaskRunner
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.membership.report import ClusterStatus, with_coordinator_problems
 from ringleader.runtime.monitor import causes, collect
 from ringleader.runtime.monitor.health import LocalNodeStatus
+from ringleader.runtime.monitor.verdict import format_shards
+from ringleader.runtime.runtime import Runtime
 
 #: The most shards that the page lists. Those with a problem come first.
 SHARDS_SHOWN: Final = 64
 PROBLEMS_SHOWN: Final = 20
-
-
-def quantile_ms(counts: Sequence[int], share: float) -> float | None:
-    """Return a quantile of a latency histogram in milliseconds, or None if the histogram is empty.
-
-    Bucket n counts the latencies up to 2**n microseconds. The value is interpolated linearly within
-    its bucket, as in Prometheus.
-    """
-    rank = share * sum(counts)
-    for at, count in enumerate(counts):
-        if count and rank <= count:
-            low = 2**at // 2
-            return float(low + (2**at - low) * rank / count) / 1000
-        rank -= count
-    return None
 
 
 def _figures(traffics: Sequence[Traffic]) -> dict[str, float | None]:
@@ -95,7 +82,8 @@ def summary(
     seen = yield from collect.merge_statuses_in_steps(config, answers, heard=heard)
     shards, lag = yield from _shards(seen)
     roles = {node.name: node.state for node in changes.nodes} if changes else {}
-    locks, nodes, warnings = seen["locks"], [], []
+    locks, nodes = seen["locks"], []
+    warned: dict[str, list[str]] = {}
     for node in seen["nodes"]:
         name, answer = node["name"], answers[node["name"]]
         status: LocalNodeStatus = {} if isinstance(answer, str) else answer
@@ -105,11 +93,15 @@ def summary(
         else:
             role = roles.get(name)
             state = "trouble" if own else role if role and role != "down" else "up"
-        warnings += [f"{name}: {text}" for text in node["warnings"]]
-        kept = ("name", "dc", "zone", "host", "http_port", "alive", "version", "shards", "leads")
+        for text in node["warnings"]:
+            warned.setdefault(text, []).append(name)
+        kept = ("name", "dc", "zone", "host", "client_host", "alive", "version", "shards", "leads")
         nodes.append(
             {key: node[key] for key in kept}
-            | {key: status.get(key) for key in ("disk_free_bytes", "disk_size_bytes", "disk_low")}
+            | {key: status.get(key) for key in figures.RESOURCES}
+            | {key: getattr(config.node(name), key) for key in ("port", "peer_port", "locks_port")}
+            | {"cpu": traffics.get(name, Traffic()).cpu}
+            | {"http_port": node["http_port"] or status.get("http_port", 0)}
             | _figures([traffics.get(name, Traffic())])
             | {"state": state, "clients": node["clients"].get("connected")}
             | {"lag": lag[name] if node["alive"] else None}
@@ -121,13 +113,19 @@ def summary(
     while seen["shards"]:  # free the shards in short steps, and not all at the return
         del seen["shards"][-256:]
         yield
+    statuses = {name: it for name, it in answers.items() if not isinstance(it, str)}
     return {
+        "round_trips": (yield from figures.round_trips(config, statuses)),
+        "objects": (yield from figures.objects(statuses)),
+        "is_store": not config.service,
         "cluster": config.name,
         "consensus": config.consensus,
         "has_map": bool(config.epoch),
         "problems": problems[:PROBLEMS_SHOWN],
         "problem_count": len(problems),
-        "warnings": warnings[:PROBLEMS_SHOWN],
+        "warnings": [f"{format_shards(names)}: {text}" for text, names in warned.items()][
+            :PROBLEMS_SHOWN
+        ],
         "nodes": nodes,
         "shards": shards,
         "databases": seen["databases"],
@@ -142,8 +140,8 @@ class Overview:
     """Builds the console's overview from the status of each node, and from the cluster's status as
     the leader of the cluster map's group reports it."""
 
-    def __init__(self, host: ConsoleHost, runner: TaskRunner) -> None:
-        self.collector = StatusCollector(host, runner)
+    def __init__(self, host: Runtime, runner: TaskRunner, requests: Callable[[], int]) -> None:
+        self.collector = StatusCollector(host, runner, requests)
         self._host = host
         self._runner = runner
         self._changes: Poller[ClusterStatus] = Poller(runner)
@@ -164,4 +162,7 @@ class Overview:
         steps = summary(
             config, answers, traffics, heard, None if isinstance(changes, str) else changes
         )
-        return await self._runner.run(steps) | {"node": host.name}
+        now, map = await self._runner.run(steps), host.agent_host.agent.map
+        for database in now["databases"]:
+            database["policy"] = figures.policy(map, database["group"])
+        return now | {"node": host.name, "at_s": time.time(), "policy": figures.policy(map, 0)}

@@ -108,6 +108,8 @@ class AdminServer:
         raise_level: Callable[[int], list[str]],
     ) -> None:
         self._status = status
+        #: Further pages of the HTTP port that the RPC `page` serves, by path. Services add them.
+        self.pages: dict[bytes, Callable[[], bytes]] = {}
         self._raise_level = raise_level
         self._peers = peers
         self._agent = agent
@@ -194,11 +196,13 @@ class AdminServer:
         self._agent.admin(encode(AdminEnvelope()), call.reply)
 
     def _serve_page(self, call: RpcCall, request: bytes) -> None:
-        """Answer with what the HTTP port serves at /status or /layout. No coordinator is needed."""
+        """Answer with what the HTTP port serves at a path. No coordinator is needed."""
         if request == b"/status":
             call.reply(json.encode(self._status()))
         elif request == b"/layout":
             call.reply(outline.encode(self._config))
+        elif request in self.pages:
+            call.reply(self.pages[request]())
         else:
             raise FormatError("it asks for an unknown page")
 

@@ -12,8 +12,8 @@
                "troubles"},
      "leaderless": [...], "group_problems": [...], "problems": [...], "serving": ...}
 
-`shards` has the shards of database 0, and only those count in a node's `shards` and `leads`.
-`databases` has the others, as `databases.DatabaseStatus` describes them.
+`shards` has the shards of database 0, and only those count in a node's `shards`. `databases` has
+the others, as `databases.DatabaseStatus` describes them. A node's `leads` counts both.
 
 A shard's numbers come from its leader. If no leader answers, `leader` is None, and the numbers are
 those of its most advanced replica. `lag` is the number of entries that each other replica lacks,
@@ -214,9 +214,7 @@ def merge_statuses_in_steps(
                 "cut_off": bool(status.get("cut_off")),
                 "problems": health.problem_texts(node.name),
                 "warnings": health.warnings(node.name),
-                "leads": sum(
-                    _leads(it) and "database" not in it for it in status.get("shards", [])
-                ),
+                "leads": sum(map(_leads, status.get("shards", []))),
                 "peers": status.get("peers", {}),
                 "clients": status.get("clients", {}),
                 "wal": status.get("wal", {}),

@@ -201,6 +201,9 @@ class LocalNodeStatus(TypedDict, total=False):
         refuses_writes: whether it refuses writes that add data, because its memory limit is reached
             or one of its shards lacks disk space.
         data_bytes, memory_bytes_max, memory_full, no_room: as in `state.NodeState`.
+        resident_bytes, cpu_s: the resident memory of the process (0 if unknown), and its CPU time.
+        cgroup_memory_bytes, cgroup_cpus: the limits of its cgroup at the start; 0 without one.
+        machine_memory_bytes: the size of the machine's memory.
         replica_states: the faults of its replicas, and what it knows as a leader.
         lagging: the groups whose leaders say that its replica lags.
         disk_free_bytes, disk_size_bytes, disk_low, disk_short: see `space.DiskMonitor`.
@@ -246,6 +249,11 @@ class LocalNodeStatus(TypedDict, total=False):
     memory_bytes_max: int
     memory_full: bool
     no_room: list[int]
+    resident_bytes: int
+    cpu_s: float
+    cgroup_memory_bytes: int
+    cgroup_cpus: float
+    machine_memory_bytes: int
     replica_states: ReplicaStates
     lagging: list[int]
     disk_free_bytes: int

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from ringleader.limits import CELL_GROUP, SHARDS_MAX
 from ringleader.runtime.config.layout import ShardLayout
@@ -30,12 +31,28 @@ class _Group:
     is_warned: bool = False
 
 
+class LeaderChange(NamedTuple):
+    """An election in a group, or with `leader` "" a long time without a leader after `term`.
+
+    `is_first` is set for the first leader that this node learns of, who may have led for long.
+    """
+
+    spec: ShardLayout
+    leader: str
+    term: int
+    why: str
+    is_first: bool = False
+
+
 class LeaderChangeLogger:
     """Logs elections, new leaders and long times without a leader in a node's consensus groups.
 
     Args:
         absence: returns why a node cannot lead or vote, such as "is stopping"; or "".
         warn_after_s: an election that takes longer gets a warning.
+
+    Attributes:
+        on_change: is told of each new leader, and of each warning.
     """
 
     def __init__(
@@ -45,6 +62,7 @@ class LeaderChangeLogger:
         absence: Callable[[str], str],
         warn_after_s: float,
     ) -> None:
+        self.on_change: Callable[[LeaderChange], None] = lambda change: None
         self._groups: dict[int, _Group] = {}
         self._logger = logger
         self._absence = absence
@@ -93,6 +111,8 @@ class LeaderChangeLogger:
             why = f"{leader} is preferred to {old}"
         else:
             why = self._why_replaced(old)
+        if (leader, term) != (old, group.term):
+            self.on_change(LeaderChange(group.spec, leader, term, why, is_first=not old))
         group.leader, group.term, group.lost_s, group.is_warned = leader, term, None, False
         return "new leader", {"leader": leader, "why": why}
 
@@ -106,7 +126,9 @@ class LeaderChangeLogger:
             return None
         group.is_warned = True
         absent = [f"{it} {why}" for it in sorted(group.spec.replicas) if (why := self._absence(it))]
-        return "no leader", {"why": "; ".join(absent) or "all replicas answer, but none is elected"}
+        cause = "; ".join(absent) or "all replicas answer, but none is elected"
+        self.on_change(LeaderChange(group.spec, "", group.term, cause))
+        return "no leader", {"why": cause}
 
     def _why_replaced(self, old: str) -> str:
         """Return the likely reason why the node `old` no longer leads."""

@@ -136,6 +136,11 @@ class Metrics:
 
     # --- the page -------------------------------------------------------------------------------
 
+    @property
+    def command_count(self) -> int:
+        """The number of commands that were counted, of all kinds and outcomes."""
+        return self._outcomes.total()
+
     def set_datacenters(self, datacenters: dict[str, str]) -> None:
         """Set the datacenter of each node, by name, for the `dc` label of lag and peer metrics."""
         self._dc_of = dict(datacenters)
@@ -195,6 +200,12 @@ class _Collector:
         yield _gauge("epoch", "The epoch of the node's cluster map.", status.get("epoch", 0))
         yield _gauge("moves", "Replicas being moved in the cluster.", status.get("moves", 0))
         yield _gauge("memory_bytes", "Resident memory of the process.", resident_bytes())
+        for key, name, words in (
+            ("cgroup_memory_bytes", "memory_limit_bytes", "The cgroup's memory limit, or 0."),
+            ("data_bytes", "data_bytes", "Size of the data that counts towards memory_bytes_max."),
+            ("memory_bytes_max", "data_limit_bytes", "The limit memory_bytes_max, or 0."),
+        ):
+            yield _gauge(name, words, value if isinstance(value := status.get(key), int) else 0)
         yield CounterMetricFamily(
             "ringleader_slow_turns",
             "Iterations of the event loop that took more than 50 ms.",

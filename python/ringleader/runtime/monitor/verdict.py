@@ -20,7 +20,7 @@ from enum import IntEnum
 from types import MappingProxyType
 from typing import Final, NamedTuple, TypeAlias
 
-from ringleader.limits import CELL_GROUP, SHARDS_MAX
+from ringleader.limits import CELL_GROUP, MEMORY_WARNING_PART, SHARDS_MAX
 from ringleader.runtime.monitor import state as kinds
 from ringleader.runtime.monitor.state import LAGGING_S, Fault, NodeState
 
@@ -246,6 +246,9 @@ def _shortages(state: NodeState) -> Iterable[Problem]:
         if not state.memory_bytes_max:  # an older release does not tell the two causes apart
             why = "memory_bytes_max is reached, or no majority has disk space"
         yield Problem(Severity.CAPACITY, f"{text}: {why}", is_refusal=True)
+    elif 0 < MEMORY_WARNING_PART * state.memory_bytes_max <= state.data_bytes:
+        text = f"memory is low: its data takes over {MEMORY_WARNING_PART * 100:.0f} % of"
+        yield Problem(Severity.WARNING, f"{text} memory_bytes_max; delete keys or raise the limit")
     for number, database in state.databases.items():
         if database.is_full and number in state.replicas.leads:
             text = (

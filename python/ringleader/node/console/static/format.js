@@ -21,3 +21,10 @@ export const duration = known((seconds) => {
   if (seconds < 5400) return `${Math.round(seconds / 60)} min`;
   return seconds < 172800 ? `${short(seconds / 3600)} h` : `${short(seconds / 86400)} days`;
 });
+
+export const percent = known((part) => `${part < 0.0995 ? (100 * part).toFixed(1).replace(".0", "") : count(100 * part)} %`);
+
+/** The local time of day of a moment, which is given in seconds since 1970. */
+export const clock = (atS, hasSeconds = true) =>
+  new Date(atS * 1000).toLocaleTimeString("en-GB", { timeStyle: hasSeconds ? "medium" : "short" });
+export const hostPort = (host, port) => `${host.includes(":") ? `[${host}]` : host}:${port}`;

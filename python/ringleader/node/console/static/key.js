@@ -10,25 +10,32 @@ let asked = 0;
 function content(key, found) {
   if (found.trouble) return note("bad", [userText(key), ` cannot be read now: ${found.trouble}`]);
   if (found.type === "none") return h("p", userText(key), " does not exist. This is where it would be.");
-  const size = found.type === "hash" ? plural(found.fields, "field") : bytes(found.bytes);
+  const size = found.type === "hash" ? plural(found.fields, "field") : found.bytes != null && bytes(found.bytes);
   const end = found.ttl_ms >= 0 ? `expires in ${duration(found.ttl_ms / 1000)}` : "does not expire";
   return [
-    h("p", userText(key), ` is a ${found.type} of ${size}, and ${end}.`),
+    h("p", userText(key), ` is a ${found.type}${size ? ` of ${size}` : ""}, and ${end}.`),
     found.value && h("pre.user", found.value),
   ];
 }
 
+/** Offer the databases that exist.  With database 0 alone, there is no choice. */
+export function listDatabases({ databases }) {
+  const numbers = [0, ...databases.map((it) => it.number)];
+  byId("key-db").parentNode.hidden = databases.length === 0;
+  show(byId("key-db"), numbers.map((value) => h("option", { value, "data-key": value }, value)));
+}
+
 export async function findKey(now) {
   const [key, number] = [byId("key-name").value, ++asked];
-  const found = await askProtected("key", { key });
+  const found = await askProtected("key", { key, db: byId("key-db").value });
   if (number !== asked) return;
   if (found.access || found.error) return show(byId("key-result"), found.error && note("bad", found.error));
   const nodes = now?.nodes ?? [];
   const dc = nodes.find((node) => node.name === found.leader)?.dc;
   show(byId("key-result"), h("div.stack",
     h("dl.row.tiles",
-      tile("Slot", found.slot, "", "of 0–16383"),
-      tile("Shard", found.shard, "", replicas(found.replicas, found.leader, nodes)),
+      found.database === 0 && tile("Slot", found.slot, "", "of 0–16383"),
+      tile(found.database ? "Database" : "Shard", found.database || found.shard, "", replicas(found.replicas, found.leader, nodes)),
       tile("Leader", found.leader ?? "none", "", dc && `in ${dc}`, found.leader ? "" : "bad"),
       tile("Time", ms(found.took_ms), "", `one linearizable read${now ? ` from ${now.node}` : ""}`)),
     content(key, found)));

@@ -1,4 +1,4 @@
-// The view "Locks": sessions in doubt, then each lock with its queue.
+// The view "Locks": sessions in jeopardy, then each lock with its queue.
 
 import { askProtected } from "./api.js";
 import { byId, h, show } from "./dom.js";
@@ -9,9 +9,9 @@ const STATES = { holds: ["good", "holds"], waits: ["plain", "waits"], delays: ["
 let part = "";
 
 function doubts({ doubts: items, doubt_count: all }) {
-  return all > 0 && card(`${plural(all, "session")} in doubt`,
+  return all > 0 && card(`${plural(all, "session")} in jeopardy`,
     "Silent for two thirds of the timeout. A session that expires loses its locks.",
-    table("Sessions in doubt", [
+    table("Sessions in jeopardy", [
       ["Session", (it) => h("code", it.session)],
       ["Last heard at", (it) => it.node],
       ["Expires in", (it) => badge("warn", duration(it.left_s))],
@@ -26,7 +26,7 @@ function queues(locks) {
     return { key: path, title: [userText(path), " ", h("small", remark)], items: claims };
   });
   return table("Locks", [
-    ["State", (it) => [badge(...STATES[it.state]), " ", it.is_in_doubt && badge("warn", "in doubt")]],
+    ["State", (it) => [badge(...STATES[it.state]), " ", it.is_in_doubt && badge("warn", "in jeopardy")]],
     ["Who", (it) => (it.who ? userText(it.who) : "–")],
     ["Mode", (it) => (it.is_shared ? "shared" : "exclusive")],
     [">Asked", (it) => `${duration(it.since_s)} ago`],
@@ -45,11 +45,11 @@ export async function showLocks() {
   const remarks = [
     seen.count > seen.locks.length && `${seen.locks.length} of ${plural(seen.count, "lock")} are listed.`,
     seen.hidden > 0 && `ACLs hide ${plural(seen.hidden, "lock")}.`,
-    seen.knows_doubts && !seen.doubt_count && "No session is in doubt.",
+    seen.knows_doubts && !seen.doubt_count && "No session is in jeopardy.",
     `As of ${new Date(seen.at_ms).toLocaleTimeString()}.`,
   ].filter(Boolean);
   show(byId("locks-result"), h("div.stack",
-    !seen.knows_doubts && note("warn", "The leader is changing: sessions in doubt are not known."),
+    !seen.knows_doubts && note("warn", "The leader is changing: sessions in jeopardy are not known."),
     seen.locks.length > 0 ? queues(seen.locks) : empty(part ? "No such lock is held." : "No lock is held."),
     h("p.soft", remarks.join(" "))));
 }

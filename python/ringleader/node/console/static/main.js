@@ -2,14 +2,17 @@
 
 import { ask, askProtected, unlock } from "./api.js";
 import { byId, show } from "./dom.js";
-import { findKey } from "./key.js";
+import { showEvents } from "./events.js";
+import { clock } from "./format.js";
+import { findKey, listDatabases } from "./key.js";
 import { searchLocks, showLocks } from "./locks.js";
 import { makePlan, showMoves } from "./moves.js";
-import { remember, showNow } from "./now.js";
+import { showNow } from "./now.js";
 import { showSilence, showVerdict } from "./verdict.js";
 
 const PERIOD_MS = 1000;
-const VIEWS = ["now", "key", "moves", "locks"];
+const HISTORY_PERIOD_MS = 4000;
+const VIEWS = ["now", "events", "key", "moves", "locks"];
 
 let view = "now";
 let access = null;
@@ -17,11 +20,15 @@ let isPaused = false;
 /** The last overview, and its time. */
 let now = null;
 let nowAt = null;
+/** The last hour's figures, and the events. */
+let past = null;
 
-const isProtected = () => view === "key" || view === "locks";
+const needsStore = (name) => name === "key" || name === "locks";
+const isProtected = () => needsStore(view);
 const isOpen = () => access?.state === "open";
 
 function draw() {
+  if (now?.is_store === false && isProtected()) view = "now";
   const isShut = isProtected() && !isOpen();
   for (const name of VIEWS) byId(`view-${name}`).hidden = name !== view || isShut;
   for (const link of document.querySelectorAll("nav a")) link.ariaCurrent = link.hash === `#${view}` ? "page" : null;
@@ -29,9 +36,12 @@ function draw() {
   byId("gate-form").hidden = access?.state !== "password";
   show(byId("gate-why"), access?.why);
   if (now === null) return;
+  for (const link of document.querySelectorAll("nav a")) link.hidden = needsStore(link.hash.slice(1)) && !now.is_store;
   show(byId("cluster"), now.cluster);
-  show(byId("source"), isPaused ? `Paused at ${nowAt.toLocaleTimeString()}` : `Seen from ${now.node}`);
-  if (view === "now") showNow(now);
+  show(byId("source"), isPaused ? `Paused at ${clock(nowAt / 1000)}` : `Served by ${now.node}`);
+  if (view === "now") showNow(now, past);
+  if (view === "events") showEvents(now, past);
+  if (view === "key") listDatabases(now);
   if (view === "moves") showMoves(now);
 }
 
@@ -42,8 +52,14 @@ async function updateOverview() {
   if (answer.error) return showSilence(answer, now, nowAt);
   if (now === null) performance.mark("shown");
   [now, nowAt] = [answer, new Date()];
-  remember(now);
   showVerdict(now);
+  draw();
+}
+
+async function updateHistory() {
+  const answer = await ask("history");
+  if (answer.error || (isPaused && past !== null)) return;
+  past = answer;
   draw();
 }
 
@@ -53,11 +69,11 @@ async function updateProtected() {
 }
 
 /** One request at a time, and none from a hidden tab. */
-async function repeat(update) {
+async function repeat(update, periodMs = PERIOD_MS) {
   try {
     if (!document.hidden && !isPaused) await update();
   } finally {
-    setTimeout(repeat, PERIOD_MS, update);
+    setTimeout(repeat, periodMs, update, periodMs);
   }
 }
 
@@ -102,4 +118,5 @@ addEventListener("hashchange", () => {
 
 followAddress();
 repeat(updateOverview);
+repeat(updateHistory, HISTORY_PERIOD_MS);
 repeat(updateProtected);

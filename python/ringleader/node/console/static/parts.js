@@ -1,6 +1,7 @@
 // What the views are made of.  A tone is a class of theme.css.
 
 import { h } from "./dom.js";
+import { bytes } from "./format.js";
 
 export const badge = (tone, words) => h(`span.badge.${tone}`, words);
 export const note = (tone, words) => h(`p.note.${tone}`, words);
@@ -21,6 +22,17 @@ export function tile(label, value, unit, remark, tone = "") {
 
 export function bar(label, value, max, tone = "") {
   return h(`progress.${tone}`, { value, max: max || 1, "aria-label": label });
+}
+
+/** Data gets a warning from 80 % of its limit on. */
+export const memoryTone = (part, badFrom = 1) => (part >= badFrom ? "bad" : part >= 0.8 ? "warn" : "");
+
+/** Bytes against their limit, which is 0 if there is none. */
+export function usage(label, used, limit, badFrom) {
+  if (used == null) return "–";
+  if (!limit) return [bytes(used), " ", limit === 0 && h("small", "(no limit)")];
+  const tone = memoryTone(used / limit, badFrom);
+  return [bar(label, used, limit, tone), h(`span.amount.${tone}`, `${bytes(used)} of ${bytes(limit)}`)];
 }
 
 /**

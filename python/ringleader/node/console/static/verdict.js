@@ -1,7 +1,7 @@
 // What is wrong, in words, above every view.  Screen readers are told when the headline changes.
 
 import { byId, h, show } from "./dom.js";
-import { plural, sentence } from "./format.js";
+import { clock, hostPort, plural, sentence } from "./format.js";
 import { prose } from "./parts.js";
 
 function say(tone, headline, lines) {
@@ -42,11 +42,11 @@ export function showVerdict(now) {
 
 /** There is no overview.  `last` is the one before, if any, and `at` its time. */
 export function showSilence(answer, last, at) {
-  const address = ({ host, http_port }) => `http://${host.includes(":") ? `[${host}]` : host}:${http_port}/`;
-  const others = last?.nodes.filter((node) => node.alive && node.name !== last.node).slice(0, 8) ?? [];
+  const address = ({ host, http_port }) => `http://${hostPort(host, http_port)}/`;
+  const others = last?.nodes.filter((node) => node.alive && node.http_port && node.name !== last.node).slice(0, 8) ?? [];
   const headline = answer.isLost && last ? `${last.node}, which served this page, does not answer` : answer.error;
   say("bad", headline, [
-    last && `What you see is from ${at.toLocaleTimeString()}. This page keeps trying.`,
+    last && `What you see is from ${clock(at / 1000)}. This page keeps trying.`,
     others.length > 0 && ["Ask another node: ", others.map((it) => h("a", { href: address(it) }, it.name))],
   ].filter(Boolean));
   document.title = "No answer · ringleader";
