@@ -80,6 +80,11 @@ def test_the_invariants_hold_under_all_faults(seed: int) -> None:
     assert sound(replace(chosen, profile="wan-3dc")).coverage["operations checked"]
 
 
+def test_a_run_ends_although_each_repeat_of_a_script_breaks_its_connections() -> None:
+    chosen = settings(193, "all,failovers,pieces")
+    assert sound(replace(chosen, duration_us=2_000_000, consensus="raft")).coverage["commits"]
+
+
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_mistake_is_found(name: str) -> None:
     assert not TABLE.check(name)

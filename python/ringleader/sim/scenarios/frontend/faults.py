@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection
 from functools import partial
-from itertools import count
 from random import Random
 from typing import Final
 
@@ -21,9 +21,9 @@ BURST_CLIENTS: Final = 6
 BURST_US: Final = 80_000
 #: A split takes about this long if nothing fails.
 SPLIT_US: Final = 300_000
-#: The most times that one fault breaks connections. A simulated connection returns in no time, so
+#: The most breaks of connections at one moment. A simulated connection returns in no time, so
 #: breaks and repeated requests could otherwise cause each other for ever while the clock stands.
-_BREAKS_MAX: Final = 1000
+_BREAKS_MAX: Final = 100
 
 
 class BurstNemesis(ClusterNemesis):
@@ -35,6 +35,8 @@ class BurstNemesis(ClusterNemesis):
         super().__init__(operator, AppendClients(operator.site, 0), decisions)
         self.workers = workers
         self._burst_us = BURST_US + self.site.profile.rtt_max_us // 2
+        #: For each virtual moment, how often a request was to break connections.
+        self._breaks: Counter[int] = Counter()
 
     def _load(self, random: Random) -> None:
         """Begin a burst of calls."""
@@ -91,15 +93,20 @@ class BurstNemesis(ClusterNemesis):
         """For a while, break the connections of a node after about half of its requests. Those
         requests still arrive, at once or up to `late_us` later."""
         clock, until_us = self.site.clock, self.site.clock.now_us + lasts_us
-        breaks = count()
 
         def aim(node: Computer) -> None:
-            is_due = clock.now_us < until_us and not self._healed and random.randrange(2)
-            if is_due and next(breaks) < _BREAKS_MAX:
-                node.later(0, node.process.wire.reset, random.choice((0, 0, late_us // 4, late_us)))
+            if clock.now_us < until_us and not self._healed and random.randrange(2):
+                self._break_after_event(node, random.choice((0, 0, late_us // 4, late_us)))
 
         for node in self.site.running():
             node.process.wire.on_call = partial(aim, node)
+
+    def _break_after_event(self, node: Computer, late_us: int) -> None:
+        """Break a node's connections when its present event has ended."""
+        now_us = self.site.clock.now_us
+        self._breaks[now_us] += 1
+        if self._breaks[now_us] <= _BREAKS_MAX:
+            node.later(0, node.process.wire.reset, late_us)
 
     def _leap(self, decision: Decision, random: Random) -> None:
         """Move all wall clocks so far ahead that all sessions expire, with requests in flight."""

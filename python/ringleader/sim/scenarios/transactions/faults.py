@@ -105,7 +105,7 @@ class TransactionNemesis(BurstNemesis):
 
             def lose_replies() -> None:
                 if self.site.clock.now_us < until_us and not self._healed:
-                    node.later(0, wire.reset, 0)
+                    self._break_after_event(node, 0)
 
             wire.on_call = lose_replies
             node.run(wire.reset, 0)
