@@ -208,3 +208,33 @@ def test_a_single_initial_node_founds_no_second_cluster(pods: Pods) -> None:
     pods.stop("a", wipe=True)
     pods.start("a")
     pods.waits("a", "founds no new one")
+
+
+def test_an_interrupted_join_continues_and_a_backup_founds_a_new_cluster(pods: Pods) -> None:
+    pods.peers = "ab"
+    pods.start("ab")
+    pods.run("a", "serve", "--check")
+    until((pods.folder / "a" / "data").exists)
+    pods.run("a", "status", "--wait", "30")
+    token = pods.folder / "c" / "data" / "joining.json"
+    # The join fails after the cluster has accepted the node, at its first file.
+    blocker = token.with_name("password.new")
+    pods.start("c")
+    while not token.exists():
+        time.sleep(0.001)
+    blocker.mkdir()
+    assert pods.running["c"].wait(20) != 0
+    assert "c" in pods.map().nodes
+    blocker.rmdir()
+    pods.start("c")
+    pods.settle("abc")
+    with pods.client("c") as client:
+        assert client.set("key", "value")
+    pods.run("c", "backup", backup := str(pods.folder / "backup"))
+    pods.stop("abc", wipe=True)
+    pods.peers = "de"
+    pods.extra["d"] = pods.extra["e"] = {"RESTORE": backup, "SHARDS": ""}
+    pods.start("de")
+    pods.settle("de")
+    with pods.client("e") as client:
+        assert client.get("key") == b"value"

@@ -22,7 +22,7 @@ from ringleader.node.console import locks as console_locks
 from ringleader.runtime.backup import file as backup_file
 from ringleader.runtime.config import outline
 from ringleader.runtime.datadir import addresses
-from ringleader.runtime.membership import admin_server, joining, report, standalone
+from ringleader.runtime.membership import admin_server, discovery, joining, report, standalone
 from ringleader.runtime.membership.map import changes, cluster_map, interfaces, map_file, restored
 from ringleader.runtime.membership.moves import messages
 from ringleader.runtime.membership.planner import requests
@@ -48,6 +48,7 @@ MSGPACK: dict[str, Any] = {
     "map exchange": admin_server._MapExchange,
     "join request": joining.JoinApplication,
     "join reply": joining.JoinTerms | joining.JoinAccepted | joining.JoinDenied,
+    "discovery reply": discovery.Presence,
     "invitation request": joining.InvitationRequest,
     "invitation reply": joining.Invited | joining.JoinDenied,
     "join settings": standalone._Settings,

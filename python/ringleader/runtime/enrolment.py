@@ -56,6 +56,7 @@ class Enrolment:
         config: the node's validated settings, with its own address and its TLS files.
         proposal: the cluster that this node would found.
         check: raises ClusterFileError if the node could not run with this description.
+        restore: fills the directory from the backup of a description. It may block.
         refetch: whether an initial node copies the `Founding` instead of joining, because the
             caller then starts it with `--refetch`.
         is_new: whether to found a cluster although nodes of an earlier one connect.
@@ -69,6 +70,7 @@ class Enrolment:
         check: Callable[[Founding], object],
         logger: Logger,
         *,
+        restore: Callable[[Founding], None] = lambda founding: None,
         refetch: bool = False,
         is_new: bool = False,
     ) -> None:
@@ -81,7 +83,8 @@ class Enrolment:
         self._was_removed = (env.directory / identity.FILE_NAME).exists()
         #: Whether this node knows of a running cluster, and so must not found another one.
         self._knows_cluster = self._was_removed or (env.directory / joining.FILE_NAME).exists()
-        self._founding: Founding | None = None
+        self._restore = restore
+        self._founding = None if self._knows_cluster else discovery.read_founding(env.directory)
         self._started_s = time.time()
         self._why = "it asks its peers for their cluster"
 
@@ -127,13 +130,16 @@ class Enrolment:
     async def _rounds(self) -> None:
         """Ask the peers until the node is enrolled, and log why it waits."""
         began_s, logged, logged_s = time.monotonic(), "", 0.0
-        while why := await self._round(time.monotonic() - began_s):
+        while not self._founding and (why := await self._round(time.monotonic() - began_s)):
             self._why, now_s = why, time.monotonic()
             is_due = why != logged or now_s > logged_s + _LOG_AGAIN_S
             if is_due and (self._was_removed or now_s > began_s + QUIET_WAIT_S):
                 self._logger.warning("this node is in no cluster, and waits", why=why)
                 logged, logged_s = why, now_s
             await asyncio.sleep(min(max(_PAUSE_S_MIN, (now_s - began_s) / 10), _PAUSE_S_MAX))
+        if self._founding and self._founding.backup and not self._refetch:
+            self._why = "it is restoring a backup"
+            await _in_daemon_thread(self._restore, self._founding)
 
     async def _round(self, waited_s: float) -> str:
         """Ask all peers once, and apply the rules. Return why the node must wait, or ""."""
@@ -193,7 +199,8 @@ class Enrolment:
             if variable := _difference(mine, theirs):
                 return f"{peer.name} has another {variable}: give all initial nodes the same"
             nodes[peer.name] = next(it for it in theirs.nodes if it["name"] == peer.name)
-        founding = Founding(mine.cluster, list(nodes.values()))
+        token = int(time.time()) if mine.backup else 0
+        founding = Founding(mine.cluster, list(nodes.values()), mine.backup, token)
         self._check(founding)
         if (first := min(nodes)) != self._name:
             return f"it waits for {first} to found the cluster"
@@ -287,6 +294,8 @@ class Enrolment:
 
 def _difference(mine: Founding, theirs: Founding) -> str:
     """Return the variable in which two proposals differ, or "" if they describe one cluster."""
+    if mine.backup != theirs.backup:
+        return "RINGLEADER_RESTORE"
     for key, value in mine.cluster.items():
         if theirs.cluster.get(key) != value:
             return variable_of(key)
@@ -314,5 +323,5 @@ async def _in_daemon_thread(function: Callable[..., None], *args: object) -> Non
         except Exception as error:
             result.set_exception(error)
 
-    threading.Thread(target=run, name="joining", daemon=True).start()
+    threading.Thread(target=run, name="enrolment", daemon=True).start()
     await asyncio.wrap_future(result)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import shutil
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
@@ -25,6 +26,7 @@ from ringleader.runtime.monitor import certificates
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.peers.secret_files import write_certificates
 from ringleader.runtime.runtime import Runtime
+from ringleader.storage.directory import locked
 
 #: The pause before a node asks again to have its datacenter, zone or weight changed.
 _ASK_AGAIN_S: Final = 1.0
@@ -42,8 +44,16 @@ class BaseEnvironmentNode:
         IdentityError, OSError: the directory is damaged, or is not this node's.
     """
 
+    #: The id of the backup with which this node would found a cluster, in hexadecimal, or "".
+    backup_id = ""
+
     def __init__(self, env: Environment, *, refetch: bool = False, is_new: bool = False) -> None:
         self.env, self.refetch, self.is_new = env, refetch, is_new
+        if env.backup and env.service:
+            raise ClusterFileError(
+                "RINGLEADER_RESTORE: works only for the store: unset it, and restore replicated "
+                "objects with replicate(restore=)"
+            )
         self._check_directory()
         is_empty = not (env.directory / identity.FILE_NAME).exists()
         self.provisional = settings.provisional(env, may_found=env.is_initial and is_empty)
@@ -69,11 +79,37 @@ class BaseEnvironmentNode:
                     f"RINGLEADER_NODE: this node is called {name}, but {directory} has the data of "
                     f"{fields['node']}: set the variable to that name, or use another directory"
                 )
+        elif found == ["log"] and self._has_to_restore():
+            return  # a restore was interrupted
         elif found and not any(each.startswith(joining.FILE_NAME) for each in found):
             raise ClusterFileError(
                 f"RINGLEADER_DIR: {directory} is not a node's directory, but contains "
                 f"{', '.join(found[:4])}: choose an empty one, such as {directory / name}"
             )
+
+    def _has_to_restore(self) -> bool:
+        """Return whether the directory is that of an initial node which still lacks its backup."""
+        directory = self.env.directory
+        if self.refetch or (directory / identity.FILE_NAME).exists():
+            return False
+        founding = discovery.read_founding(directory)
+        return founding is not None and bool(founding.backup)
+
+    def _restore(self, logger: Logger, founding: discovery.Founding) -> None:
+        """Restore the backup on which the initial nodes have agreed, from its beginning."""
+        if self.backup_id != founding.backup:
+            raise ClusterFileError(
+                "RINGLEADER_RESTORE: must name the backup with which this cluster is being founded"
+            )
+        if (log := self.env.directory / "log").exists():
+            with locked(log):
+                shutil.rmtree(log)
+        self.restore(settings.founded(self.env, founding), founding)
+        logger.warning("restored a backup", file=self.env.backup)
+
+    def restore(self, config: ClusterConfig, founding: discovery.Founding) -> None:
+        """Fill the empty directory from the backup. A subclass that sets `backup_id` does this."""
+        raise NotImplementedError
 
     def _loader(self) -> Callable[[], ClusterConfig] | None:
         """Return the function that builds the node's settings, or None if it is in no cluster."""
@@ -83,6 +119,8 @@ class BaseEnvironmentNode:
                 return None  # a join was interrupted
             is_member = map.has(env.name, identity.read(directory)[identity.DISK])
             return partial(settings.mapped, env) if is_member else None
+        if self._has_to_restore():
+            return None
         if founding := discovery.read_founding(directory):
             return partial(settings.founded, env, founding)
         if (directory / identity.FILE_NAME).exists():
@@ -111,6 +149,7 @@ class BaseEnvironmentNode:
                 state = f"was removed, and waits for `ringleader cluster add {env.name}`"
             elif env.is_initial:
                 state += f", or founds {config.name} with {config.shards} shards"
+                state += f" from {env.backup}" if self.backup_id else ""
         where = f"keeps its data in {env.directory}, and serves clients at {own.host}:{own.port}"
         return [*self._warnings(), *advice], f"{env.name} {state}; it {where}"
 
@@ -134,8 +173,9 @@ class BaseEnvironmentNode:
             if load := self._loader():
                 return load
             await Enrolment(
-                env, self.provisional, settings.proposal(env), partial(settings.founded, env),
-                logger, refetch=self.refetch, is_new=self.is_new,
+                env, self.provisional, settings.proposal(env, self.backup_id),
+                partial(settings.founded, env), logger,
+                restore=partial(self._restore, logger), refetch=self.refetch, is_new=self.is_new,
             ).run(stop)  # fmt: skip
             self.refetch &= stored_map(directory) is None  # a join refetches by itself
         return None

@@ -33,7 +33,7 @@ _TIMEOUTS: Final = ("tick_ms", "heartbeat_ms", "election_ms")
 _CHANGEABLE: Final = tuple(key for key in ADDRESS if key not in ("host", "peer_port"))
 
 
-def proposal(env: Environment) -> Founding:
+def proposal(env: Environment, backup: str = "") -> Founding:
     """Return the cluster that this node would found. It knows only the addresses of its peers."""
     defaults = _CLUSTER | {"replicas": min(_REPLICAS, len(env.peers))} | env.defaults
     own = {key: value for key, value in _own(env).items() if key not in _binding(env)}
@@ -43,6 +43,7 @@ def proposal(env: Environment) -> Founding:
             own if name == env.name else {"name": name, "host": host, "peer_port": port}
             for name, host, port in sorted(env.peers)
         ],
+        backup,
     )
 
 

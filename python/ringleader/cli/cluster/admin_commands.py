@@ -22,6 +22,7 @@ from ringleader.cli.cluster.admin_client import POLL_S, AdminClient, NotDoneErro
 from ringleader.cli.cluster.finding import key_directory
 from ringleader.cli.cluster.options import cluster_directory, refusals
 from ringleader.cli.cluster.screens import counted, duration
+from ringleader.runtime.config import environment
 from ringleader.runtime.datadir.identity import service_of
 from ringleader.runtime.membership.planner import admin_key, requests
 from ringleader.runtime.membership.planner.decide import INVITATION_MS
@@ -104,6 +105,9 @@ def _invitation(client: AdminClient, name: str, join_secret: str, leaving: str =
     status = client.status()
     node = min(status.nodes, key=lambda n: (n.state == "down", n.state != "up", n.name == leaving))
     address = f"{f'[{node.host}]' if ':' in node.host else node.host}:{node.peer_port}"
+    if environment.is_selected():  # the node's own variables lead it to the cluster
+        client.result |= {"address": address}
+        return f"{name} joins by itself if it runs within {duration(INVITATION_MS / 1000)}"
     if service_of(status.name):  # the new member's certificate takes the place of the secret
         client.result |= {"address": address}
         client.print_line(f"start the new member within {duration(INVITATION_MS / 1000)}, with:")

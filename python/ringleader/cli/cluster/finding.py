@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from ringleader.cli.cluster.options import default_directory
 from ringleader.errors import RefusedError, UnreachableError
 from ringleader.node import local
+from ringleader.runtime.config import environment
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.parse import load_config
 from ringleader.runtime.datadir import addresses, identity
 from ringleader.runtime.membership import standalone
-from ringleader.runtime.membership.map import relocation
+from ringleader.runtime.membership.map import map_file, relocation
 from ringleader.runtime.membership.map.effective import effective, stored_map
 from ringleader.runtime.monitor.collect import FetchPage, fetch_page
 from ringleader.runtime.peers import admin
@@ -38,6 +40,11 @@ def cluster_of(
     if directory is None:
         return load_config(file or "", secrets=secrets)
     folder = Path(directory)
+    if is_enrolling(folder):
+        raise UnreachableError(
+            f"the node in {folder} is in no cluster yet: its log, and /ready on its HTTP port, say "
+            "what it waits for"
+        )
     if is_node_directory(folder):
         if not (folder / identity.FILE_NAME).exists():
             raise RefusedError(
@@ -58,6 +65,14 @@ def cluster_of(
     files = () if read_only else Path(config.data_dir).glob(f"*/{addresses.FILE_NAME}")
     addresses.check_in_place(*sorted(file.parent for file in files))
     return current_config(load_config(config.path) if secrets else config)
+
+
+def is_enrolling(directory: Path) -> bool:
+    """Return whether this is the directory of a node that the environment configures, and that has
+    yet to found or join its cluster."""
+    is_own = environment.is_selected() and directory == Path(default_directory())
+    needed = identity.FILE_NAME, map_file.FILE_NAME
+    return is_own and not all((directory / name).exists() for name in needed)
 
 
 def check_store(directory: Path) -> None:

@@ -85,7 +85,7 @@ _RENAMED: Final = {
     "advertised.port": "ADVERTISED_CLIENT_PORT",
 }
 #: The variables that are no key of a cluster file.
-_OTHERS: Final = ("PEERS", "SECRET", "SECRET_FILE", "PASSWORD", "DIR", "CLASS", "LOCKS")
+_OTHERS: Final = ("PEERS", "SECRET", "SECRET_FILE", "PASSWORD", "DIR", "CLASS", "LOCKS", "RESTORE")
 #: The variables of other parts of ringleader.
 _FOREIGN: Final = re.compile(r"PURE|SIMD|CACHE|TOKEN|SEQUENCER|SOAK|SEED|(LOCK|TEST|BENCH)_.*")
 #: Kubernetes and Docker's links define such variables for a service whose name begins like ours.
@@ -126,6 +126,7 @@ class Environment:
         secrets: the cluster's secret, or two during a rotation, or none.
         has_locks: whether the node should host the lock service.
         target: the class of `serve --class`, or "".
+        backup: the file from which a new cluster is restored, or "".
         warnings: one for each unknown variable.
         service: the service that owns the shards, or "" for the store.
         defaults: that service's values for the top-level keys that are not set.
@@ -139,6 +140,7 @@ class Environment:
     secrets: tuple[str, ...] = field(repr=False)
     has_locks: bool
     target: str
+    backup: str
     warnings: tuple[str, ...]
     service: str = ""
     defaults: dict[str, Any] = field(default_factory=dict)
@@ -240,6 +242,7 @@ def read(
         secrets=_secrets(given, secret_file),
         has_locks=_typed("RINGLEADER_LOCKS", given.get("RINGLEADER_LOCKS", "true"), True),
         target=given.get("RINGLEADER_CLASS", ""),
+        backup=given.get("RINGLEADER_RESTORE", ""),
         warnings=tuple(_unknown(key, known) for key in sorted(given.keys() - known)),
     )
 

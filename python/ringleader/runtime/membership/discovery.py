@@ -31,16 +31,20 @@ PURPOSE: Final = "discover"
 _KEY: Final = b"ringleader discover 1"
 
 
-class Founding(Struct, frozen=True):
+class Founding(Struct, frozen=True, omit_defaults=True):
     """The description with which a cluster begins, in the keys of a cluster file.
 
     Attributes:
         cluster: the top-level keys on which all initial nodes must agree, such as `shards`.
         nodes: the `[[nodes]]` table of each initial node.
+        backup: the id of the backup with which the cluster begins, in hexadecimal, or "".
+        token: the time of that restore, as `ringleader restore --token` takes it.
     """
 
     cluster: dict[str, Any]
     nodes: list[dict[str, Any]]
+    backup: str = ""
+    token: int = 0
 
     def has(self, name: str) -> bool:
         """Return whether the named node is an initial node."""
