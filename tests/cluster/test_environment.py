@@ -60,11 +60,11 @@ class Pods:
         }
         return os.environ | {f"RINGLEADER_{key}": value for key, value in given.items()}
 
-    def start(self, names: str) -> None:
+    def start(self, names: str, *flags: str) -> None:
         for name in names:
             with (self.folder / f"{name}.log").open("wb") as log:
                 self.running[name] = subprocess.Popen(
-                    [*RINGLEADER, "serve"], env=self.environment(name), stderr=log
+                    [*RINGLEADER, "serve", *flags], env=self.environment(name), stderr=log
                 )
 
     def stop(self, names: str, *, wipe: bool = False) -> None:
@@ -237,4 +237,24 @@ def test_an_interrupted_join_continues_and_a_backup_founds_a_new_cluster(pods: P
     pods.start("de")
     pods.settle("de")
     with pods.client("e") as client:
+        assert client.get("key") == b"value"
+
+
+def test_one_of_two_nodes_on_loopback_without_a_secret_needs_refetch(pods: Pods) -> None:
+    pods.peers = "ab"
+    pods.extra["a"] = pods.extra["b"] = {"SECRET": "", "PASSWORD": ""}
+    pods.start("ab")
+    pods.settle("ab")
+    with pods.client("b", "") as client:
+        assert client.set("key", "value")
+    pods.stop("a", wipe=True)
+    pods.start("a")
+    pods.waits("a", "--refetch")
+    pods.stop("a")
+    pods.start("a", "--refetch")
+    pods.settle("ab")
+    pods.stop("a")
+    pods.start("a")
+    pods.settle("ab")
+    with pods.client("a", "") as client:
         assert client.get("key") == b"value"

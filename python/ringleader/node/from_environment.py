@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
@@ -15,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from ringleader._cgroup import read_limits
-from ringleader.errors import ClusterFileError, FormatError, SettingError
+from ringleader.errors import ClusterFileError, RingleaderError
 from ringleader.node import sizing
 from ringleader.node.backup.file import Backup
 from ringleader.node.backup.restore import restore
@@ -92,13 +93,9 @@ def _naming_the_backup() -> Iterator[None]:
     """Turn the errors of reading or restoring a backup into errors about its variable."""
     try:
         yield
-    except (
-        FormatError,
-        SettingError,
-        FileNotFoundError,
-        PermissionError,
-        IsADirectoryError,
-    ) as error:
+    except (RingleaderError, OSError) as error:
+        if getattr(error, "errno", None) == errno.ENOSPC:
+            raise  # a later start may succeed
         raise ClusterFileError(f"RINGLEADER_RESTORE: {error}") from error
 
 

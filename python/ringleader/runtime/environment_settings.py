@@ -72,6 +72,9 @@ def provisional(env: Environment, *, may_found: bool) -> ClusterConfig:
     ]
     nodes = [_own(env), *others]
     config = env.parse(_local(env) | cluster | {"nodes": nodes}, is_local=True)
+    # `is_local` skips the checks of the datacenters, which are unknown, but also that of the ports.
+    alone = {"name": "alone", "shards": 1, "replicas": 1, "nodes": [_own(env) | {"weight": 1}]}
+    env.parse(alone | {"locks": {}} if config.locks else alone)
     _check_protection(env, config)
     return _finished(env, config)
 

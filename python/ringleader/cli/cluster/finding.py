@@ -12,7 +12,7 @@ from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.parse import load_config
 from ringleader.runtime.datadir import addresses, identity
 from ringleader.runtime.membership import standalone
-from ringleader.runtime.membership.map import map_file, relocation
+from ringleader.runtime.membership.map import relocation
 from ringleader.runtime.membership.map.effective import effective, stored_map
 from ringleader.runtime.monitor.collect import FetchPage, fetch_page
 from ringleader.runtime.peers import admin
@@ -71,8 +71,7 @@ def is_enrolling(directory: Path) -> bool:
     """Return whether this is the directory of a node that the environment configures, and that has
     yet to found or join its cluster."""
     is_own = environment.is_selected() and directory == Path(default_directory())
-    needed = identity.FILE_NAME, map_file.FILE_NAME
-    return is_own and not all((directory / name).exists() for name in needed)
+    return is_own and not ((directory / identity.FILE_NAME).exists() and stored_map(directory))
 
 
 def check_store(directory: Path) -> None:
