@@ -14,6 +14,7 @@ from ringleader.consensus import paxos, raft
 from ringleader.consensus.driver import Driver
 from ringleader.consensus.membership import ConfChange
 from ringleader.consensus.quorum import Flexible, Majority
+from ringleader.consensus.raft.messages import RequestVote, VoteReply
 from ringleader.consensus.repair import (
     ABSTAINS,
     Abstention,
@@ -257,6 +258,32 @@ def test_a_quorum_is_not_enough_because_the_candidate_may_be_outside_it(family: 
     group.drivers["a"].change_config(ConfChange(remove=["e"]))
     group.run(2 * ELECTION, only="ac")
     assert not group["c"].repairing, "a voter that was removed is not waited for"
+
+
+def test_a_repaired_member_grants_no_vote_in_the_term_of_its_repair() -> None:
+    group = Group(raft, pre_vote=False, check_quorum=False)
+    for name in "bc":
+        group[name].campaign()
+        group.drivers[name].pump()
+    group.deliver()
+    term = group["b"].term
+    assert (group.leaders(), group["c"].term, group["c"].vote) == (["b"], term, "c")
+    request = next(
+        it
+        for it in group.sent
+        if isinstance(it, RequestVote) and (it.sender, it.to, it.term) == ("b", "c", term)
+    )
+    image = group.image("c")
+    assert group.write("b", b"new") == ["applied"]
+    group.put_back("c", image)
+    group.run_until(lambda: bool(group["c"].losses) and not group["c"].repairing)
+    group.write("b", b"newer")
+    group.start("c")
+    assert (group["c"].term, group["c"].vote) == (term, "b")
+    group.sent.clear()
+    group.send([request, RequestVote("a", "c", term, 100, term - 1, False, True)])
+    group.deliver()
+    assert [it.granted for it in group.sent if isinstance(it, VoteReply)] == [False, False]
 
 
 def test_the_next_leader_finishes_the_repair(family: Any) -> None:

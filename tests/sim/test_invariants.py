@@ -22,6 +22,7 @@ from ringleader.consensus.raft.messages import (
     VoteReply,
 )
 from ringleader.consensus.ready import BytesSource, Ready, Snapshot
+from ringleader.consensus.repair import ABSTAINS
 from ringleader.sim.clock import Clock
 from ringleader.sim.invariants import INVARIANTS
 from ringleader.sim.raft_checker import RaftChecker, intersect
@@ -127,6 +128,62 @@ class Test1ElectionSafety:
         node.vote = 3
         with broken(1, "after 1"):
             node.after()
+
+
+class Test1AfterARepair:
+    """Node 3 has voted for itself in term 1, which node 1 leads, and now abstains."""
+
+    @pytest.fixture
+    def node(self, group: Group) -> Any:
+        node: Any = group[3]
+        node.term, node.vote = 1, 3
+        node.write()
+        group.elect(1, 1)
+        node.vote = ABSTAINS
+        node.write()
+        return node
+
+    @pytest.fixture(params=["confirmed", "restarted", "restarted before the confirmation"])
+    def repaired(self, node: CheckedNode, request: pytest.FixtureRequest) -> CheckedNode:
+        node.vote = 1
+        node.write(sync=request.param != "restarted before the confirmation")
+        if request.param != "confirmed":
+            node.written.clear()
+            node.start(1, 1)
+        node.write()
+        return node
+
+    def test_the_record_of_the_leader_is_no_vote(self, group: Group, repaired: CheckedNode) -> None:
+        assert group.checker.grants[1] == {1: 1, 2: 1, 3: 3}
+        with broken(6, "its durable vote"):
+            repaired.send(VoteReply(3, 1, 1, True))
+
+    @pytest.mark.parametrize("vote", [None, 2, 3])
+    @pytest.mark.parametrize("restarts", [False, True])
+    def test_it_ends_with_another_vote(
+        self, node: CheckedNode, vote: int | None, restarts: bool
+    ) -> None:
+        node.vote = vote
+        node.write(sync=False)
+        with broken(1, "ends its repair"):
+            node.start(1, vote) if restarts else node.sync()
+
+    @pytest.mark.parametrize("vote", [None, 2, 3])
+    def test_another_vote_in_that_term(self, repaired: CheckedNode, vote: int | None) -> None:
+        repaired.vote = vote
+        with broken(1, "after voting for 1"):
+            repaired.write()
+
+    def test_a_second_leader_in_that_term(self, repaired: CheckedNode) -> None:
+        repaired.role = "leader"
+        with broken(1, "which 1 has led"):
+            repaired.after()
+
+    def test_its_vote_counts_in_the_next_term(self, group: Group, repaired: CheckedNode) -> None:
+        group.elect(2, 2, voters=(2, 3))
+        repaired.vote = 1
+        with broken(1, "after voting for 2"):
+            repaired.write()
 
 
 def test_2_a_leader_overwrites_its_log(group: Group) -> None:

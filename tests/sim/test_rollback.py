@@ -40,3 +40,10 @@ def test_acknowledgements_from_before_the_loss_may_arrive_after_it() -> None:
     faults = "network,crash,disk,membership,pieces,rollback"
     settings = runner.Settings(38, "lan-3", faults, 10 * SECOND, clients=2, consensus="paxos")
     assert runner.run(settings).failure is None
+
+
+def test_a_candidate_is_repaired_in_the_term_that_it_lost() -> None:
+    faults = "network,crash,membership,rollback"
+    report = runner.run(runner.Settings(490467019, "lan-5", faults, 10 * SECOND, clients=2))
+    assert report.failure is None
+    assert report.coverage["votes replaced by a repair"]

@@ -177,6 +177,7 @@ class RaftChecker(Checker[RaftShadow]):
             self.coverage["restarts with writes under way"] += 1
             if len(words) < len(s.words):
                 self.coverage["restarts that lost unsynced writes"] += 1
+        is_grant = self._is_grant(s, hard_state)
         self._begin_boot(s, core, hard_state, snapshot_index)
         s.words = words
         s.durable = words[:]
@@ -186,7 +187,7 @@ class RaftChecker(Checker[RaftShadow]):
             self._check_run(s, base + 1, words[base + 1 :], items)
             skip = snapshot_index - base  # the snapshot's membership covers these entries
             self._note_configs(s, snapshot_index + 1, words[snapshot_index + 1 :], items[skip:])
-        if hard_state.vote not in (None, ABSTAINS):  # it may be durable without being confirmed
+        if is_grant and hard_state.vote is not None:  # it may be durable without being confirmed
             self.grants.setdefault(hard_state.term, {}).setdefault(node, hard_state.vote)
         s.commit = core.commit
         if s.commit >= len(self.ledger) or words[s.commit] != self.ledger[s.commit]:
@@ -410,8 +411,8 @@ class RaftChecker(Checker[RaftShadow]):
             term, vote = hard_state.term, hard_state.vote
             if term < s.durable_term:
                 self.violate(6, node, f"writes term {term} after term {s.durable_term}")
-            if ABSTAINS in (vote, s.durable_vote if term == s.durable_term else None):
-                s.durable_term, s.durable_vote = term, vote  # a repair begins or ends
+            if not self._is_grant(s, hard_state):
+                s.durable_term, s.durable_vote = term, vote
                 return
             if term == s.durable_term and s.durable_vote not in (None, vote):
                 self.violate(
@@ -424,6 +425,30 @@ class RaftChecker(Checker[RaftShadow]):
                     self.violate(
                         1, node, f"votes for {vote} in term {term}, earlier for {voters[node]}"
                     )
+
+    def _is_grant(self, s: RaftShadow, hard_state: HardState) -> bool:
+        """Return whether the vote in a node's next durable hard state belongs to an election.
+
+        A repair writes two votes that do not: `ABSTAINS`, and at its end the term's leader, which
+        keeps the node from voting again in that term. Check that the second names that leader
+        (invariant 1). Neither counts toward a quorum, or permits a granted `VoteReply`.
+        """
+        term, vote = hard_state.term, hard_state.vote
+        if vote == ABSTAINS:
+            return False
+        if term != s.durable_term:
+            return True
+        if s.durable_vote != ABSTAINS:
+            return term != s.repaired_in or vote != s.durable_vote
+        leader = self.leaders.get(term)
+        if vote is None or vote != leader:
+            self.violate(
+                1, s.id, f"ends its repair with a vote for {vote} in term {term}, led by {leader}"
+            )
+        s.repaired_in = term
+        if self.grants.get(term, {}).get(s.id, vote) != vote:
+            self.coverage["votes replaced by a repair"] += 1
+        return False
 
     # --- the network -------------------------------------------------------------------------
 

@@ -34,9 +34,10 @@ class RaftShadow(BaseShadow):
     configs     (index, membership), ascending: the configurations in `words`.
     is_witness  the node is or was a witness, so its log has no payloads.
     offered     (term, index) of the last entry sent to it, which may still be in flight.
+    repaired_in the last term in which its disk recorded the end of a repair, or None.
     """
 
-    __slots__ = ("configs", "durable", "is_witness", "offered", "words")
+    __slots__ = ("configs", "durable", "is_witness", "offered", "repaired_in", "words")
 
     def __init__(self, node: NodeId) -> None:
         self.words: list[int] = [0]
@@ -44,6 +45,7 @@ class RaftShadow(BaseShadow):
         self.configs: list[tuple[int, Membership]] = []
         self.is_witness = False
         self.offered = (0, 0)
+        self.repaired_in: int | None = None
         super().__init__(node)
 
     def copy(self) -> RaftShadow:
