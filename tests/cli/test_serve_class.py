@@ -252,3 +252,24 @@ def test_members_with_their_own_certificates_join_refetch_and_replace(start: Sta
     wait_for(lambda: "b" not in stored_map(Path("d")).nodes, "the end of the replacement")
     kill(a)
     assert add_at("d") == 4
+
+
+def test_the_environment_configures_a_member_and_flags_win() -> None:
+    Path("secret").write_text(SECRET, "utf-8")
+    given = {"CLASS": COUNTER, "PEERS": "a.set,b.set", "NODE": "a", "DIR": "data"}
+    given |= {"SECRET_FILE": "secret", "CLIENT_PORT": "7001", "PASSWORD": "unused"}
+    env = {f"RINGLEADER_{key}": value for key, value in given.items()}
+    checked = invoke("serve --check", **env)
+    assert checked.exit_code == 0, checked.stderr
+    assert "a.set:7001" in checked.stdout
+    assert "warning: RINGLEADER_PASSWORD" in checked.stdout
+    assert "b.set:7002" in invoke("serve --check --port 7002 --node b", **env).stdout
+    assert invoke("token", **env).stdout == client_token(SECRET) + "\n"
+    for flags, changed, named in (
+        ("--join", {}, "RINGLEADER_PEERS"),
+        ("", {"RINGLEADER_SECRET_FILE": ""}, "RINGLEADER_SECRET"),
+        ("", {"RINGLEADER_REPLICAS": "3"}, "RINGLEADER_REPLICAS"),
+    ):
+        refused = invoke(f"serve {flags}", **env | changed)
+        assert (refused.exit_code, named in refused.stderr) == (2, True)
+    assert not Path("data").exists()

@@ -91,7 +91,7 @@ class EmbeddedNode:
         self._make_services = make_services
         self._restore = restore
         self._serving: Future[None] = Future()
-        self._runner: _MemberRunner | None = None
+        self._runner: MemberRunner | None = None
         self._stopping = threading.Event()
         self._stop = asyncio.Event()
         self._pid = os.getpid()
@@ -250,7 +250,7 @@ class EmbeddedNode:
         else:
             self.ended.set_result(None)
 
-    def _prepare(self, logger: logs.Logger) -> _MemberRunner:
+    def _prepare(self, logger: logs.Logger) -> MemberRunner:
         """Check the directory, and only then write the certificates, and join if that is due."""
         settings, name, directory = self.settings, self.name, self.directory
         fields = stored_identity(settings, directory)
@@ -278,14 +278,14 @@ class EmbeddedNode:
                 settings, config_at_start(config, name, directory, refetch=refetch), directory
             )
         is_alone = not settings.own.peer_port and not config.is_local
-        runner = _MemberRunner(
+        runner = MemberRunner(
             config, name, directory, logger, self._make_services, refetch=refetch, is_new=is_alone
         )
         runner.label, runner.on_serving = settings.refetch, self._on_serving
         runner.replicas = settings.replicas if has_to_join and not settings.replaces else 0
         return runner
 
-    async def _run(self, runner: _MemberRunner) -> None:
+    async def _run(self, runner: MemberRunner) -> None:
         """Run the node on this loop, and raise the reason if it fails."""
 
         def log_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
@@ -306,7 +306,7 @@ class EmbeddedNode:
             self._serving.set_result(None)
 
 
-class _MemberRunner(Runner):
+class MemberRunner(Runner):
     """Runs a member's node, and keeps the records that its arguments call for.
 
     Attributes:

@@ -156,13 +156,18 @@ class Member(Generic[T]):
         name: this member's name in the cluster.
     """
 
-    def __init__(self, schema: Schema, settings: Settings) -> None:
+    def __init__(
+        self,
+        schema: Schema,
+        settings: Settings,
+        make_node: Callable[..., EmbeddedNode] = EmbeddedNode,
+    ) -> None:
         self.name = settings.name
         self._service = ObjectService(schema, self._on_fatal)
         self._calls = self._service.calls
         self._backups = BackupService()
         restore = partial(backups.restore, settings.restore, schema) if settings.restore else None
-        self._node = EmbeddedNode(settings, self._make_services, restore)
+        self._node = make_node(settings, self._make_services, restore)
         self._service.asks_for_replicas = self._node.asks_for_replicas
         self._was_started = False
         self._is_serving = False

@@ -156,7 +156,7 @@ def resolve(
         directory=folder,
         config=replace(parsed, is_embedded=True),
         secrets=secrets,
-        client_tls=_client_port_tls(parsed, name, secrets, client_ca),
+        client_tls=client_port_tls(parsed, name, secrets, client_ca),
         given=frozenset(given),
         join=join,
         replaces=replaces or "",
@@ -329,7 +329,7 @@ def _with_own_ports(
     return replace(config, nodes=tuple(own if it.name == name else it for it in config.nodes))
 
 
-def _client_port_tls(
+def client_port_tls(
     config: ClusterConfig, name: str, secrets: Sequence[str], client_ca: FilePath | None
 ) -> ssl.SSLContext | None:
     """Return the TLS context of this member's client port. Only on loopback may it have none."""
@@ -370,6 +370,11 @@ def _check_recovery(
         )
     if replaces is not None and not join:
         raise SettingError("replaces is for a new member: pass join=True as well")
+    check_refetch_label(refetch)
+
+
+def check_refetch_label(refetch: object) -> None:
+    """Raise a SettingError unless this is None or a valid label of a refetch."""
     most = limits.REFETCH_LABEL_CHARACTERS_MAX
     if refetch is not None and not (
         isinstance(refetch, str) and refetch.isprintable() and 0 < len(refetch) <= most

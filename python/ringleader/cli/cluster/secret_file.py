@@ -20,12 +20,12 @@ secret_file_option = click.option(
     "--secret-file",
     metavar="FILE",
     help="File with the output of `ringleader secret`, or with two secrets during a rotation.  "
-    f"[default: the variable {SECRET_VARIABLE}]",
+    f"[default: the variable {SECRET_VARIABLE} or {SECRET_VARIABLE}_FILE]",
 )
 
 
 def read_secrets(path: str | None) -> list[str]:
-    """Return the secrets in a file, or else in the environment variable, or [] if it is not set.
+    """Return the secrets in a file, or else those that the environment gives, or [].
 
     Raises:
         SettingError: the file or the variable is empty, or holds something else.
@@ -33,6 +33,8 @@ def read_secrets(path: str | None) -> list[str]:
     """
     from ringleader.runtime.config.cluster_secret import random_bytes
 
+    if path is None and not os.environ.get(SECRET_VARIABLE):
+        path = os.environ.get(f"{SECRET_VARIABLE}_FILE") or None
     if path is None:
         if (text := os.environ.get(SECRET_VARIABLE)) is None:
             return []
@@ -44,7 +46,7 @@ def read_secrets(path: str | None) -> list[str]:
     else:
         with open(path, "rb") as file:
             text = file.read(_FILE_BYTES_MAX).decode(errors="replace")
-    secrets = text.split() or [""]
+    secrets = text.replace(",", " ").split() or [""]
     try:
         for each in secrets:
             random_bytes(each)

@@ -92,7 +92,8 @@ def serve(
 
     With --class, the node is a member that replicates a Python class, as with `replicate`. Give it
     --node, --dir, --secret-file and each --member, and --port for the clients of `connect`. With
-    --class and --port alone, it is a temporary cluster of one on this machine.
+    --class and --port alone, it is a temporary cluster of one on this machine. Without --member
+    and --config, RINGLEADER_PEERS and the other variables configure a member too.
 
     Without --class, SIGHUP reloads the certificates, the passwords and the log level. If any of
     them has an error, none is changed.

@@ -27,7 +27,8 @@ from ringleader.errors import (
 )
 
 if TYPE_CHECKING:
-    from ringleader.replicated import Member
+    from ringleader.replicated import Member, TlsFiles
+    from ringleader.runtime.config.environment import Environment
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 
@@ -42,7 +43,9 @@ _OPTIONS: Final = (
         "--class",
         "target",
         metavar="MODULE:CLASS",
-        help="Replicate this Python class in place of the store. All options below need it.",
+        envvar="RINGLEADER_CLASS",
+        help="Replicate this Python class in place of the store. All options below need it.  "
+        "[default: the variable RINGLEADER_CLASS]",
     ),
     click.option(
         "--member",
@@ -84,6 +87,14 @@ _FLAGS: Final = {
     "secret": "--secret-file",
     "tls": "--tls-cert",
     "refetch": "--refetch-label",
+}
+#: The variable that each option overrides, if the environment configures the member.
+_VARIABLES: Final = {
+    "port": "RINGLEADER_CLIENT_PORT",
+    **{
+        key: f"RINGLEADER_{key.upper()}"
+        for key in ("http_port", "bind", "shards", "replicas", "consensus")
+    },
 }
 _ARGUMENT: Final = re.compile(
     r"^(me|members|directory|secret|client_ca|bind|port|http_port|join|replaces|shards|replicas"
@@ -213,12 +224,19 @@ def run_member(
     `arguments` are passed to `replicate` as they are.
     """
     from ringleader.replicated import TlsFiles, replicate
+    from ringleader.runtime.config import environment
 
     tls = None
     if tls_ca and tls_cert and tls_key:
         tls = TlsFiles(ca=tls_ca, cert=tls_cert, key=tls_key)
     elif (tls_ca, tls_cert, tls_key) != (None, None, None):
         raise click.UsageError("Give all of --tls-ca, --tls-cert and --tls-key, or none.")
+    if environment.is_selected() and not members and arguments["config"] is None:
+        env = _environment(secret_file, tls, arguments)
+        options = {key: arguments[key] for key in ("client_ca", "restore")}
+        return _run_from_environment(
+            target, env, check=check, upgrade=upgrade, refetch=refetch_label, **options
+        )
     addresses, secrets, cls = _members(members), read_secrets(secret_file), load_class(target)
     if tls is not None and secrets:
         raise click.UsageError(f"Give either --tls-ca or {secret_file or SECRET_VARIABLE}.")
@@ -234,14 +252,74 @@ def run_member(
         if check:
             click.echo(f"{target} can be replicated, and the options of {member.name} are valid")
             return 0
-        handler = logging.StreamHandler()
-        handler.setFormatter(_Formatter("%(asctime)s %(levelname)s %(message)s"))
-        logging.basicConfig(level=logging.INFO, handlers=[handler])
-        for number in (signal.SIGTERM, signal.SIGINT):
-            signal.signal(number, _interrupt_once)
-        with contextlib.suppress(KeyboardInterrupt), member:
-            return _serve(member, upgrade=upgrade)
+        with contextlib.suppress(KeyboardInterrupt):
+            _set_up_process("info")
+            with member:
+                return _serve(member, upgrade=upgrade)
         return 0
+
+
+def _environment(
+    secret_file: str | None, tls: TlsFiles | None, arguments: dict[str, Any]
+) -> Environment:
+    """Read the environment's variables, with the options in place of those that they override."""
+    from ringleader.runtime.config import environment
+
+    if arguments["join"] or arguments["replaces"]:
+        raise click.UsageError(
+            f"With {environment.PEERS}, a new member joins by itself: leave out --join and "
+            "--replaces. To replace a member, run `ringleader cluster replace` first."
+        )
+    flags = {
+        it: str(arguments[key]) for key, it in _VARIABLES.items() if arguments[key] is not None
+    }
+    if tls is not None:
+        flags |= {f"RINGLEADER_TLS_{it.upper()}": getattr(tls, it) for it in ("ca", "cert", "key")}
+        flags["RINGLEADER_TLS_PEERS"] = "true"
+    name, directory = arguments["me"], arguments["directory"]
+    return environment.read(
+        os.environ | flags, name=name, directory=directory, secret_file=secret_file
+    )
+
+
+def _run_from_environment(
+    target: str, env: Environment, *, check: bool, upgrade: bool, **options: str | None
+) -> int:
+    """Run a member that its environment configures until a signal stops it, as `run_member` does.
+
+    A member that is removed does not exit, because its orchestrator would restart it. It waits
+    until an operator invites it again.
+    """
+    from ringleader.replicated.from_environment import member_of
+
+    cls = load_class(target)
+    with _errors_with_flags(), contextlib.suppress(KeyboardInterrupt):
+        member: Member[Any]
+        member, node = member_of(cls, env, **options)
+        if check:
+            warnings, summary = node.describe()
+            for warning in warnings:
+                click.echo(f"warning: {warning}")
+            click.echo(f"{target} can be replicated. {summary}")
+            return 0
+        is_signalled = _set_up_process(node.provisional.log_level)
+        while True:
+            with member:
+                code = _serve(member, upgrade=upgrade)
+            if code or is_signalled():
+                return code
+            member, _ = member_of(cls, env, **options)
+    return 0
+
+
+def _set_up_process(log_level: str) -> Callable[[], bool]:
+    """Set up the log and the signals. Return a function that says whether a signal has come."""
+    handler = logging.StreamHandler()
+    handler.setFormatter(_Formatter("%(asctime)s %(levelname)s %(message)s"))
+    logging.basicConfig(level=log_level.upper(), handlers=[handler])
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, _interrupt_once)
+    return lambda: signal.getsignal(signal.SIGTERM) is not _interrupt_once
 
 
 def _interrupt_once(number: int, frame: object) -> None:
