@@ -7,16 +7,12 @@ because its orchestrator would restart it: it waits, as an empty one does, until
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import errno
-from collections.abc import Callable, Iterator
-from dataclasses import replace
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from ringleader._cgroup import read_limits
-from ringleader.errors import ClusterFileError, RingleaderError
 from ringleader.node import sizing
 from ringleader.node.backup.file import Backup
 from ringleader.node.backup.restore import restore
@@ -26,7 +22,13 @@ from ringleader.runtime import environment_settings as settings
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.environment import Environment
 from ringleader.runtime.datadir import identity
-from ringleader.runtime.environment_node import BaseEnvironmentNode, answer_discovery, keep_place
+from ringleader.runtime.environment_node import (
+    BaseEnvironmentNode,
+    answer_discovery,
+    keep_place,
+    naming_the_backup,
+    with_shards,
+)
 from ringleader.runtime.membership.discovery import Founding
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.runtime import Runtime
@@ -38,16 +40,16 @@ class EnvironmentNode(BaseEnvironmentNode):
     def __init__(self, env: Environment, *, refetch: bool = False, is_new: bool = False) -> None:
         is_empty = not (env.directory / identity.FILE_NAME).exists()
         if env.backup and env.is_initial and is_empty and not refetch:
-            with _naming_the_backup():
+            with naming_the_backup():
                 self._backup = Backup(Path(env.backup))
             self.backup_id = self._backup.id.hex()
-            env = _with_shards(env, self._backup.manifest.shards)
+            env = with_shards(env, self._backup.manifest.shards)
         super().__init__(env, refetch=refetch, is_new=is_new)
 
     def restore(self, config: ClusterConfig, founding: Founding) -> None:
         """Fill the empty directory from the backup."""
         name, directory = self.env.name, self.env.directory
-        with _naming_the_backup():
+        with naming_the_backup():
             restore(self._backup, config, name, directory, founding.token, lambda *step: None)
 
     def describe(self) -> tuple[list[str], str]:
@@ -86,26 +88,6 @@ class EnvironmentNode(BaseEnvironmentNode):
                 return False
             self.refetch = self.is_new = False
         return True
-
-
-@contextlib.contextmanager
-def _naming_the_backup() -> Iterator[None]:
-    """Turn the errors of reading or restoring a backup into errors about its variable."""
-    try:
-        yield
-    except (RingleaderError, OSError) as error:
-        if getattr(error, "errno", None) == errno.ENOSPC:
-            raise  # a later start may succeed
-        raise ClusterFileError(f"RINGLEADER_RESTORE: {error}") from error
-
-
-def _with_shards(env: Environment, shards: int) -> Environment:
-    """Return the variables with the number of shards of a backup, which is 0 if it has none."""
-    if shards and env.settings.get("shards", shards) != shards:
-        raise ClusterFileError(
-            f"RINGLEADER_SHARDS: must be {shards}, as in the backup of RINGLEADER_RESTORE, or unset"
-        )
-    return replace(env, settings=env.settings | {"shards": shards}) if shards else env
 
 
 class _Runner(NodeRunner):

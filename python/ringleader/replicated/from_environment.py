@@ -10,25 +10,33 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from ringleader.errors import MisuseError
 from ringleader.limits import MEMBER_ELECTION_MS
+from ringleader.replicated import backups
 from ringleader.replicated.embedded import EmbeddedNode, MemberRunner
 from ringleader.replicated.member import Member
 from ringleader.replicated.settings import (
     SERVICE,
     Settings,
-    absolute_path,
     check_refetch_label,
     client_port_tls,
 )
 from ringleader.runtime import environment_settings
 from ringleader.runtime.base.loop import new_loop
-from ringleader.runtime.config.cluster import Tls
+from ringleader.runtime.config.cluster import ClusterConfig, Tls
 from ringleader.runtime.config.environment import Environment, variable_of
 from ringleader.runtime.datadir import identity
-from ringleader.runtime.environment_node import BaseEnvironmentNode, answer_discovery, keep_place
+from ringleader.runtime.environment_node import (
+    BaseEnvironmentNode,
+    answer_discovery,
+    keep_place,
+    naming_the_backup,
+    with_shards,
+)
+from ringleader.runtime.membership.discovery import Founding
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.runtime import Runtime
 from ringleader.services.objects.schema import Schema
@@ -52,7 +60,6 @@ def member_of(
     *,
     client_ca: str | None = None,
     refetch: str | None = None,
-    restore: str | None = None,
 ) -> tuple[Member[T], BaseEnvironmentNode]:
     """Return a member that is not started, and its validated variables. Nothing is written yet.
 
@@ -68,7 +75,7 @@ def member_of(
     check_refetch_label(refetch)
     fields = identity.read(directory) if (directory / identity.FILE_NAME).exists() else {}
     is_due = refetch is not None and refetch not in fields.get(identity.REFETCH_LABELS, [])
-    node = BaseEnvironmentNode(_for_objects(env), refetch=is_due)
+    node = _Variables(_for_objects(env), schema, refetch=is_due)
     config = node.provisional
     with_own_tls = replace(config, tls=Tls()) if env.secrets else config
     settings = Settings(
@@ -79,7 +86,6 @@ def member_of(
         client_tls=client_port_tls(with_own_tls, env.name, env.secrets, client_ca),
         join=True,  # so the member never waits for initial members when it stops
         refetch=refetch or "",
-        restore=None if restore is None else absolute_path("restore", restore),
     )
     return Member(schema, settings, partial(_Node, node)), node
 
@@ -106,6 +112,26 @@ def _for_objects(env: Environment) -> Environment:
     )
 
 
+class _Variables(BaseEnvironmentNode):
+    """A member's validated variables, with the backup of objects that they may name."""
+
+    def __init__(self, env: Environment, schema: Schema, *, refetch: bool) -> None:
+        self._schema = schema
+        is_empty = not (env.directory / identity.FILE_NAME).exists()
+        if env.backup and env.is_initial and is_empty and not refetch:
+            with naming_the_backup():
+                backup = backups.ObjectBackup(Path(env.backup), schema)
+            self.backup_id = backup.id.hex()
+            env = with_shards(env, backup.manifest.shards)
+        super().__init__(env, refetch=refetch)
+
+    def restore(self, config: ClusterConfig, founding: Founding) -> None:
+        """Fill the empty directory from the backup."""
+        env = self.env
+        with naming_the_backup():
+            backups.restore(Path(env.backup), self._schema, config, env.name, env.directory)
+
+
 class _Node(EmbeddedNode):
     """A member's node that first waits until it is in a cluster.
 
@@ -128,8 +154,6 @@ class _Node(EmbeddedNode):
             raise MisuseError(f"the member {name} was stopped before it was in a cluster")
         self._stop = asyncio.Event()  # an event belongs to one loop
         config = replace(load(), is_embedded=True)
-        if self._restore is not None and not (config.is_local or node.refetch):
-            self._restore(config, name, directory)
         node.save(config)
         runner = _Runner(config, name, directory, logger, self._make_services, refetch=node.refetch)
         runner.label, runner.on_serving = self.settings.refetch, self._on_serving

@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from ringleader.errors import ClusterFileError, IdentityError
+from ringleader.errors import ClusterFileError, IdentityError, RingleaderError
 from ringleader.runtime import environment_settings as settings
 from ringleader.runtime.config import node_file
 from ringleader.runtime.config.cluster import ClusterConfig
@@ -49,11 +51,6 @@ class BaseEnvironmentNode:
 
     def __init__(self, env: Environment, *, refetch: bool = False, is_new: bool = False) -> None:
         self.env, self.refetch, self.is_new = env, refetch, is_new
-        if env.backup and env.service:
-            raise ClusterFileError(
-                "RINGLEADER_RESTORE: works only for the store: unset it, and restore replicated "
-                "objects with replicate(restore=)"
-            )
         self._check_directory()
         is_empty = not (env.directory / identity.FILE_NAME).exists()
         self.provisional = settings.provisional(env, may_found=env.is_initial and is_empty)
@@ -191,6 +188,26 @@ class BaseEnvironmentNode:
             config.check_identity(directory, name)  # this claims an empty directory
         with contextlib.suppress(OSError):  # a node must start on a full disk
             node_file.write(directory, config, own.binding)
+
+
+@contextlib.contextmanager
+def naming_the_backup() -> Iterator[None]:
+    """Turn the errors of reading or restoring a backup into errors about its variable."""
+    try:
+        yield
+    except (RingleaderError, OSError) as error:
+        if getattr(error, "errno", None) == errno.ENOSPC:
+            raise  # a later start may succeed
+        raise ClusterFileError(f"RINGLEADER_RESTORE: {error}") from error
+
+
+def with_shards(env: Environment, shards: int) -> Environment:
+    """Return the variables with the number of shards of a backup, which is 0 if it has none."""
+    if shards and env.settings.get("shards", shards) != shards:
+        raise ClusterFileError(
+            f"RINGLEADER_SHARDS: must be {shards}, as in the backup of RINGLEADER_RESTORE, or unset"
+        )
+    return replace(env, settings=env.settings | {"shards": shards}) if shards else env
 
 
 def answer_discovery(runtime: Runtime) -> None:

@@ -93,7 +93,7 @@ _VARIABLES: Final = {
     "port": "RINGLEADER_CLIENT_PORT",
     **{
         key: f"RINGLEADER_{key.upper()}"
-        for key in ("http_port", "bind", "shards", "replicas", "consensus")
+        for key in ("http_port", "bind", "shards", "replicas", "consensus", "restore")
     },
 }
 _ARGUMENT: Final = re.compile(
@@ -233,10 +233,8 @@ def run_member(
         raise click.UsageError("Give all of --tls-ca, --tls-cert and --tls-key, or none.")
     if environment.is_selected() and not members and arguments["config"] is None:
         env = _environment(secret_file, tls, arguments)
-        options = {key: arguments[key] for key in ("client_ca", "restore")}
-        return _run_from_environment(
-            target, env, check=check, upgrade=upgrade, refetch=refetch_label, **options
-        )
+        options = {"client_ca": arguments["client_ca"], "refetch": refetch_label}
+        return _run_from_environment(target, env, check=check, upgrade=upgrade, **options)
     addresses, secrets, cls = _members(members), read_secrets(secret_file), load_class(target)
     if tls is not None and secrets:
         raise click.UsageError(f"Give either --tls-ca or {secret_file or SECRET_VARIABLE}.")
