@@ -33,9 +33,9 @@ from ringleader.replicated.settings import Settings, for_directory, stored_ident
 from ringleader.runtime.base.loop import new_loop
 from ringleader.runtime.config import node_file
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.datadir import addresses, identity
-from ringleader.runtime.membership import agent
-from ringleader.runtime.membership.map.effective import config_at_start, stored_map
+from ringleader.runtime.datadir import identity
+from ringleader.runtime.membership import agent, standalone
+from ringleader.runtime.membership.map.effective import config_at_start
 from ringleader.runtime.membership.planner import goal
 from ringleader.runtime.membership.planner.requests import (
     AdminReply,
@@ -362,9 +362,5 @@ def _override_ports(settings: Settings, current: ClusterConfig, directory: Path)
     """Make `port` and `http_port` take effect, where the cluster map has other values for them."""
     name, own, there = settings.name, settings.own, current.node(settings.name)
     keys = [key for key in ("port", "http_port") if getattr(own, key) != getattr(there, key)]
-    if keys and (map := stored_map(directory)) is not None:
-        overrides = addresses.read(directory).overrides
-        changes = {key: (getattr(map.nodes[name], key), getattr(own, key)) for key in keys}
-        pairs = overrides.get(name, {}) | changes
-        differing = {key: (old, new) for key, (old, new) in pairs.items() if old != new}
-        addresses.update(directory, overrides=overrides | {name: differing})
+    if keys:
+        standalone.override_address(directory, name, {key: getattr(own, key) for key in keys})

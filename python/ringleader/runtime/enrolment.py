@@ -319,7 +319,8 @@ async def _in_daemon_thread(function: Callable[..., None], *args: object) -> Non
 
     def run() -> None:
         try:
-            result.set_result(function(*args))
+            function(*args)
+            result.set_result(None)
         except Exception as error:
             result.set_exception(error)
 
