@@ -581,8 +581,15 @@ class ClusterConfig:
 
 
 def _others_may_read(path: Path) -> bool:
-    """Return whether the file exists and is readable for its group or for everybody."""
+    """Return whether the file exists and is readable for its group or for everybody.
+
+    Root may share a file with this process's own group, which is how Kubernetes mounts secrets.
+    """
+    if os.name != "posix":
+        return False
     try:
-        return os.name == "posix" and bool(path.stat().st_mode & 0o044)
+        found = path.stat()
     except OSError:
         return False
+    is_shared_by_root = found.st_uid == 0 != os.geteuid() and found.st_gid == os.getegid()
+    return bool(found.st_mode & (0o004 if is_shared_by_root else 0o044))
