@@ -6,24 +6,19 @@ import os
 import re
 import shlex
 import subprocess
-import sys
 import textwrap
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from cluster.machines import FOLDERS, MACHINES_SH, NO_OVERLAY, PRIVATE, RINGLEADER, install, need
 from cluster.processes import ROOT
-from support.needs import NEEDS_ROOT, needs, needs_root
 
 import ringleader
 
-PRIVATE = ("unshare", "--mount-proc", "--net", "--pid", "--kill-child")
 MACHINES = {f"eu-{number}": f"10.0.1.{number}" for number in (1, 2, 3)}
 CLUSTER_FILE, UNIT = "/etc/ringleader/cluster.toml", "/etc/systemd/system/ringleader@.service"
-CODE = Path(ringleader.__file__).parents[1]
-NO_OVERLAY = 77
 
-RINGLEADER = f'PYTHONPATH="{CODE}" exec "{sys.executable}" -m ringleader "$@"'
 #: Installing needs a network and minutes (.ci/wheel tries it), and systemd a whole machine.
 #: Everything else is real.
 STAND_INS = {
@@ -48,20 +43,6 @@ STAND_INS = {
 }
 
 
-def need(*programs: str) -> None:
-    needs_root()
-    needs("unshare", *programs)
-    if subprocess.run([*PRIVATE, "true"], capture_output=True).returncode:
-        pytest.skip(NEEDS_ROOT)
-
-
-def install(folder: Path, scripts: dict[str, str]) -> None:
-    folder.mkdir()
-    for name, text in scripts.items():
-        (folder / name).write_text(f"#!/bin/bash -eu\n{text}\n", encoding="utf-8")
-        (folder / name).chmod(0o755)
-
-
 def steps(page: str) -> Iterator[tuple[str, str]]:
     """Each block of the page, as a machine and its commands.  The paragraph before says where."""
     for block in re.finditer(r"\n\n(?:```(\w+)\n((?s:.*?))```|((?: {4}.*\n)*(?: {4}.*)))", page):
@@ -71,9 +52,9 @@ def steps(page: str) -> Iterator[tuple[str, str]]:
         before = " ".join(page[: block.start()].rpartition("\n\n")[2].split())
         for name, host in MACHINES.items():
             if kind:
-                path = {"toml": CLUSTER_FILE, "ini": UNIT}[kind]
-                assert path in before or "Append to the cluster file" in before
-                yield name, f"cat >>{path} <<'END'\n{text}END"
+                assert kind == "toml"
+                assert CLUSTER_FILE in before or "Append to the cluster file" in before
+                yield name, f"cat >>{CLUSTER_FILE} <<'END'\n{text}END"
             elif name == "eu-1" or "each machine" in before:
                 own = commands.replace("eu-1", name).replace(MACHINES["eu-1"], host)
                 if "ringleader bench" in own:  # on a busy machine, elections fail some commands
@@ -87,7 +68,6 @@ def steps(page: str) -> Iterator[tuple[str, str]]:
 def test_the_page_on_fresh_machines(tmp_path: Path) -> None:
     need("ip", "openssl", "redis-cli", "useradd", "runuser", "setpriv")
     install(tmp_path / "stand-ins", STAND_INS)
-    folders = sorted({sys.prefix, sys.base_prefix, str(CODE)} - {"/usr", "/usr/local"})
     afterwards = f"""
         systemctl reload ringleader@eu-2
         if command -v systemd-analyze; then
@@ -99,8 +79,9 @@ def test_the_page_on_fresh_machines(tmp_path: Path) -> None:
     """
     page = (ROOT / "docs" / "operations.md").read_text(encoding="utf-8")
     lines = [
-        ("source", str(Path(__file__).with_name("machines.sh"))),
-        *(("new_machine", *machine, *folders) for machine in MACHINES.items()),
+        ("source", str(MACHINES_SH)),
+        ("cp", "-r", str(ROOT / "deploy"), "machines/clone/"),
+        *(("new_machine", *machine, *FOLDERS) for machine in MACHINES.items()),
         *(("on", *step) for step in (*steps(page), ("eu-2", afterwards))),
     ]
     command = [*PRIVATE, "bash", "-c", "\n".join(map(shlex.join, lines))]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import configparser
-import re
 import socket
 import subprocess
 from collections.abc import Callable, Iterator
@@ -17,7 +16,7 @@ from ringleader.storage.directory import locked
 
 pytestmark = pytest.mark.soak
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "operations.md"
+UNIT = Path(__file__).resolve().parents[2] / "deploy" / "ringleader@.service"
 AGAIN, NEVER = 1, 2
 #: Of the addresses for documentation (RFC 5737): no machine has it.
 NOWHERE = "192.0.2.1"
@@ -116,10 +115,9 @@ def test_what_may_pass_is_told_from_what_stays(
 
 
 def test_systemd_starts_it_again_unless_that_is_of_no_use() -> None:
-    """The unit of the page agrees with the codes above."""
-    (text,) = re.findall(r"```ini\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
+    """The unit agrees with the codes above."""
     unit = configparser.RawConfigParser(strict=False)  # the last of a repeated key counts
-    unit.read_string(text)
+    unit.read_string(UNIT.read_text(encoding="utf-8"))
     assert unit["Service"]["Restart"] == "on-failure"
     assert unit["Service"]["RestartPreventExitStatus"].split() == [str(NEVER)]
     assert unit["Service"]["ExecReload"] == "/bin/kill -HUP $MAINPID"

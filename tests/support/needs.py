@@ -27,6 +27,7 @@ PACKAGES = {
     "memcached": "memcached",
     "mkfs.ext4": "e2fsprogs",
     "nginx": "nginx",
+    "nsenter": "util-linux",
     "openssl": "openssl",
     "promtool": "prometheus",
     "redis-benchmark": "redis-tools",
