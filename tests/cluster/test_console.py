@@ -120,7 +120,7 @@ def shared() -> Iterator[list[CellCluster]]:
 def orders(
     shared: list[CellCluster], tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[CellCluster]:
-    """The same for all tests, until one lets it grow."""
+    """The same for all tests, until one lets it grow or gives it a database."""
     if not shared:
         settings = {"name": "orders", "shards": 6, "password_env": "PASSWORD", "locks": {}}
         settings["timing"] = {"election_ms": 500}
@@ -130,7 +130,7 @@ def orders(
     heal(cluster := shared[0])
     yield cluster
     cluster.end_clients()
-    if len(cluster.nodes) > 3:
+    if len(cluster.nodes) > 3 or "databases" in cluster.status("eu-1"):
         shared.pop().close()
 
 
@@ -197,7 +197,7 @@ def test_updates_leave_focus_and_selection(page: Browser, orders: CellCluster) -
     page.open(orders.nodes["eu-1"].http_port)
     with writing(orders, "eu-1"):
         selected = page.run("""
-            document.querySelector('.scroll').focus();
+            document.querySelector('.scroll[aria-label=Nodes]').focus();
             const keys = document.querySelectorAll('.tile .big')[2].firstChild;
             getSelection().setBaseAndExtent(keys, 0, keys, keys.length);
             return keys.data""")
@@ -353,6 +353,7 @@ def test_without_a_majority(page: Browser, orders: CellCluster) -> None:
 def test_databases_and_low_memory(page: Browser, orders: CellCluster) -> None:
     orders.admin("eu-1", "set", "--db", "2", "leaders", "us", "memory", "18MB")
     with connect(orders) as connection:
+        write(connection, "FLUSHDB")
         write(connection, "SELECT", 2)
         for number in range(34):
             write(connection, "SET", f"blob:{number}", "x" * 500_000)
@@ -371,7 +372,6 @@ def test_databases_and_low_memory(page: Browser, orders: CellCluster) -> None:
         page.enter("key-name", "blob:1")
         page.sees("blob:1 is a string of 500 kB")
         picture(page, MORE / "key-database.png")
-        write(connection, "FLUSHDB")
     right = {"Ringleader-Password": quote(PASSWORD)}
     for database in ("3", "99", "-1", "x", "9" * 5000):
         assert list(get(orders, "eu-1", "key", f"key=k&db={database}", **right)[1]) == ["error"]

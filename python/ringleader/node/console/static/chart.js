@@ -38,13 +38,15 @@ export function chart(title, history, series, { format, tick = format, least, no
       const area = at === 0 && h("path.area.series-0", { d: `${line}V100H${x(run[0])}z` });
       return [area, h(`path.series-${at}.${run.length === 1 ? "dot" : ""}`, { d: line })];
     }));
+  const isNone = none && last[series[0][1]] == null;
   const legend = series.map(([label, field], at) =>
-    h("span.big", format(last[field]), " ", h("small", series.length > 1 && h(`span.swatch.series-${at}`), label)));
+    h("span.big", !isNone && format(last[field]), " ",
+      h("small", series.length > 1 && h(`span.swatch.series-${at}`), label)));
   const words = `${title}: at most ${format(peak)} in the last ${duration(span)}`;
   const times = [span, span / 2].map((ago) => h("span", clock(last.at_s - ago, span < 600)));
   return h("figure.card.chart",
     h("figcaption", title),
-    h("div.legend", none && last[series[0][1]] == null ? h("span.big", h("small", none)) : legend),
+    h("div.legend", isNone && h("span.big", h("small", none)), legend),
     h("div.plot", { role: "img", "aria-label": words },
       h("div.axis.y", h("span", tick(top)), h("span", tick(top / 2)), h("span", "0")),
       h("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none" },

@@ -24,7 +24,7 @@ export function nodeCard({ nodes, databases, at_s: nowS, is_store: isStore }) {
     return { key: dc, title: dc && [`Datacenter ${dc} `, remark], items };
   });
   return card("Nodes", "", table("Nodes", [
-    ["Node", (it) => [it.name, " ", it.zone && h("small", it.zone)]],
+    ["Node", (it) => [it.name, " ", it.zone && it.zone !== it.name && h("small", it.zone)]],
     ["State", (it) => badge(...(STATES[it.state] ?? ["info", it.state]))],
     [">Leads", (it) => count(it.alive ? it.leads : null)],
     [">Shards", (it) => count(it.shards)],
