@@ -158,7 +158,7 @@ def test_it_loads_and_shows_traffic(page: Browser, orders: CellCluster) -> None:
     page.sees("Datacenter ap 1 of 1 up")
     assert len(page.rows("Shards")) == 6
     page.sees("Requests 0 per second", ".chart")
-    page.sees("ap-1 started", "#view-now")
+    page.sees("became the leader of", "#view-now")
     wait_until(lambda: all(" %" in row[3] for row in page.rows("Resources")), "CPU is shown")
     assert all(" of 20 MB" in row[1] and " of " in row[2] for row in page.rows("Resources"))
     assert page.rows("Addresses")[0][4] == str(port)
