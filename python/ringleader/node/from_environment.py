@@ -79,7 +79,7 @@ class EnvironmentNode(BaseEnvironmentNode):
             config = load()
             self.save(config)
             runner = _Runner(
-                fitted(fit(config), logger), name, directory, logger, replicated_services,
+                fitted(fit(config), directory, logger), name, directory, logger, replicated_services,
                 refetch=self.refetch, is_new=self.is_new,
             )  # fmt: skip
             runner.as_written, runner.reload, runner.load = config, reload, load

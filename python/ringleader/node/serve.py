@@ -56,7 +56,7 @@ def run(
 
     async def serve(logger: logs.Logger, stop: asyncio.Event, reload: asyncio.Event) -> bool:
         runner = NodeRunner(
-            fitted(config, logger), name, where, logger, replicated_services,
+            fitted(config, where, logger), name, where, logger, replicated_services,
             refetch=refetch, is_new=is_new,
         )  # fmt: skip
         runner.as_written, runner.reload = as_written or config, reload
@@ -85,14 +85,14 @@ def run_process(
         return loop.run(main())
 
 
-def fitted(config: ClusterConfig, logger: logs.Logger) -> ClusterConfig:
+def fitted(config: ClusterConfig, directory: Path, logger: logs.Logger) -> ClusterConfig:
     """Return the settings with the limits that follow from the cgroup's, and log those."""
     memory_bytes, cpus = read_limits()
-    found = sizing.fit(config, memory_bytes)
+    found = sizing.fit(config, memory_bytes, directory)
     if memory_bytes or cpus:
         logger.info("cgroup limits", memory_bytes=memory_bytes, cpus=cpus, chosen=found.chosen)
     for warning in found.warnings:
-        logger.warning("too little memory", advice=warning)
+        logger.warning("advice on the memory", advice=warning)
     return found.config
 
 

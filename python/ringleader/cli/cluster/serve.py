@@ -157,7 +157,7 @@ def serve(
             LockMembership.of(written, data)
         last = stored_map(data)
         ignored = ignored_settings(written, last) if last else ()
-        fitted = sizing.fit(config, read_limits().memory_bytes)
+        fitted = sizing.fit(config, read_limits().memory_bytes, data)
         for warning in (*found.advice, *config.warnings(), *ignored, *fitted.warnings):
             click.echo(f"warning: {warning}")
         own = len(config.layout.of(name))
