@@ -79,8 +79,8 @@ class EnvironmentNode(BaseEnvironmentNode):
             config = load()
             self.save(config)
             runner = _Runner(
-                fitted(fit(config), directory, logger), name, directory, logger, replicated_services,
-                refetch=self.refetch, is_new=self.is_new,
+                fitted(fit(config), directory, logger), name, directory, logger,
+                replicated_services, refetch=self.refetch, is_new=self.is_new,
             )  # fmt: skip
             runner.as_written, runner.reload, runner.load = config, reload, load
             runner.place = settings.place(env)

@@ -6,7 +6,8 @@ The node asks all its peers, again and again (`membership.discovery`), until a r
    back, and fetches its replicas. A node that was removed waits for an operator's invitation.
 2. If a peer has stored a `Founding` that lists this node, the node copies it.
 3. The initial node with the first name stores a `Founding` once all the others answer, in one
-   round, that they have no data and would found the same cluster.
+   round, that they have no data and would found the same cluster. Each of them must have listened
+   for a while, without a connection from a node of an earlier cluster.
 
 So a cluster is founded only while no initial node has data. Each step is durable or can be
 repeated. Meanwhile the HTTP port reports that the node is alive but not ready, and why.
@@ -17,6 +18,7 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextlib
+import math
 import os
 import threading
 import time
@@ -86,6 +88,7 @@ class Enrolment:
         self._restore = restore
         self._founding = None if self._knows_cluster else discovery.read_founding(env.directory)
         self._started_s = time.time()
+        self._listening_since_s = math.inf
         self._why = "it asks its peers for their cluster"
 
     async def run(self, stop: asyncio.Event) -> bool:
@@ -102,6 +105,7 @@ class Enrolment:
             context = tls.peer_port(self._config.tls)
             port = own.listen_port("peer_port")
             await listen(own, "peer_port", self._server.start(own.listen, port, context))
+            self._listening_since_s = time.monotonic()
             await listen_http(own, health)
             rounds, stopped = asyncio.create_task(self._rounds()), asyncio.create_task(stop.wait())
             stack.callback(rounds.cancel)
@@ -115,7 +119,20 @@ class Enrolment:
         """Return this node's answer to another node without data."""
         is_free = not (self._knows_cluster or self._founding)
         proposal = self._proposal if is_free else None
-        return Presence(self._name, self._config.name, proposal, self._founding)
+        name, cluster = self._name, self._config.name
+        return Presence(name, cluster, proposal, self._founding, objection=self._objection())
+
+    def _objection(self) -> str:
+        """Return why this node cannot rule out that an earlier cluster still runs, or ""."""
+        # Every node of a cluster that has outgrown its initial nodes dials within this time.
+        if self._server.was_dialled_within(3 * prior_cluster.LISTEN_S):
+            return (
+                f"a node of a running cluster connects to {self._name}, so it founds no new one: "
+                "add that cluster's other nodes to RINGLEADER_PEERS, or stop them"
+            )
+        if time.monotonic() < self._listening_since_s + prior_cluster.LISTEN_S:
+            return f"{self._name} listens briefly for nodes of an earlier cluster"
+        return ""
 
     def _status(self) -> LocalNodeStatus:
         """Return the status of a node that is in no cluster: not ready, no shards."""
@@ -130,7 +147,7 @@ class Enrolment:
     async def _rounds(self) -> None:
         """Ask the peers until the node is enrolled, and log why it waits."""
         began_s, logged, logged_s = time.monotonic(), "", 0.0
-        while not self._founding and (why := await self._round(time.monotonic() - began_s)):
+        while not self._founding and (why := await self._round()):
             self._why, now_s = why, time.monotonic()
             is_due = why != logged or now_s > logged_s + _LOG_AGAIN_S
             if is_due and (self._was_removed or now_s > began_s + QUIET_WAIT_S):
@@ -141,7 +158,7 @@ class Enrolment:
             self._why = "it is restoring a backup"
             await _in_daemon_thread(self._restore, self._founding)
 
-    async def _round(self, waited_s: float) -> str:
+    async def _round(self) -> str:
         """Ask all peers once, and apply the rules. Return why the node must wait, or ""."""
         asked = (discovery.ask(peer, self._name, self._context) for peer in self._others)
         replies = dict(zip(self._others, await asyncio.gather(*asked), strict=True))
@@ -174,7 +191,7 @@ class Enrolment:
             return f"it joins as soon as one of its peers is in a running cluster: {why}"
         if absent:
             return f"a new cluster needs all nodes of RINGLEADER_PEERS: no answer from {absent}"
-        return self._found(answers, waited_s)
+        return self._found(answers)
 
     def _check_cluster(self, name: str) -> None:
         """Refuse the peers' cluster if the variables name another one."""
@@ -186,7 +203,7 @@ class Enrolment:
 
     # --- founding -------------------------------------------------------------------------------
 
-    def _found(self, answers: dict[Peer, Presence], waited_s: float) -> str:
+    def _found(self, answers: dict[Peer, Presence]) -> str:
         """Found the cluster, if that is this node's task and is safe. Return why not, or ""."""
         mine = self._proposal
         nodes = {node["name"]: node for node in mine.nodes}
@@ -204,14 +221,9 @@ class Enrolment:
         self._check(founding)
         if (first := min(nodes)) != self._name:
             return f"it waits for {first} to found the cluster"
-        # Every node of a cluster that has outgrown its initial nodes dials within this time.
-        if not self._is_new and self._server.was_dialled_within(3 * prior_cluster.LISTEN_S):
-            return (
-                "a node of a running cluster connects to it, so it founds no new one: add that "
-                "cluster's other nodes to RINGLEADER_PEERS, or stop them"
-            )
-        if not self._is_new and waited_s < prior_cluster.LISTEN_S:
-            return "it listens briefly for nodes of an earlier cluster"
+        objections = self._objection(), *(it.objection for it in answers.values())
+        if not self._is_new and (why := next(filter(None, objections), "")):
+            return why
         self._logger.info("founding a new cluster", nodes=",".join(nodes))
         return self._store(founding)
 

@@ -13,10 +13,10 @@ from __future__ import annotations
 import ssl
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 import msgspec
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from ringleader.errors import FormatError, IdentityError, RefusedError, UnreachableError
 from ringleader.limits import PEER_HANDSHAKE_SECONDS
@@ -59,11 +59,13 @@ class Presence(Struct, frozen=True, omit_defaults=True):
         proposal: the cluster that the answering node would found, if it has no data either. It has
             only the addresses of the other initial nodes.
         founding: the description with which its cluster began, if the node has stored that.
-        epoch: the epoch of its cluster map, or 0 if it has none. The other fields are about the
+        epoch: the epoch of its cluster map, or 0 if it has none. The next three are about the
             asking node, according to that map.
         is_member: whether the name belongs to a node of the cluster.
         is_removed: whether a node of that name was removed.
         is_invited: whether the name has an unused invitation.
+        objection: why the answering node, which has no data, suspects that an earlier cluster still
+            runs, or "".
     """
 
     name: str
@@ -74,6 +76,7 @@ class Presence(Struct, frozen=True, omit_defaults=True):
     is_member: bool = False
     is_removed: bool = False
     is_invited: bool = False
+    objection: Annotated[str, Meta(max_length=512)] = ""
 
 
 def presence_in(map: ClusterMap | None, base: Presence, asker: str) -> Presence:
