@@ -68,6 +68,14 @@ class Authority:
         )
         return private + certificate
 
+    def has_issued(self, pem: bytes, name: str) -> bool:
+        """Return whether a result of `issue` names this authority and this DNS name."""
+        try:
+            certificate = x509.load_pem_x509_certificate(pem)
+        except ValueError:
+            return False
+        return (certificate.issuer, certificate.subject) == (self._name, _name(name))
+
     def _sign(
         self,
         subject: x509.Name,

@@ -5,6 +5,7 @@ Only the owner can read them. Neither a secret nor the key of an authority is ev
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -27,11 +28,24 @@ def tls_in(directory: Path) -> Tls:
 def write_certificates(directory: Path, name: str, secrets: Sequence[str]) -> None:
     """Sign a new certificate for a member with the first secret, and trust all the secrets.
 
+    A node must start on a full disk. It then keeps its files, if they fit the name and the secrets.
+
     Raises:
         OSError: a file cannot be written.
     """
     authorities, tls = [Authority(derive_seed(it, MEMBERS)) for it in secrets], tls_in(directory)
     durable.make_directory(directory)
     durable.make_directory(directory / identity.CERTIFICATES)
-    durable.replace(Path(tls.ca), b"".join(each.certificate() for each in authorities))
-    durable.replace(Path(tls.cert), authorities[0].issue(name))
+    ca, own, trusted = (
+        Path(tls.ca),
+        Path(tls.cert),
+        b"".join(it.certificate() for it in authorities),
+    )
+    try:
+        durable.replace(ca, trusted)
+        durable.replace(own, authorities[0].issue(name))
+    except OSError as error:
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT) or not (ca.exists() and own.exists()):
+            raise
+        if ca.read_bytes() != trusted or not authorities[0].has_issued(own.read_bytes(), name):
+            raise
