@@ -14,7 +14,7 @@ def obey_sigterm() -> None:
     A command that must stop cleanly installs its own handler later. A program that only imports
     ringleader keeps its signals as they are.
     """
-    if not _is_command():
+    if sys.platform == "win32" or not _is_command():
         return
     import _signal  # type: ignore[import-not-found]  # `signal` would take milliseconds to load
 

@@ -4,6 +4,7 @@ Usage: python restricted.py < REQUEST.  The request is JSON: "hidden" lists the 
 be imported, "lines" the command lines, and "windows" says whether to take away the rest of POSIX.
 """
 
+import _signal
 import contextlib
 import io
 import json
@@ -30,6 +31,8 @@ if request["windows"]:
         delattr(os, name)
     for name in ("SIGKILL", "SIGHUP", "SIGQUIT", "SIGCONT", "SIGPIPE", "SIGUSR1", "SIGUSR2"):
         delattr(signal, name)
+    del _signal.pthread_sigmask
+    sys.argv[0] = "ringleader"  # the package treats its own command differently
 sys.modules.update(dict.fromkeys(request["hidden"]))
 
 from ringleader.cli import main  # noqa: E402
