@@ -22,7 +22,7 @@ from ringleader.runtime import name_wait
 from ringleader.runtime.base.loop import new_loop
 from ringleader.runtime.config import environment, node_file
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
-from ringleader.runtime.config.names import is_loopback
+from ringleader.runtime.config.names import is_loopback, is_name
 from ringleader.runtime.config.parse import parse_config, to_toml
 from ringleader.runtime.monitor.collect import fetch
 from ringleader.runtime.net import resolver, sockets
@@ -40,7 +40,7 @@ def dns(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, str]]:
     look_up, over = socket.getaddrinfo, threading.Event()
 
     def answer(host: str, *more: Any, **named: Any) -> Any:
-        if resolver.is_name(host):
+        if is_name(host):
             host = records.get(host, "")
         if host == "slow":
             over.wait()

@@ -12,11 +12,11 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
 from ringleader.runtime.config.cluster import NodeConfig
+from ringleader.runtime.config.names import is_name
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.net import sockets
-from ringleader.runtime.net.resolver import is_name
 
 #: The seconds between two lookups, and the time after which the first one counts as slow.
 PERIOD_S: Final = 0.5

@@ -13,8 +13,6 @@ import click
 from ringleader.errors import SettingError
 
 SECRET_VARIABLE: Final = "RINGLEADER_SECRET"
-#: Only this much of a file is read, which is far more than two secrets have.
-_FILE_BYTES_MAX: Final = 4096
 
 secret_file_option = click.option(
     "--secret-file",
@@ -31,7 +29,7 @@ def read_secrets(path: str | None) -> list[str]:
         SettingError: the file or the variable is empty, or holds something else.
         OSError: the file cannot be read.
     """
-    from ringleader.runtime.config.cluster_secret import random_bytes
+    from ringleader.runtime.config.cluster_secret import read_secret_file, split_secrets
 
     if path is None and not os.environ.get(SECRET_VARIABLE):
         path = os.environ.get(f"{SECRET_VARIABLE}_FILE") or None
@@ -44,12 +42,8 @@ def read_secrets(path: str | None) -> list[str]:
             "see there: make a new secret, and write it into a file"
         )
     else:
-        with open(path, "rb") as file:
-            text = file.read(_FILE_BYTES_MAX).decode(errors="replace")
-    secrets = text.replace(",", " ").split() or [""]
+        text = read_secret_file(path)
     try:
-        for each in secrets:
-            random_bytes(each)
+        return split_secrets(text)
     except SettingError as error:
         raise SettingError(f"{path or SECRET_VARIABLE}: {error}") from None
-    return secrets

@@ -16,6 +16,8 @@ from ringleader.errors import SettingError
 _PREFIX: Final = "rls1-"
 _BYTES: Final = 20
 _SHAPE: Final = re.compile(_PREFIX + "[A-Z2-7]{32}")
+#: Only this much of a file is read, which is far more than two secrets have.
+_FILE_BYTES_MAX: Final = 4096
 
 
 def new_secret() -> str:
@@ -39,3 +41,21 @@ def random_bytes(secret: str) -> bytes:
             "ringleader.replicated.new_secret()"
         )
     return base64.b32decode(secret.strip().removeprefix(_PREFIX))
+
+
+def split_secrets(text: str) -> list[str]:
+    """Return the secrets that commas or white space separate in a text.
+
+    Raises:
+        SettingError: the text is empty, or holds something else. The message does not repeat it.
+    """
+    found = text.replace(",", " ").split() or [""]
+    for each in found:
+        random_bytes(each)
+    return found
+
+
+def read_secret_file(path: str) -> str:
+    """Return the text of a file with secrets. Raise OSError if it cannot be read."""
+    with open(path, "rb") as file:
+        return file.read(_FILE_BYTES_MAX).decode(errors="replace")

@@ -8,7 +8,6 @@ variable counts as unset. No message repeats a secret or a password.
 from __future__ import annotations
 
 import contextlib
-import ipaddress
 import os
 import re
 import socket
@@ -28,8 +27,8 @@ from ringleader.runtime.config.cluster import (
     NodeConfig,
     Tls,
 )
-from ringleader.runtime.config.cluster_secret import random_bytes
-from ringleader.runtime.config.names import HOST, NAME, NAME_RULE, is_host
+from ringleader.runtime.config.cluster_secret import read_secret_file, split_secrets
+from ringleader.runtime.config.names import HOST, NAME, NAME_RULE, is_host, is_name
 from ringleader.runtime.config.parse import HTTP_PORT_OFFSET, parse_config
 
 PREFIX: Final = "RINGLEADER_"
@@ -103,8 +102,6 @@ _UNITS: Final = {
     **{f"{letter}IB": 1024**power for power, letter in enumerate("KMGT", 1)},
     **{f"{letter}I": 1024**power for power, letter in enumerate("KMGT", 1)},
 }
-#: Only this much of the secret's file is read, which is far more than two secrets have.
-_SECRET_BYTES_MAX: Final = 4096
 
 
 class Peer(NamedTuple):
@@ -318,14 +315,6 @@ def _make_paths_absolute(settings: dict[str, Any]) -> None:
             table[key] = os.path.abspath(table[key])
 
 
-def _is_ip_address(host: str) -> bool:
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
-
-
 def _peers(text: str, default_port: int) -> tuple[Peer, ...]:
     """Parse the list of the initial nodes."""
     forms = "write HOST, HOST:PEER_PORT or NAME=HOST:PEER_PORT, with commas between the nodes"
@@ -339,7 +328,7 @@ def _peers(text: str, default_port: int) -> tuple[Peer, ...]:
         port = int(found["port"] or default_port) if found else 0
         if not (found and HOST.fullmatch(host) and is_host(host) and 0 < port < 2**16):
             raise _error(PEERS, f"invalid entry {entry[:300]!r}: {forms}")
-        if found["name"] is None and _is_ip_address(host):
+        if found["name"] is None and not is_name(host):
             raise _error(PEERS, f"{entry!r} has no name: write NAME={entry}")
         peer = Peer(host.partition(".")[0] if found["name"] is None else found["name"], host, port)
         if not NAME.fullmatch(peer.name):
@@ -380,7 +369,7 @@ def _complete_address(node: dict[str, Any], peers: tuple[Peer, ...]) -> None:
     node.setdefault("peer_port", PEER_PORT)
     if "host" not in node:
         domains = {peer.host.partition(".")[2] for peer in peers}
-        if len(domains) > 1 or any(_is_ip_address(peer.host) for peer in peers):
+        if len(domains) > 1 or not all(is_name(peer.host) for peer in peers):
             raise _error(
                 "RINGLEADER_HOST",
                 f"is not set: give the address at which others reach {name}, which is not in "
@@ -408,16 +397,13 @@ def _secrets(given: Mapping[str, str], flag: str | None) -> tuple[str, ...]:
         raise _error(source, "takes the name of a file, and not the secret itself")
     else:
         try:
-            with open(path, "rb") as file:
-                text = file.read(_SECRET_BYTES_MAX).decode(errors="replace")
+            text = read_secret_file(path)
         except OSError as error:
             raise _error(source, f"{path}: {error.strerror}") from None
         if not text.strip():
             raise _error(source, f"{path} is empty: fill it with the output of `ringleader secret`")
-    secrets = tuple(text.replace(",", " ").split())
     try:
-        for each in secrets:
-            random_bytes(each)
+        secrets = tuple(split_secrets(text)) if text else ()
     except SettingError as error:
         raise _error(source, str(error)) from None
     if len(secrets) > 2:

@@ -22,6 +22,15 @@ def is_host(name: str) -> bool:
     return True
 
 
+def is_name(host: str) -> bool:
+    """Return whether a host is a name that must be looked up, as opposed to an IP address."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return True
+    return False
+
+
 def is_loopback(host: str) -> bool:
     """Return whether only this machine can reach a host."""
     try:

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
-import ipaddress
 import os
 import socket
 import ssl
@@ -20,6 +19,7 @@ from concurrent.futures import Future
 from typing import Any, TypeAlias
 
 from ringleader.limits import CONNECT_NEXT_ADDRESS_SECONDS
+from ringleader.runtime.config.names import is_name
 
 #: An address family, and a socket address of that family.
 Endpoint: TypeAlias = tuple[socket.AddressFamily, Any]
@@ -27,15 +27,6 @@ Endpoint: TypeAlias = tuple[socket.AddressFamily, Any]
 #: The lookups in progress, by host and port.
 _lookups: dict[tuple[str, int], Future[list[Endpoint]]] = {}
 os.register_at_fork(after_in_child=_lookups.clear)  # their threads do not exist in the child
-
-
-def is_name(host: str) -> bool:
-    """Return whether a host is a name that must be looked up, as opposed to an IP address."""
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return True
-    return False
 
 
 def look_up(host: str, port: int) -> list[Endpoint]:

@@ -35,6 +35,7 @@ from ringleader.limits import (
     PEER_RETRY_SECONDS_MIN,
     PEER_UNAUTHENTICATED_MAX,
 )
+from ringleader.runtime.config.names import is_name
 from ringleader.runtime.datadir.identity import Identity
 from ringleader.runtime.monitor import logs
 from ringleader.runtime.net import resolver, sockets
@@ -463,7 +464,7 @@ class Dialer(ABC):
         # A map reaches the nodes one by one: that is part of each join and removal.
         cause = reason.removeprefix("by peer: ")
         is_usual = bool(self.epoch) and cause in ("removed", "unknown")
-        is_named = resolver.is_name(self._own.host)
+        is_named = is_name(self._own.host)
         is_usual |= is_named and cause in _STALE_NAME_REASONS
         log = self._log.info if is_usual and last is None else self._log.error
         # The proof of a password covers the name of the node that the caller expects.
