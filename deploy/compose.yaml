@@ -19,6 +19,8 @@ x-environment: &environment
   RINGLEADER_PASSWORD: ${RINGLEADER_PASSWORD:?write a password for the clients into .env}
   RINGLEADER_HTTP_PORT: "26379"
   RINGLEADER_PEER_PORT: "16379"
+  # On shared CPUs, the default of 150 ms causes needless elections.
+  RINGLEADER_TIMING_ELECTION_MS: "500"
   # Cluster clients on this machine are sent to the published ports. Remove this line if your
   # cluster clients are containers in the nodes' network.
   RINGLEADER_ADVERTISED_CLIENT_HOST: 127.0.0.1

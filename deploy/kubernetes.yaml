@@ -96,6 +96,8 @@ spec:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
             # The volume's top folder belongs to root, so the node could not make it private.
             - {name: RINGLEADER_DIR, value: /data/node}
+            # On shared CPUs, the default of 150 ms causes needless elections.
+            - {name: RINGLEADER_TIMING_ELECTION_MS, value: "500"}
             - {name: RINGLEADER_SECRET_FILE, value: /etc/ringleader/secret}
             - {name: RINGLEADER_PASSWORD_FILE, value: /etc/ringleader/password}
           ports:
