@@ -93,7 +93,7 @@ def test_keys_are_shown_for_the_password(tmp_path: Path) -> None:
         browser.enter("password", PASSWORD)
         browser.enter("key-name", "k")
         browser.sees("k does not exist")
-        browser.sees("Seen from eu-1")
+        browser.sees("Served by eu-1", "#source")
         cluster.kill()
         browser.sees("eu-1, which served this page, does not answer", "#headline")
 
