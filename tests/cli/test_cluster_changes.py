@@ -74,6 +74,22 @@ def test_a_node_comes_and_another_goes(cluster, world):
     assert cluster("remove c --json", 2)["outcome"] == "refused"
 
 
+def test_watching_outlasts_stale_reports_but_not_a_problem(cluster, world):
+    def forget_leaders():
+        for host in world.up.values():
+            for state in host.agent.liveness.states().values():
+                state.replicas.leads.clear()
+
+    world.run(3)
+    forget_leaders()
+    assert "no leader for shard" in cluster("status", 1)
+    forget_leaders()
+    assert "no leader" not in cluster("status --watch")
+    world.up["b"].drivers[0]._fail(MemoryError())
+    world.run(3)
+    assert "b: shard 0 failed" in cluster("status --watch", 1)
+
+
 def test_a_stop_is_not_called_safe_beside_a_failed_replica(cluster, world):
     world.up["b"].drivers[0]._fail(MemoryError())
     world.run(3)

@@ -31,6 +31,8 @@ from ringleader.runtime.peers import admin, secret
 
 #: How long replicas get to catch up and to report, before stopping a node is called unsafe.
 CATCH_UP_S: Final = 10.0
+#: How long the nodes get to report the outcome of the last move, before a problem counts.
+REPORTS_S: Final = 3.0
 
 
 def run(
@@ -73,9 +75,17 @@ def _status(client: AdminClient, watch: bool) -> str:
         lines = [line for job in running for line in screens.job_lines(status, job)]
         return lines or screens.move_lines(status.moves)
 
+    def unconfirmed(status: ClusterStatus) -> list[Text]:
+        # A move transfers leadership, and the old leader may report that before the new one does.
+        is_late = next(polls) * POLL_S >= min(REPORTS_S, client.wait_s / 2)
+        return [Text("waiting for the nodes to report")] if status.problems and not is_late else []
+
+    polls = itertools.count()
     if not client.status().epoch:
         raise NotDoneError("; ".join(client.seen.problems))
-    status = client.watch(pending) if watch else client.seen
+    if watch and client.watch(pending).problems:
+        client.watch(unconfirmed)
+    status = client.seen
     client.result |= msgspec.structs.asdict(status)
     client.result["policy"] = msgspec.structs.asdict(status.policy)  # with its defaults
     client.result["database_policies"] = {
