@@ -62,8 +62,9 @@ def test_a_disk_that_is_lost_in_a_healthy_cluster(tmp_path: Path, consensus: str
         mounted = cluster.nodes[b].directory
         mounted.rename(tmp_path / "unmounted")
         cluster.launch(b)
-        said = wait_until(lambda: status(cluster, b)["waiting"], f"{b} knows it")
+        wait_until(lambda: status(cluster, b)["waiting"], f"{b} waits")
         wait_until(lambda: f"{a} and {c} saw" in status(cluster, b)["waiting"], "both told it")
+        said = status(cluster, b)["waiting"]
         for words in ("lost its data", "Mount that disk", "--refetch"):
             assert words in said
         assert status(cluster, b)["shards"] == []
