@@ -53,7 +53,7 @@ week() {
     day "Thursday: a machine dies; its name goes to another address and an empty disk"
     crash eu-2
     writes_go_on
-    reports "eu-2: no answer"
+    reports "eu-2 is down"
     umount eu-2/disk
     new_disk eu-2
     printf '127.0.1.%s %s.test\n' 1 eu-1 9 eu-2 3 eu-3 1<>hosts
