@@ -84,7 +84,7 @@ spec:
             - name: NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
-            # These nodes found the cluster. Leave the list as it is when you scale.
+            # These nodes create the cluster. Leave the list as it is when you scale.
             - name: RINGLEADER_PEERS
               value: "ringleader-0.ringleader-peers.$(NAMESPACE).svc,\
                 ringleader-1.ringleader-peers.$(NAMESPACE).svc,\

@@ -81,7 +81,7 @@ class Probe:
 
 
 class Container:
-    """One life of a container, with a thread that probes it and publishes its name."""
+    """One run of a container, with a thread that probes it and publishes its name."""
 
     def __init__(self, engine: Engine, spec: Spec, network: str) -> None:
         self.engine, self.spec, self.network = engine, spec, network

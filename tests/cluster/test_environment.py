@@ -1,4 +1,4 @@
-"""Nodes that their environment alone configures: founding, joining, lost volumes, scaling down."""
+"""Nodes that their environment alone configures: bootstrap, joining, lost volumes, scaling down."""
 
 from __future__ import annotations
 
@@ -127,7 +127,7 @@ def pods(tmp_path: Path) -> Iterator[Pods]:
         sys.stdout.write(made.log(name)[-1500:])
 
 
-def test_founding_spreads_by_labels_and_variables_change_at_a_restart(pods: Pods) -> None:
+def test_bootstrap_spreads_by_labels_and_variables_change_at_a_restart(pods: Pods) -> None:
     pods.peers = "abcd"
     pods.extra["d"]["ZONE"] = "zone-c"
     pods.start("dba")
@@ -188,6 +188,7 @@ def test_a_lost_volume_is_refetched_only_when_that_is_safe(pods: Pods) -> None:
     pods.settle("abc")
     assert pods.map().nodes["a"].disk != disk
     pods.stop("b", wipe=True)
+    pods.extra["b"]["RESTORE"] = str(pods.folder / "missing")  # only a new cluster needs it
     pods.start("b")
     pods.settle("abc")
     pods.stop("c")
@@ -201,16 +202,16 @@ def test_a_lost_volume_is_refetched_only_when_that_is_safe(pods: Pods) -> None:
     pods.waits("a", "another data directory")
 
 
-def test_a_single_initial_node_founds_no_second_cluster(pods: Pods) -> None:
+def test_a_single_initial_node_creates_no_second_cluster(pods: Pods) -> None:
     pods.peers = "a"
     pods.start("ab")
     pods.settle("ab")
     pods.stop("a", wipe=True)
     pods.start("a")
-    pods.waits("a", "founds no new one")
+    pods.waits("a", "creates no new one")
 
 
-def test_an_interrupted_join_continues_and_a_backup_founds_a_new_cluster(pods: Pods) -> None:
+def test_an_interrupted_join_continues_and_a_backup_creates_a_new_cluster(pods: Pods) -> None:
     pods.peers = "ab"
     pods.start("ab")
     pods.run("a", "serve", "--check")

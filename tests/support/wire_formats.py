@@ -48,7 +48,7 @@ MSGPACK: dict[str, Any] = {
     "map exchange": admin_server._MapExchange,
     "join request": joining.JoinApplication,
     "join reply": joining.JoinTerms | joining.JoinAccepted | joining.JoinDenied,
-    "discovery reply": discovery.Presence,
+    "discovery reply": discovery.DiscoveryReply,
     "invitation request": joining.InvitationRequest,
     "invitation reply": joining.Invited | joining.JoinDenied,
     "join settings": standalone._Settings,

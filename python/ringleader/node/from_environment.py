@@ -1,7 +1,8 @@
 """Runs a node of the store from its environment alone, through all the states of its directory.
 
-An empty directory is first enrolled (`runtime.enrolment`). A node that is removed does not exit,
-because its orchestrator would restart it: it waits, as an empty one does, until it is invited.
+A node with an empty directory first creates or joins a cluster (`runtime.cluster_wait`). A node
+that is removed does not exit, because its orchestrator would restart it: it waits, as an empty one
+does, until it is invited.
 """
 
 from __future__ import annotations
@@ -10,47 +11,32 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 from ringleader._cgroup import read_limits
 from ringleader.node import sizing
 from ringleader.node.backup.file import Backup
 from ringleader.node.backup.restore import restore
-from ringleader.node.node import Node, replicated_services
+from ringleader.node.node import replicated_services
 from ringleader.node.serve import NodeRunner, fitted, run_process
 from ringleader.runtime import environment_settings as settings
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.config.environment import Environment
-from ringleader.runtime.datadir import identity
-from ringleader.runtime.environment_node import (
-    BaseEnvironmentNode,
-    answer_discovery,
-    keep_place,
-    naming_the_backup,
-    with_shards,
-)
-from ringleader.runtime.membership.discovery import Founding
+from ringleader.runtime.environment_node import BaseEnvironmentNode, EnvironmentRunner
+from ringleader.runtime.membership.discovery import BootstrapRecord
 from ringleader.runtime.monitor.logs import Logger
-from ringleader.runtime.runtime import Runtime
 
 
 class EnvironmentNode(BaseEnvironmentNode):
     """One node of the store, with its variables validated against its data directory."""
 
-    def __init__(self, env: Environment, *, refetch: bool = False, is_new: bool = False) -> None:
-        is_empty = not (env.directory / identity.FILE_NAME).exists()
-        if env.backup and env.is_initial and is_empty and not refetch:
-            with naming_the_backup():
-                self._backup = Backup(Path(env.backup))
-            self.backup_id = self._backup.id.hex()
-            env = with_shards(env, self._backup.manifest.shards)
-        super().__init__(env, refetch=refetch, is_new=is_new)
+    def open_backup(self, path: Path) -> tuple[bytes, int]:
+        """Return the id of the store's backup in this file, and its number of shards."""
+        self._backup = Backup(path)
+        return self._backup.id, self._backup.manifest.shards
 
-    def restore(self, config: ClusterConfig, founding: Founding) -> None:
+    def restore(self, config: ClusterConfig, record: BootstrapRecord) -> None:
         """Fill the empty directory from the backup."""
         name, directory = self.env.name, self.env.directory
-        with naming_the_backup():
-            restore(self._backup, config, name, directory, founding.token, lambda *step: None)
+        restore(self._backup, config, name, directory, record.token, lambda *step: None)
 
     def describe(self) -> tuple[list[str], str]:
         """Return the warnings, with those about memory, and what the node would do."""
@@ -72,10 +58,10 @@ class EnvironmentNode(BaseEnvironmentNode):
         stop: asyncio.Event,
         reload: asyncio.Event,
     ) -> bool:
-        """Enrol and run the node until `stop` is set. Return False if it failed while running."""
+        """Run the node while it is in a cluster, until `stop` is set. Return False on failure."""
         env, name, directory = self.env, self.env.name, self.env.directory
         self.begin(logger)
-        while load := await self.enrol(logger, stop):
+        while load := await self.wait_for_cluster(logger, stop):
             config = load()
             self.save(config)
             runner = _Runner(
@@ -90,14 +76,8 @@ class EnvironmentNode(BaseEnvironmentNode):
         return True
 
 
-class _Runner(NodeRunner):
-    """Runs a node that answers nodes without data, and that keeps its place in the cluster map.
-
-    Attributes:
-        place: the datacenter, zone and weight that the node's variables set.
-    """
-
-    place: dict[str, Any]
+class _Runner(EnvironmentRunner, NodeRunner):
+    """Runs a node of the store that its environment configures."""
 
     async def run_until_removed(self, stop: asyncio.Event) -> bool:
         """Run as `run` does, but leave `stop` unset when the node is removed."""
@@ -107,13 +87,3 @@ class _Runner(NodeRunner):
             return await self.run(ended)
         finally:
             forward.cancel()
-
-    def create(self, on_step: Callable[[str], None]) -> Node:
-        """Build the node, and have it tell nodes without data about its cluster."""
-        node = super().create(on_step)
-        answer_discovery(node)
-        return node
-
-    async def while_serving(self, runtime: Runtime) -> None:
-        """Reload on request, and correct the node's place in the cluster map."""
-        await asyncio.gather(super().while_serving(runtime), keep_place(runtime, self.place))

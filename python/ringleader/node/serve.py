@@ -109,7 +109,7 @@ class NodeRunner(Runner):
     reload: asyncio.Event
     load: Callable[[], ClusterConfig] | None = None
 
-    def create(self, on_step: Callable[[str], None]) -> Node:
+    def create(self, on_step: Callable[[str], None]) -> Runtime:
         """Build the node, and exempt the data that it has loaded from garbage collection."""
         if gc.get_freeze_count():  # free the node that ran at the former address
             gc.unfreeze()

@@ -1,13 +1,12 @@
 """Builds a member that its environment configures, for `ringleader serve --class`.
 
-The member founds or joins its cluster by the same rules as a node of the store, which
-`runtime.enrolment` describes.
+The member creates or joins its cluster by the same rules as a node of the store, which
+`runtime.cluster_wait` describes.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -29,16 +28,9 @@ from ringleader.runtime.base.loop import new_loop
 from ringleader.runtime.config.cluster import ClusterConfig, Tls
 from ringleader.runtime.config.environment import Environment, variable_of
 from ringleader.runtime.datadir import identity
-from ringleader.runtime.environment_node import (
-    BaseEnvironmentNode,
-    answer_discovery,
-    keep_place,
-    naming_the_backup,
-    with_shards,
-)
-from ringleader.runtime.membership.discovery import Founding
+from ringleader.runtime.environment_node import BaseEnvironmentNode, EnvironmentRunner
+from ringleader.runtime.membership.discovery import BootstrapRecord
 from ringleader.runtime.monitor.logs import Logger
-from ringleader.runtime.runtime import Runtime
 from ringleader.services.objects.schema import Schema
 
 T = TypeVar("T")
@@ -117,19 +109,17 @@ class _Variables(BaseEnvironmentNode):
 
     def __init__(self, env: Environment, schema: Schema, *, refetch: bool) -> None:
         self._schema = schema
-        is_empty = not (env.directory / identity.FILE_NAME).exists()
-        if env.backup and env.is_initial and is_empty and not refetch:
-            with naming_the_backup():
-                backup = backups.ObjectBackup(Path(env.backup), schema)
-            self.backup_id = backup.id.hex()
-            env = with_shards(env, backup.manifest.shards)
         super().__init__(env, refetch=refetch)
 
-    def restore(self, config: ClusterConfig, founding: Founding) -> None:
+    def open_backup(self, path: Path) -> tuple[bytes, int]:
+        """Return the id of the backup of objects in this file, and its number of shards."""
+        backup = backups.ObjectBackup(path, self._schema)
+        return backup.id, backup.manifest.shards
+
+    def restore(self, config: ClusterConfig, record: BootstrapRecord) -> None:
         """Fill the empty directory from the backup."""
         env = self.env
-        with naming_the_backup():
-            backups.restore(Path(env.backup), self._schema, config, env.name, env.directory)
+        backups.restore(Path(env.backup), self._schema, config, env.name, env.directory)
 
 
 class _Node(EmbeddedNode):
@@ -144,12 +134,16 @@ class _Node(EmbeddedNode):
         self._variables = node
 
     def _prepare(self, logger: Logger) -> MemberRunner:
-        """Found or join a cluster if that is due, and return the runner for the directory."""
+        """Create or join a cluster if that is due, and return the runner for the directory."""
         node, name, directory = self._variables, self.name, self.directory
         node.begin(logger)
         with asyncio.Runner(loop_factory=new_loop) as loop:
             self.loop = loop.get_loop()
-            load = None if self._stopping.is_set() else loop.run(node.enrol(logger, self._stop))
+            load = (
+                None
+                if self._stopping.is_set()
+                else loop.run(node.wait_for_cluster(logger, self._stop))
+            )
         if load is None:
             raise MisuseError(f"the member {name} was stopped before it was in a cluster")
         self._stop = asyncio.Event()  # an event belongs to one loop
@@ -161,22 +155,5 @@ class _Node(EmbeddedNode):
         return runner
 
 
-class _Runner(MemberRunner):
-    """Runs a member that answers members without data, and keeps its place in the cluster map.
-
-    Attributes:
-        place: the datacenter, zone and weight that the member's variables set.
-    """
-
-    place: dict[str, Any]
-
-    def create(self, on_step: Callable[[str], None]) -> Runtime:
-        """Build the runtime, and have it tell members without data about its cluster."""
-        runtime = super().create(on_step)
-        answer_discovery(runtime)
-        return runtime
-
-    async def while_serving(self, runtime: Runtime) -> None:
-        """Report the start, and correct the member's place in the cluster map."""
-        await super().while_serving(runtime)
-        await keep_place(runtime, self.place)
+class _Runner(EnvironmentRunner, MemberRunner):
+    """Runs a member that its environment configures."""

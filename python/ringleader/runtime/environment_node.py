@@ -12,27 +12,31 @@ import shutil
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 from ringleader.errors import ClusterFileError, IdentityError, RingleaderError
 from ringleader.runtime import environment_settings as settings
+from ringleader.runtime.cluster_wait import ClusterWait
 from ringleader.runtime.config import node_file
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.environment import Environment
 from ringleader.runtime.datadir import identity
-from ringleader.runtime.enrolment import Enrolment
 from ringleader.runtime.membership import discovery, joining, standalone
 from ringleader.runtime.membership.map.effective import config_at_start, stored_map
 from ringleader.runtime.membership.planner.requests import AdminReply, SetNode
 from ringleader.runtime.monitor import certificates
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.peers.secret_files import write_certificates
+from ringleader.runtime.runner import Runner
 from ringleader.runtime.runtime import Runtime
 from ringleader.storage.directory import locked
 
 #: The pause before a node asks again to have its datacenter, zone or weight changed.
 _ASK_AGAIN_S: Final = 1.0
 _REFUSED_AGAIN_S: Final = 30.0
+#: Stands for the id of a backup that cannot be used, so that no peer agrees to begin without one.
+_UNUSABLE: Final = "unusable"
 
 
 class BaseEnvironmentNode:
@@ -46,14 +50,17 @@ class BaseEnvironmentNode:
         IdentityError, OSError: the directory is damaged, or is not this node's.
     """
 
-    #: The id of the backup with which this node would found a cluster, in hexadecimal, or "".
-    backup_id = ""
-
     def __init__(self, env: Environment, *, refetch: bool = False, is_new: bool = False) -> None:
         self.env, self.refetch, self.is_new = env, refetch, is_new
         self._check_directory()
-        is_empty = not (env.directory / identity.FILE_NAME).exists()
-        self.provisional = settings.provisional(env, may_found=env.is_initial and is_empty)
+        may_bootstrap = env.is_initial and not (env.directory / identity.FILE_NAME).exists()
+        #: The id of the backup with which this node would create a cluster, in hexadecimal, or "".
+        self._backup_id = ""
+        #: Why that backup cannot be used, or "". This does not keep the node from joining.
+        self._backup_fault = ""
+        if env.backup and may_bootstrap and not refetch:
+            self._use_backup()
+        self.provisional = settings.provisional(self.env, may_bootstrap=may_bootstrap)
         if not env.secrets:
             found = certificates.check_certificate(self.provisional, env.name)
             if faults := found.fatal + found.faults:
@@ -61,7 +68,22 @@ class BaseEnvironmentNode:
         self.current = None
         if load := self._loader():
             self.current = config_at_start(load(), env.name, env.directory, refetch=refetch)
-            settings.check_unchanged(env, self.current)
+            settings.check_unchanged(self.env, self.current)
+
+    def _use_backup(self) -> None:
+        """Take the id and the number of shards from the backup, or record why that fails.
+
+        A fault is raised at once only if the node cannot join a running cluster instead.
+        """
+        env = self.env
+        try:
+            with _naming_the_backup():
+                backup_id, shards = self.open_backup(Path(env.backup))
+            self.env, self._backup_id = _with_shards(env, shards), backup_id.hex()
+        except ClusterFileError as error:
+            if len(env.peers) == 1 or self._has_to_restore():
+                raise
+            self._backup_id, self._backup_fault = _UNUSABLE, str(error)
 
     def _check_directory(self) -> None:
         """Refuse a directory with other files, or with the data of another node or service."""
@@ -89,23 +111,29 @@ class BaseEnvironmentNode:
         directory = self.env.directory
         if self.refetch or (directory / identity.FILE_NAME).exists():
             return False
-        founding = discovery.read_founding(directory)
-        return founding is not None and bool(founding.backup)
+        record = discovery.read_bootstrap(directory)
+        return record is not None and bool(record.backup)
 
-    def _restore(self, logger: Logger, founding: discovery.Founding) -> None:
+    def _restore(self, logger: Logger, record: discovery.BootstrapRecord) -> None:
         """Restore the backup on which the initial nodes have agreed, from its beginning."""
-        if self.backup_id != founding.backup:
+        if self._backup_id != record.backup:
             raise ClusterFileError(
-                "RINGLEADER_RESTORE: must name the backup with which this cluster is being founded"
+                "RINGLEADER_RESTORE: must name the backup with which this cluster is being created"
             )
         if (log := self.env.directory / "log").exists():
             with locked(log):
                 shutil.rmtree(log)
-        self.restore(settings.founded(self.env, founding), founding)
+        config = settings.bootstrapped(self.env, record)
+        with _naming_the_backup():
+            self.restore(config, record)
         logger.warning("restored a backup", file=self.env.backup)
 
-    def restore(self, config: ClusterConfig, founding: discovery.Founding) -> None:
-        """Fill the empty directory from the backup. A subclass that sets `backup_id` does this."""
+    def open_backup(self, path: Path) -> tuple[bytes, int]:
+        """Return the id of the service's backup in this file, and its number of shards or 0."""
+        raise NotImplementedError
+
+    def restore(self, config: ClusterConfig, record: discovery.BootstrapRecord) -> None:
+        """Fill the empty directory from the backup that `open_backup` has opened."""
         raise NotImplementedError
 
     def _loader(self) -> Callable[[], ClusterConfig] | None:
@@ -118,8 +146,8 @@ class BaseEnvironmentNode:
             return partial(settings.mapped, env) if is_member else None
         if self._has_to_restore():
             return None
-        if founding := discovery.read_founding(directory):
-            return partial(settings.founded, env, founding)
+        if record := discovery.read_bootstrap(directory):
+            return partial(settings.bootstrapped, env, record)
         if (directory / identity.FILE_NAME).exists():
             raise IdentityError(
                 f"{directory}: it has no usable cluster map: start the node with its cluster file. "
@@ -130,10 +158,19 @@ class BaseEnvironmentNode:
     def _warnings(self) -> list[str]:
         """Return the warnings about variables that are unknown or have no effect."""
         ignored = settings.ignored_variables(self.env, self.current) if self.current else ()
-        return [*self.env.warnings, *ignored]
+        warnings = [*self.env.warnings, *ignored]
+        if self._backup_fault:
+            warnings.append(f"{self._backup_fault}; so this node can only join a running cluster")
+        return warnings
 
     def describe(self) -> tuple[list[str], str]:
-        """Return the warnings, and one sentence on what the node would do, for `serve --check`."""
+        """Return the warnings, and one sentence on what the node would do, for `serve --check`.
+
+        Raises:
+            ClusterFileError: the backup cannot be used. A check asks no peer whether it is needed.
+        """
+        if self._backup_fault:
+            raise ClusterFileError(self._backup_fault)
         env, config = self.env, self.current or self.provisional
         own, advice = self.provisional.node(env.name), config.warnings()
         if self.current:
@@ -145,8 +182,8 @@ class BaseEnvironmentNode:
             if (env.directory / identity.FILE_NAME).exists():
                 state = f"was removed, and waits for `ringleader cluster add {env.name}`"
             elif env.is_initial:
-                state += f", or founds {config.name} with {config.shards} shards"
-                state += f" from {env.backup}" if self.backup_id else ""
+                state += f", or creates {config.name} with {config.shards} shards"
+                state += f" from {env.backup}" if self._backup_id else ""
         where = f"keeps its data in {env.directory}, and serves clients at {own.host}:{own.port}"
         return [*self._warnings(), *advice], f"{env.name} {state}; it {where}"
 
@@ -158,7 +195,7 @@ class BaseEnvironmentNode:
         if env.secrets:
             write_certificates(directory, name, env.secrets)
 
-    async def enrol(
+    async def wait_for_cluster(
         self, logger: Logger, stop: asyncio.Event
     ) -> Callable[[], ClusterConfig] | None:
         """Wait until the node is in a cluster, and return the function that builds its settings.
@@ -169,10 +206,11 @@ class BaseEnvironmentNode:
         while not stop.is_set():
             if load := self._loader():
                 return load
-            await Enrolment(
-                env, self.provisional, settings.proposal(env, self.backup_id),
-                partial(settings.founded, env), logger,
-                restore=partial(self._restore, logger), refetch=self.refetch, is_new=self.is_new,
+            await ClusterWait(
+                env, self.provisional, settings.proposal(env, self._backup_id),
+                partial(settings.bootstrapped, env), logger,
+                restore=partial(self._restore, logger), backup_fault=self._backup_fault,
+                refetch=self.refetch, is_new=self.is_new,
             ).run(stop)  # fmt: skip
             self.refetch &= stored_map(directory) is None  # a join refetches by itself
         return None
@@ -191,7 +229,7 @@ class BaseEnvironmentNode:
 
 
 @contextlib.contextmanager
-def naming_the_backup() -> Iterator[None]:
+def _naming_the_backup() -> Iterator[None]:
     """Turn the errors of reading or restoring a backup into errors about its variable."""
     try:
         yield
@@ -201,7 +239,7 @@ def naming_the_backup() -> Iterator[None]:
         raise ClusterFileError(f"RINGLEADER_RESTORE: {error}") from error
 
 
-def with_shards(env: Environment, shards: int) -> Environment:
+def _with_shards(env: Environment, shards: int) -> Environment:
     """Return the variables with the number of shards of a backup, which is 0 if it has none."""
     if shards and env.settings.get("shards", shards) != shards:
         raise ClusterFileError(
@@ -210,14 +248,31 @@ def with_shards(env: Environment, shards: int) -> Environment:
     return replace(env, settings=env.settings | {"shards": shards}) if shards else env
 
 
-def answer_discovery(runtime: Runtime) -> None:
-    """Have a node that is about to start tell nodes without data about its cluster."""
-    founding = discovery.read_founding(runtime.directory)
-    base = discovery.Presence(runtime.name, runtime.config.name, founding=founding)
-    runtime.admin_server.answer_discovery(base)
+class EnvironmentRunner(Runner):
+    """Runs a node that answers nodes without data, and that keeps its place in the cluster map.
+
+    A subclass names this class first among its bases, and then the runner of its service.
+
+    Attributes:
+        place: the datacenter, zone and weight that the node's variables set.
+    """
+
+    place: dict[str, Any]
+
+    def create(self, on_step: Callable[[str], None]) -> Runtime:
+        """Build the runtime, and have it tell nodes without data about its cluster."""
+        runtime = super().create(on_step)
+        record = discovery.read_bootstrap(runtime.directory)
+        base = discovery.DiscoveryReply(runtime.name, runtime.config.name, bootstrap=record)
+        runtime.admin_server.answer_discovery(base)
+        return runtime
+
+    async def while_serving(self, runtime: Runtime) -> None:
+        """Do the work of the service's runner, and correct the node's place in the cluster map."""
+        await asyncio.gather(super().while_serving(runtime), _keep_place(runtime, self.place))
 
 
-async def keep_place(runtime: Runtime, wanted: dict[str, Any]) -> None:
+async def _keep_place(runtime: Runtime, wanted: dict[str, Any]) -> None:
     """Put this node's datacenter, zone and weight into the cluster map, if they differ."""
     host = runtime.agent_host
     while True:

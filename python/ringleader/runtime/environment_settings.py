@@ -1,6 +1,6 @@
 """Builds the settings of a node from its environment and its data directory.
 
-Until the node has a cluster map, the stored `Founding` takes the place of a cluster file. From then
+Until the node has a cluster map, its `BootstrapRecord` takes the place of a cluster file. From then
 on, the node runs as `serve --dir` does, with the environment in the place of `node.toml`.
 """
 
@@ -19,7 +19,7 @@ from ringleader.runtime.config.environment import Environment, naming_variables,
 from ringleader.runtime.config.names import is_loopback
 from ringleader.runtime.config.parse import read_toml
 from ringleader.runtime.datadir import identity
-from ringleader.runtime.membership.discovery import Founding
+from ringleader.runtime.membership.discovery import BootstrapRecord
 from ringleader.runtime.membership.map.effective import ADDRESS, PLACE
 from ringleader.runtime.peers.secret_files import tls_in
 
@@ -33,11 +33,11 @@ _TIMEOUTS: Final = ("tick_ms", "heartbeat_ms", "election_ms")
 _CHANGEABLE: Final = tuple(key for key in ADDRESS if key not in ("host", "peer_port"))
 
 
-def proposal(env: Environment, backup: str = "") -> Founding:
-    """Return the cluster that this node would found. It knows only the addresses of its peers."""
+def proposal(env: Environment, backup: str = "") -> BootstrapRecord:
+    """Return the cluster that this node would create. It knows only the addresses of its peers."""
     defaults = _CLUSTER | {"replicas": min(_REPLICAS, len(env.peers))} | env.defaults
     own = {key: value for key, value in _own(env).items() if key not in _binding(env)}
-    return Founding(
+    return BootstrapRecord(
         {key: env.settings.get(key, default) for key, default in defaults.items()},
         [
             own if name == env.name else {"name": name, "host": host, "peer_port": port}
@@ -47,13 +47,13 @@ def proposal(env: Environment, backup: str = "") -> Founding:
     )
 
 
-def provisional(env: Environment, *, may_found: bool) -> ClusterConfig:
+def provisional(env: Environment, *, may_bootstrap: bool) -> ClusterConfig:
     """Validate all variables, and return the settings of a node that knows no cluster yet.
 
     The other nodes in the result are placeholders.
 
     Args:
-        may_found: whether the peers must be enough for the replicas.
+        may_bootstrap: whether the peers must be enough for the replicas.
 
     Raises:
         ClusterFileError: a variable is invalid. The message names it.
@@ -64,7 +64,7 @@ def provisional(env: Environment, *, may_found: bool) -> ClusterConfig:
             raise ClusterFileError("RINGLEADER_REPLICAS: write a number, or such as eu=2,us=1")
         cluster["replicas"] = sum(by_dc.values())
     names = [peer.name for peer in env.peers if peer.name != env.name]
-    if not may_found:
+    if not may_bootstrap:
         counts = cluster["replicas"], env.settings.get("locks", {}).get("replicas", 1)
         names = [f"placeholder.{at}" for at in range(int(min(max(counts), VOTERS_MAX - 1)))]
     others = [
@@ -79,15 +79,15 @@ def provisional(env: Environment, *, may_found: bool) -> ClusterConfig:
     return _finished(env, config)
 
 
-def founded(env: Environment, founding: Founding) -> ClusterConfig:
+def bootstrapped(env: Environment, record: BootstrapRecord) -> ClusterConfig:
     """Return the settings of an initial node that has no cluster map yet.
 
     Raises:
         ClusterFileError: the description does not fit the variables, or cannot be met.
     """
     own = {key: value for key, value in _own(env).items() if key in _CHANGEABLE} | _binding(env)
-    nodes = [node | own if node.get("name") == env.name else node for node in founding.nodes]
-    return _finished(env, env.parse(_local(env) | founding.cluster | {"nodes": nodes}))
+    nodes = [node | own if node.get("name") == env.name else node for node in record.nodes]
+    return _finished(env, env.parse(_local(env) | record.cluster | {"nodes": nodes}))
 
 
 def mapped(env: Environment) -> ClusterConfig:
@@ -183,7 +183,7 @@ def _local(env: Environment) -> dict[str, Any]:
 
 
 def _check_protection(env: Environment, config: ClusterConfig) -> None:
-    """Refuse a node whose peer port would be open to strangers."""
+    """Refuse a node whose peer port would be open without authentication."""
     if env.secrets and "tls" in env.settings:
         raise ClusterFileError(
             "RINGLEADER_SECRET: cannot be combined with RINGLEADER_TLS_*, because a node has one "

@@ -117,4 +117,4 @@ def test_random_values_raise_only_errors_of_the_settings() -> None:
         given = {rng.choice(names): "".join(rng.choices(pieces, k=rng.randint(1, 5)))}
         with contextlib.suppress(ClusterFileError):
             env = environment.read(variables(**{"SHARDS": "1", **given}))
-            environment_settings.provisional(env, may_found=rng.random() < 0.5)
+            environment_settings.provisional(env, may_bootstrap=rng.random() < 0.5)

@@ -404,7 +404,7 @@ def test_many_held_commands_are_routed_again_in_steps_and_in_order(
     elif event == "same leader":
         shard.leader.drain()
         shard.leader.generation = 0
-    else:  # the table stays the same, so only the routers take part
+    else:  # the table stays the same, so only the routers are involved
         for each in shard.group.nodes.values():
             each.router.use_map([NAMES] * 3, each.router.shard_of_slot[:], [1, 0, 0])
             each.shards[0].machine.generation = 1

@@ -40,7 +40,7 @@ def cluster_of(
     if directory is None:
         return load_config(file or "", secrets=secrets)
     folder = Path(directory)
-    if is_enrolling(folder):
+    if is_waiting_for_cluster(folder):
         raise UnreachableError(
             f"the node in {folder} is in no cluster yet: its log, and /ready on its HTTP port, say "
             "what it waits for"
@@ -67,9 +67,9 @@ def cluster_of(
     return current_config(load_config(config.path) if secrets else config)
 
 
-def is_enrolling(directory: Path) -> bool:
+def is_waiting_for_cluster(directory: Path) -> bool:
     """Return whether this is the directory of a node that the environment configures, and that has
-    yet to found or join its cluster."""
+    yet to create or join its cluster."""
     is_own = environment.is_selected() and directory == Path(default_directory())
     return is_own and not ((directory / identity.FILE_NAME).exists() and stored_map(directory))
 

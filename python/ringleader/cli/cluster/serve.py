@@ -88,7 +88,7 @@ def serve(
     --node is enough.
 
     Without --config, and with RINGLEADER_PEERS set, the node takes all its settings from
-    environment variables. It then founds a cluster with those peers, or joins theirs by itself.
+    environment variables. It then creates a cluster with those peers, or joins theirs by itself.
 
     With --class, the node is a member that replicates a Python class, as with `replicate`. Give it
     --node, --dir, --secret-file and each --member, and --port for the clients of `connect`. With
@@ -129,10 +129,8 @@ def serve(
     if file is None and environment.is_selected():
         from ringleader.node.from_environment import EnvironmentNode
 
-        found_env = environment.read(name=name, directory=directory)
-        _serve_environment(
-            EnvironmentNode(found_env, refetch=refetch, is_new=is_new), check, until_eof
-        )
+        env = environment.read(name=name, directory=directory)
+        _serve_environment(EnvironmentNode(env, refetch=refetch, is_new=is_new), check, until_eof)
         return
     from ringleader._cgroup import read_limits
     from ringleader.node import sizing

@@ -65,13 +65,13 @@ def status(
     """
     import asyncio
 
-    from ringleader.cli.cluster.finding import cluster_of, is_enrolling, page_fetcher
+    from ringleader.cli.cluster.finding import cluster_of, is_waiting_for_cluster, page_fetcher
     from ringleader.node import local
     from ringleader.runtime.monitor.collect import collect_status, is_serving, problems
 
     directory = cluster_directory(directory, file)
     end_s = time.monotonic() + (wait_s or 0)
-    while directory and is_enrolling(Path(directory)) and time.monotonic() < end_s:
+    while directory and is_waiting_for_cluster(Path(directory)) and time.monotonic() < end_s:
         time.sleep(ASK_AGAIN_S)
     config = cluster_of(directory, file, read_only=True, any_service=True)
     get = page_fetcher(config, directory)

@@ -66,9 +66,9 @@ REFETCH_LABELS = "refetched"
 #: The folder with the TLS files that follow from a cluster's secret. A node needs them to join.
 CERTIFICATES = "certificates"
 #: The file with the description on which the initial nodes have agreed (`membership.discovery`).
-FOUNDING = "founding.json"
+BOOTSTRAP = "bootstrap.json"
 #: The names that do not count in an empty directory, such as the file system's own folder.
-_IGNORED_NAMES = {f"{FILE_NAME}.new", "lost+found", CERTIFICATES, FOUNDING, f"{FOUNDING}.new"}
+_IGNORED_NAMES = {f"{FILE_NAME}.new", "lost+found", CERTIFICATES, BOOTSTRAP, f"{BOOTSTRAP}.new"}
 
 
 def qualified_name(service: str, name: str) -> str:

@@ -124,9 +124,11 @@ class AdminServer:
         # the first cipher loads a library, which must not stall the event loop later
         RpcCipher(_MAP, b"")
 
-    def answer_discovery(self, base: discovery.Presence) -> None:
+    def answer_discovery(self, base: discovery.DiscoveryReply) -> None:
         """Tell nodes without data about this cluster from now on, even before it has a map."""
-        handler = discovery.handler(lambda name: discovery.presence_in(self._agent.map, base, name))
+        handler = discovery.handler(
+            lambda name: discovery.reply_from_map(self._agent.map, base, name)
+        )
         self._unmapped = {discovery.PURPOSE: handler}
         self._peers.rpc_handlers |= self._unmapped
 

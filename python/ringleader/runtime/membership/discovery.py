@@ -1,9 +1,9 @@
-"""Lets a node without data ask its peers whether their cluster exists, and agree on its founding.
+"""Lets a node without data ask its peers whether their cluster exists, or agree on a new one.
 
 A node that is configured by its environment knows only its own datacenter and zone. But all initial
 nodes must begin with the same description of the cluster, because the placement of the shards
-follows from it. So one of them asks the others, and stores a `Founding`, which the others copy.
-`runtime.enrolment` has the rules.
+follows from it. So one of them asks the others, and stores a `BootstrapRecord`, which they copy.
+`runtime.cluster_wait` has the rules.
 
 The key of the RPC is public. TLS authenticates both sides, unless all nodes are on one machine.
 """
@@ -31,7 +31,7 @@ PURPOSE: Final = "discover"
 _KEY: Final = b"ringleader discover 1"
 
 
-class Founding(Struct, frozen=True, omit_defaults=True):
+class BootstrapRecord(Struct, frozen=True, omit_defaults=True):
     """The description with which a cluster begins, in the keys of a cluster file.
 
     Attributes:
@@ -51,35 +51,35 @@ class Founding(Struct, frozen=True, omit_defaults=True):
         return any(node.get("name") == name for node in self.nodes)
 
 
-class Presence(Struct, frozen=True, omit_defaults=True):
+class DiscoveryReply(Struct, frozen=True, omit_defaults=True):
     """A node's answer to a node without data, which has sent its own name.
 
     Attributes:
         name, cluster: the names of the answering node and of its cluster.
-        proposal: the cluster that the answering node would found, if it has no data either. It has
-            only the addresses of the other initial nodes.
-        founding: the description with which its cluster began, if the node has stored that.
+        proposal: the cluster that the answering node would create, if it has no data either. It
+            has only the addresses of the other initial nodes.
+        bootstrap: the description with which its cluster began, if the node has stored that.
         epoch: the epoch of its cluster map, or 0 if it has none. The next three are about the
             asking node, according to that map.
         is_member: whether the name belongs to a node of the cluster.
         is_removed: whether a node of that name was removed.
         is_invited: whether the name has an unused invitation.
-        objection: why the answering node, which has no data, suspects that an earlier cluster still
-            runs, or "".
+        wait_reason: why the answering node, which has no data, suspects that an earlier cluster
+            still runs, or "".
     """
 
     name: str
     cluster: str
-    proposal: Founding | None = None
-    founding: Founding | None = None
+    proposal: BootstrapRecord | None = None
+    bootstrap: BootstrapRecord | None = None
     epoch: int = 0
     is_member: bool = False
     is_removed: bool = False
     is_invited: bool = False
-    objection: Annotated[str, Meta(max_length=512)] = ""
+    wait_reason: Annotated[str, Meta(max_length=512)] = ""
 
 
-def presence_in(map: ClusterMap | None, base: Presence, asker: str) -> Presence:
+def reply_from_map(map: ClusterMap | None, base: DiscoveryReply, asker: str) -> DiscoveryReply:
     """Add to a running node's answer what its cluster map says about the asking node."""
     if map is None:
         return base
@@ -93,7 +93,7 @@ def presence_in(map: ClusterMap | None, base: Presence, asker: str) -> Presence:
     )
 
 
-def handler(answer: Callable[[str], Presence]) -> RpcHandler:
+def handler(answer: Callable[[str], DiscoveryReply]) -> RpcHandler:
     """Return the handler of the RPC. `answer` gets the name of the asking node."""
     return RpcHandler(
         [_KEY],
@@ -102,12 +102,12 @@ def handler(answer: Callable[[str], Presence]) -> RpcHandler:
     )
 
 
-async def ask(peer: Peer, name: str, context: ssl.SSLContext | None) -> Presence | str:
+async def ask(peer: Peer, name: str, context: ssl.SSLContext | None) -> DiscoveryReply | str:
     """Ask a peer on behalf of the node `name`. Return its answer, or why there is none."""
     address, request = (peer.host, peer.port), msgspec.msgpack.encode(name)
     try:
         reply = await rpc_call(address, context, PURPOSE, _KEY, request, PEER_HANDSHAKE_SECONDS)
-        found = decoded(reply, Presence)
+        found = decoded(reply, DiscoveryReply)
     except RefusedError as error:
         return f"{error}: check that both nodes have the same RINGLEADER_SECRET"
     except (UnreachableError, FormatError) as error:
@@ -117,23 +117,23 @@ async def ask(peer: Peer, name: str, context: ssl.SSLContext | None) -> Presence
     return found
 
 
-def read_founding(directory: Path) -> Founding | None:
-    """Return the description of the cluster's founding in a data directory, or None.
+def read_bootstrap(directory: Path) -> BootstrapRecord | None:
+    """Return the bootstrap record in a data directory, or None.
 
     Raises:
         IdentityError: the file is damaged.
         OSError: the file cannot be read.
     """
-    path = directory / identity.FOUNDING
+    path = directory / identity.BOOTSTRAP
     try:
-        return msgspec.convert(checksummed.read(path), Founding)
+        return msgspec.convert(checksummed.read(path), BootstrapRecord)
     except FileNotFoundError:
         return None
     except msgspec.ValidationError:
         raise IdentityError(f"{path}: damaged: copy it from another initial node") from None
 
 
-def write_founding(directory: Path, founding: Founding) -> None:
-    """Store the description of the cluster's founding, durably. May raise OSError."""
+def write_bootstrap(directory: Path, record: BootstrapRecord) -> None:
+    """Store the bootstrap record durably. May raise OSError."""
     durable.make_directory(directory)
-    checksummed.write(directory / identity.FOUNDING, msgspec.structs.asdict(founding))
+    checksummed.write(directory / identity.BOOTSTRAP, msgspec.structs.asdict(record))

@@ -184,9 +184,9 @@ class JoinClient:
     """
 
     def __init__(
-        self, address: tuple[str, int], key: bytes, tls: Tls, patience_s: float | None = None
+        self, address: tuple[str, int], key: bytes, tls: Tls, timeout_s: float | None = None
     ) -> None:
-        self._patience_s = patience_s or TIMEOUT_S
+        self._timeout_s = timeout_s or TIMEOUT_S
         self._address = address
         self._key = key
         self._context = peer_dial(tls)
@@ -216,12 +216,12 @@ class JoinClient:
     ) -> _T:
         """Send a request of the join protocol, and retry it while the cluster says to try again.
 
-        Retries end after `patience_s`, which is `TIMEOUT_S` by default.
+        Retries end after `timeout_s`, which is `TIMEOUT_S` by default.
 
         `on_refusal` is called only if the request has certainly had no effect.
         """
         purpose, key = (INVITE, INVITE_KEY) if kind is Invited else (PURPOSE, self._key)
-        end_s = time.monotonic() + self._patience_s
+        end_s = time.monotonic() + self._timeout_s
         while True:
             reply = asyncio.run(rpc_call(self._address, self._context, purpose, key, request))
             answer: _T | JoinDenied = decoded(reply, kind | JoinDenied)  # type: ignore[arg-type]

@@ -130,7 +130,7 @@ def reset(directory: Path) -> Path | None:
     record = refetch.Refetch(directory, starts_over=True)
     record.moves_log = True
     kept = record.move_log_aside()
-    for name in (refetch.FILE_NAME, addresses.FILE_NAME, identity.FOUNDING, admin.FILE_NAME):
+    for name in (refetch.FILE_NAME, addresses.FILE_NAME, identity.BOOTSTRAP, admin.FILE_NAME):
         (directory / name).unlink(missing_ok=True)
     durable.sync_names(directory)
     (directory / identity.FILE_NAME).unlink()

@@ -32,7 +32,7 @@ assert _OFFER_MS < _GIVE_UP_MS < TRANSACTION_PAUSE_MS < _RETRY_MS
 
 
 def is_stuck(store: Store, now_ms: int) -> bool:
-    """Return whether a transaction has been prepared for so long that a pause would be in vain.
+    """Return whether a transaction has been prepared for so long that a pause would not help.
 
     One of its other shards has probably lost its majority.
     """

@@ -1,6 +1,6 @@
 // Asks the node that served the page.  The password lives in this variable alone, until a reload.
 
-const PATIENCE_MS = 6000;
+const TIMEOUT_MS = 6000;
 const LOST = { error: "The node that served this page does not answer.", isLost: true };
 let password = null;
 
@@ -13,7 +13,7 @@ export async function ask(view, query = {}, headers = {}) {
     // The URL keeps a proxy's path prefix, and drops a user name, which `fetch` would refuse.
     const response = await fetch(new URL(`console/${view}`, location.origin + location.pathname), {
       headers: { ...headers, "Ringleader-Query": pairs.join("&") || "-" },
-      signal: AbortSignal.timeout(PATIENCE_MS),
+      signal: AbortSignal.timeout(TIMEOUT_MS),
     });
     if ([502, 503, 504].includes(response.status)) return LOST; // a proxy answers in its place
     if (response.status === 401) return { error: "The proxy asks you to log in. Reload this page." };

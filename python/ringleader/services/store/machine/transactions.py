@@ -103,7 +103,7 @@ def _is_valid(id: bytes, participants: bytes) -> bool:
 
 @final
 class Transactions:
-    """The transactions across shards that one shard takes part in.
+    """The transactions across shards in which one shard is a participant.
 
     Attributes:
         prepared, committed: the transactions by `two_phase.key_of`, oldest first.
@@ -134,7 +134,7 @@ class Transactions:
         self.key_count = self.size = 0
 
     def is_paused(self, now_ms: int, pause: bytes | None = None) -> bool:
-        """Return whether this pause, or else any, is in force at the log time `now_ms`."""
+        """Return whether this pause, or else any, is active at the log time `now_ms`."""
         if pause is not None:
             return self.pauses.get(pause, 0) > now_ms
         return max(self.pauses.values(), default=0) > now_ms

@@ -237,7 +237,7 @@ class _Transaction:
         self._waits += 1
         heapq.heappush(coordinator.sleeping, (router.clock.now_s() + delay_s, self.age, self))
         if router.requests.wake is not None:
-            router.requests.wake()  # an idle node must set its timer anew
+            router.requests.wake()  # an idle node must set its timer again
 
     # --- the outcome of an attempt --------------------------------------------------------------
 

@@ -85,7 +85,7 @@ class _ParticipantStore(ObservedStore):  # type: ignore[misc]
 
 
 class TransactionProcess(RedisProcess):
-    """One run of a simulated node that coordinates transactions, and takes part in them."""
+    """One run of a simulated node that coordinates transactions, and participates in them."""
 
     store_type = _ParticipantStore
 

@@ -4,12 +4,12 @@ The node asks all its peers, again and again (`membership.discovery`), until a r
 
 1. If a peer has a cluster map, the node joins. A member that has lost its directory gets its name
    back, and fetches its replicas. A node that was removed waits for an operator's invitation.
-2. If a peer has stored a `Founding` that lists this node, the node copies it.
-3. The initial node with the first name stores a `Founding` once all the others answer, in one
-   round, that they have no data and would found the same cluster. Each of them must have listened
+2. If a peer has stored a `BootstrapRecord` that lists this node, the node copies it.
+3. The initial node with the first name stores such a record once all the others answer, in one
+   round, that they have no data and would create the same cluster. Each of them must have listened
    for a while, without a connection from a node of an earlier cluster.
 
-So a cluster is founded only while no initial node has data. Each step is durable or can be
+So a cluster is created only while no initial node has data. Each step is durable or can be
 repeated. Meanwhile the HTTP port reports that the node is alive but not ready, and why.
 """
 
@@ -32,7 +32,7 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.environment import Environment, Peer, variable_of
 from ringleader.runtime.datadir import identity, level, prior_cluster
 from ringleader.runtime.membership import discovery, joining, standalone
-from ringleader.runtime.membership.discovery import Founding, Presence
+from ringleader.runtime.membership.discovery import BootstrapRecord, DiscoveryReply
 from ringleader.runtime.membership.map import cluster_map
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.http_server import HealthServer
@@ -48,31 +48,34 @@ _PAUSE_S_MAX: Final = 3.0
 #: An unchanged reason to wait is logged again after this many seconds.
 _LOG_AGAIN_S: Final = 60.0
 #: How long a joining node stays with one peer that has no coordinator.
-_JOIN_PATIENCE_S: Final = 3.0
+_JOIN_TIMEOUT_S: Final = 3.0
 
 
-class Enrolment:
-    """Waits until a node has founded or joined a cluster, and writes its data directory.
+class ClusterWait:
+    """Waits until a node has created or joined a cluster, and writes its data directory.
 
     Args:
         config: the node's validated settings, with its own address and its TLS files.
-        proposal: the cluster that this node would found.
+        proposal: the cluster that this node would create.
         check: raises ClusterFileError if the node could not run with this description.
         restore: fills the directory from the backup of a description. It may block.
-        refetch: whether an initial node copies the `Founding` instead of joining, because the
+        backup_fault: why the backup of `proposal` cannot be used, or "". It is raised as
+            ClusterFileError once the node would begin a new cluster from a backup.
+        refetch: whether an initial node copies the stored record instead of joining, because the
             caller then starts it with `--refetch`.
-        is_new: whether to found a cluster although nodes of an earlier one connect.
+        is_new: whether to create a cluster although nodes of an earlier one connect.
     """
 
     def __init__(
         self,
         env: Environment,
         config: ClusterConfig,
-        proposal: Founding,
-        check: Callable[[Founding], object],
+        proposal: BootstrapRecord,
+        check: Callable[[BootstrapRecord], object],
         logger: Logger,
         *,
-        restore: Callable[[Founding], None] = lambda founding: None,
+        restore: Callable[[BootstrapRecord], None] = lambda record: None,
+        backup_fault: str = "",
         refetch: bool = False,
         is_new: bool = False,
     ) -> None:
@@ -81,18 +84,18 @@ class Enrolment:
         self._name, self._directory, self._own = env.name, env.directory, config.node(env.name)
         self._others = [peer for peer in env.peers if peer.name != env.name]
         self._context = tls.peer_dial(config.tls)
-        self._server = RpcServer(discovery.PURPOSE, discovery.handler(self._presence))
+        self._server = RpcServer(discovery.PURPOSE, discovery.handler(self._reply))
         self._was_removed = (env.directory / identity.FILE_NAME).exists()
-        #: Whether this node knows of a running cluster, and so must not found another one.
+        #: Whether this node knows of a running cluster, and so must not create another one.
         self._knows_cluster = self._was_removed or (env.directory / joining.FILE_NAME).exists()
-        self._restore = restore
-        self._founding = None if self._knows_cluster else discovery.read_founding(env.directory)
+        self._restore, self._backup_fault = restore, backup_fault
+        self._record = None if self._knows_cluster else discovery.read_bootstrap(env.directory)
         self._started_s = time.time()
         self._listening_since_s = math.inf
         self._why = "it asks its peers for their cluster"
 
     async def run(self, stop: asyncio.Event) -> bool:
-        """Return True once the directory has a cluster map or a `Founding`, or False on `stop`.
+        """Return True once the node has a cluster map or a bootstrap record, or False on `stop`.
 
         Raises:
             ClusterFileError: the variables do not fit the cluster.
@@ -115,19 +118,21 @@ class Enrolment:
                 rounds.result()
         return not stop.is_set()
 
-    def _presence(self, asker: str) -> Presence:
+    def _reply(self, asker: str) -> DiscoveryReply:
         """Return this node's answer to another node without data."""
-        is_free = not (self._knows_cluster or self._founding)
+        is_free = not (self._knows_cluster or self._record)
         proposal = self._proposal if is_free else None
         name, cluster = self._name, self._config.name
-        return Presence(name, cluster, proposal, self._founding, objection=self._objection())
+        return DiscoveryReply(
+            name, cluster, proposal, self._record, wait_reason=self._wait_reason()
+        )
 
-    def _objection(self) -> str:
+    def _wait_reason(self) -> str:
         """Return why this node cannot rule out that an earlier cluster still runs, or ""."""
         # Every node of a cluster that has outgrown its initial nodes dials within this time.
         if self._server.was_dialled_within(3 * prior_cluster.LISTEN_S):
             return (
-                f"a node of a running cluster connects to {self._name}, so it founds no new one: "
+                f"a node of a running cluster connects to {self._name}, so it creates no new one: "
                 "add that cluster's other nodes to RINGLEADER_PEERS, or stop them"
             )
         if time.monotonic() < self._listening_since_s + prior_cluster.LISTEN_S:
@@ -145,24 +150,24 @@ class Enrolment:
         )  # fmt: skip
 
     async def _rounds(self) -> None:
-        """Ask the peers until the node is enrolled, and log why it waits."""
+        """Ask the peers until the node is in a cluster, and log why it waits."""
         began_s, logged, logged_s = time.monotonic(), "", 0.0
-        while not self._founding and (why := await self._round()):
+        while not self._record and (why := await self._round()):
             self._why, now_s = why, time.monotonic()
             is_due = why != logged or now_s > logged_s + _LOG_AGAIN_S
             if is_due and (self._was_removed or now_s > began_s + QUIET_WAIT_S):
                 self._logger.warning("this node is in no cluster, and waits", why=why)
                 logged, logged_s = why, now_s
             await asyncio.sleep(min(max(_PAUSE_S_MIN, (now_s - began_s) / 10), _PAUSE_S_MAX))
-        if self._founding and self._founding.backup and not self._refetch:
+        if self._record and self._record.backup and not self._refetch:
             self._why = "it is restoring a backup"
-            await _in_daemon_thread(self._restore, self._founding)
+            await _in_daemon_thread(self._restore, self._record)
 
     async def _round(self) -> str:
         """Ask all peers once, and apply the rules. Return why the node must wait, or ""."""
         asked = (discovery.ask(peer, self._name, self._context) for peer in self._others)
         replies = dict(zip(self._others, await asyncio.gather(*asked), strict=True))
-        answers = {peer: it for peer, it in replies.items() if isinstance(it, Presence)}
+        answers = {peer: it for peer, it in replies.items() if isinstance(it, DiscoveryReply)}
         for peer, answer in answers.items():
             if (service := identity.service_of(answer.cluster)) != self._config.service:
                 return (
@@ -174,24 +179,24 @@ class Enrolment:
         running = sorted(
             (it for it in answers if answers[it].epoch), key=lambda it: -answers[it].epoch
         )
-        founding = next((it.founding for it in answers.values() if it.founding), None)
-        is_founder = founding is not None and founding.has(self._name) and not self._was_removed
-        if founding and is_founder and (self._refetch or not (running or self._knows_cluster)):
-            name = str(founding.cluster.get("name"))
+        record = next((it.bootstrap for it in answers.values() if it.bootstrap), None)
+        is_listed = record is not None and record.has(self._name) and not self._was_removed
+        if record and is_listed and (self._refetch or not (running or self._knows_cluster)):
+            name = str(record.cluster.get("name"))
             self._check_cluster(identity.qualified_name(self._config.service, name))
-            return self._store(founding)
+            return self._store(record)
         if running:
             self._check_cluster(answers[running[0]].cluster)
             self._knows_cluster = True
             return await self._join_running(running, answers[running[0]])
         if self._was_removed:
             return self._removal
-        if self._knows_cluster or founding or not self._env.is_initial:
+        if self._knows_cluster or record or not self._env.is_initial:
             why = f"no answer from {absent}" if absent else "they have not formed a cluster yet"
             return f"it joins as soon as one of its peers is in a running cluster: {why}"
         if absent:
             return f"a new cluster needs all nodes of RINGLEADER_PEERS: no answer from {absent}"
-        return self._found(answers)
+        return self._bootstrap(answers)
 
     def _check_cluster(self, name: str) -> None:
         """Refuse the peers' cluster if the variables name another one."""
@@ -201,37 +206,41 @@ class Enrolment:
                 f"belong to {name!r}: correct one of the two variables"
             )
 
-    # --- founding -------------------------------------------------------------------------------
+    # --- bootstrapping ----------------------------------------------------------------------------
 
-    def _found(self, answers: dict[Peer, Presence]) -> str:
-        """Found the cluster, if that is this node's task and is safe. Return why not, or ""."""
+    def _bootstrap(self, answers: dict[Peer, DiscoveryReply]) -> str:
+        """Create the cluster, if that is this node's task and is safe. Return why not, or ""."""
         mine = self._proposal
+        if self._backup_fault and all(it.proposal for it in answers.values()):
+            raise ClusterFileError(self._backup_fault)
         nodes = {node["name"]: node for node in mine.nodes}
         for peer, answer in answers.items():
             if (theirs := answer.proposal) is None:
                 return (
-                    f"{peer.name} has belonged to a cluster, so no new one is founded: start the "
+                    f"{peer.name} has belonged to a cluster, so no new one is created: start the "
                     "nodes of that cluster, or empty the directories of all nodes"
                 )
             if variable := _difference(mine, theirs):
                 return f"{peer.name} has another {variable}: give all initial nodes the same"
             nodes[peer.name] = next(it for it in theirs.nodes if it["name"] == peer.name)
         token = int(time.time()) if mine.backup else 0
-        founding = Founding(mine.cluster, list(nodes.values()), mine.backup, token)
-        self._check(founding)
+        record = BootstrapRecord(mine.cluster, list(nodes.values()), mine.backup, token)
+        self._check(record)
         if (first := min(nodes)) != self._name:
-            return f"it waits for {first} to found the cluster"
-        objections = self._objection(), *(it.objection for it in answers.values())
-        if not self._is_new and (why := next(filter(None, objections), "")):
+            return f"it waits for {first} to create the cluster"
+        reasons = self._wait_reason(), *(it.wait_reason for it in answers.values())
+        if not self._is_new and (why := next(filter(None, reasons), "")):
             return why
-        self._logger.info("founding a new cluster", nodes=",".join(nodes))
-        return self._store(founding)
+        self._logger.info("creating a new cluster", nodes=",".join(nodes))
+        return self._store(record)
 
-    def _store(self, founding: Founding) -> str:
+    def _store(self, record: BootstrapRecord) -> str:
         """Make this node an initial node of the described cluster."""
-        self._check(founding)
-        discovery.write_founding(self._directory, founding)
-        self._founding = founding
+        if self._backup_fault and record.backup:
+            raise ClusterFileError(self._backup_fault)
+        self._check(record)
+        discovery.write_bootstrap(self._directory, record)
+        self._record = record
         return ""
 
     # --- joining --------------------------------------------------------------------------------
@@ -244,7 +253,7 @@ class Enrolment:
             f"again, run `ringleader cluster add {self._name}` on another node"
         )
 
-    async def _join_running(self, running: list[Peer], newest: Presence) -> str:
+    async def _join_running(self, running: list[Peer], newest: DiscoveryReply) -> str:
         """Join through one of these peers, if the newest map allows it. Return why not, or ""."""
         if self._was_removed and newest.is_member:
             return (
@@ -284,7 +293,7 @@ class Enrolment:
                 f"its own name {own.host} does not resolve: check RINGLEADER_HOST"
             ) from error
         key, replaces = joining.own_key(directory), own.name if is_member else ""
-        client = joining.JoinClient((peer.host, peer.port), key, config.tls, _JOIN_PATIENCE_S)
+        client = joining.JoinClient((peer.host, peer.port), key, config.tls, _JOIN_TIMEOUT_S)
         place = own.dc or None, own.zone, own.weight
         request = joining.InvitationRequest(config.service, own.name, key, replaces, *place)
         client.request_invitation(request)
@@ -304,7 +313,7 @@ class Enrolment:
         self._logger.info("joined", cluster=map.head.name, through=peer.name, epoch=map.epoch)
 
 
-def _difference(mine: Founding, theirs: Founding) -> str:
+def _difference(mine: BootstrapRecord, theirs: BootstrapRecord) -> str:
     """Return the variable in which two proposals differ, or "" if they describe one cluster."""
     if mine.backup != theirs.backup:
         return "RINGLEADER_RESTORE"
@@ -336,5 +345,5 @@ async def _in_daemon_thread(function: Callable[..., None], *args: object) -> Non
         except Exception as error:
             result.set_exception(error)
 
-    threading.Thread(target=run, name="enrolment", daemon=True).start()
+    threading.Thread(target=run, name="cluster wait", daemon=True).start()
     await asyncio.wrap_future(result)
