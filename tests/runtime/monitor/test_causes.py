@@ -98,3 +98,9 @@ def test_there_is_a_problem_exactly_if_there_is_a_finding() -> None:
             states[name] = rng.choice([state, state, state, causes.DOWN, causes.LATE])
         counts.add(len(problems(**states)))
     assert {0, 1, 2, 3} <= counts
+
+
+def test_a_timeout_means_the_same_on_the_http_port_and_on_the_peer_port() -> None:
+    for why in ("no answer within 2 s", "10.0.0.1:16379: no answer in time"):
+        assert causes.absence(why, is_heard=False)[0] == "silent"
+    assert causes.absence("10.0.0.1:16379: Connection refused", is_heard=False)[0] == "down"

@@ -60,7 +60,7 @@ def absence(why: str, is_heard: bool) -> tuple[str, str, str]:
     if is_heard:
         but = "but this node cannot read"
         return "unseen", f"runs, {but} its http_port", f"run, {but} their http_port"
-    if why.startswith("no answer"):
+    if why.startswith("no answer") or why.endswith("no answer in time"):  # by HTTP, or by RPC
         return "silent", "hangs or is cut off", "hang or are cut off"
     if why == DOWN or "refused" in why:
         return "down", "is down", "are down"
