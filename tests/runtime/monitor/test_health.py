@@ -121,6 +121,7 @@ def test_troubles_are_named() -> None:
 
     assert troubles(status()) == []
     assert troubles(status(failed="disk full")) == ["failed: disk full"]
+    assert troubles(status(ready=False, waiting="for eu-2")) == ["waiting: for eu-2"]
     hangs = "the disk has not answered for 7 s: /data/eu-1/log"
     assert troubles(status(disk_warning=hangs, disk_silent_s=7.2)) == [hangs]
     shards = [{"id": n, "leader": None} for n in range(20)] + [{"id": 30, "failed": "torn"}]

@@ -220,7 +220,7 @@ def _outages(state: NodeState) -> list[str]:
     found = [state.waiting and f"waiting: {state.waiting}", state.disk_hangs]
     if state.failed:
         found.insert(0, f"failed: {state.failed}")
-    elif not state.ready:
+    elif not state.ready and not state.waiting:
         found.insert(0, "not ready: it is starting or stopping")
     return [text for text in found if text]
 
