@@ -73,6 +73,11 @@ def shard_count(cluster: Cluster) -> int:
     return len(cluster.call(cluster.up()[0].name, "CLUSTER", "SLOTS"))
 
 
+def has_running_job(cluster: Cluster) -> bool:
+    jobs = cluster.healthy("eu-1")["jobs"]
+    return any(job["state"] == "running" for job in jobs)
+
+
 def test_transfers_keep_their_total_through_kills_and_splits(
     tmp_path: Path, consensus: str
 ) -> None:
@@ -89,6 +94,7 @@ def test_transfers_keep_their_total_through_kills_and_splits(
                 bank.go_on()
                 cluster.start(victim)
                 wait_until(lambda shards=shards: shard_count(cluster) == shards, "the split")  # type: ignore[misc]
+                wait_until(lambda: not has_running_job(cluster), "all replicas have the new shard")
                 cluster.healthy("eu-1")
             bank.go_on()
             cluster.kill()
