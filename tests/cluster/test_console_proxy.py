@@ -35,9 +35,9 @@ def nginx(folder: Path, cluster: Cluster) -> Iterator[int]:
     page = (ROOT / "docs/howto/console.md").read_text(encoding="utf-8")
     (manual,) = re.findall(r"```nginx\n(.*?)```", page, re.DOTALL)
     manual = manual.replace("127.0.0.1:7200", node).replace("/etc/nginx", str(folder))
-    (folder / "ringleader.htpasswd").write_text("ann:{PLAIN}pw\n")
+    (folder / "ringleader.htpasswd").write_text("ann:{PLAIN}pw\n", encoding="utf-8")
     kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
-    (folder / "nginx.conf").write_text(f"""
+    config = f"""
         daemon off; master_process off; pid nginx.pid; events {{}}
         http {{
             access_log off; {" ".join(f"{kind}_temp_path temp;" for kind in kinds)}
@@ -50,7 +50,8 @@ def nginx(folder: Path, cluster: Cluster) -> Iterator[int]:
                 location /real/ {{ proxy_pass http://{node}/; proxy_http_version 1.1;
                     proxy_set_header X-Real-IP $remote_addr; }}
             }}
-        }}""")
+        }}"""
+    (folder / "nginx.conf").write_text(config, encoding="utf-8")
     command = ["nginx", "-p", str(folder), "-c", "nginx.conf", "-e", "error.log"]
     with subprocess.Popen(command) as process:
         try:

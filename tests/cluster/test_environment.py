@@ -78,11 +78,11 @@ class Pods:
                 shutil.rmtree(self.folder / name)
 
     def log(self, name: str) -> str:
-        return (self.folder / f"{name}.log").read_text()
+        return (self.folder / f"{name}.log").read_text(encoding="utf-8")
 
     def run(self, name: str, *words: str, code: int = 0) -> str:
         done = subprocess.run(
-            [*RINGLEADER, *words], env=self.environment(name), capture_output=True, text=True
+            [*RINGLEADER, *words], env=self.environment(name), capture_output=True, encoding="utf-8"
         )
         assert done.returncode == code, done.stdout + done.stderr
         return done.stdout + done.stderr
