@@ -238,6 +238,8 @@ class RemoteDispatcher(Dispatcher):
             return ""
         problems = dict(self.problems)
         for each in self.connections.copy():
+            if each.routes is None and not each.is_silent:
+                continue  # a new attempt is under way, so the cause of the last failure stands
             routes = None if each.is_silent else each.routes
             cause = "it does not answer" if routes is None else routes.cause
             problems[each.address] = cause or "it knows no leader"
