@@ -78,9 +78,16 @@ def answering(session: RedisSession, steps: Steps[Reply], waiter: ReplyWaiter) -
     waiter.resolve(reply)
 
 
-def _was_split(reply: Reply) -> bool:
-    """Return whether the router has refused a command because its shard was split meanwhile."""
-    return reply.__class__ is ReplyError and reply.text in (CROSSSLOT, SPLIT_MEANWHILE)
+def _was_split(session: RedisSession, shard_count: int, reply: Reply) -> bool:
+    """Return whether the router has refused a command because its shard was split meanwhile.
+
+    `shard_count` is the number of shards when the command began.
+    """
+    return (
+        session.state.router.shard_count != shard_count
+        and reply.__class__ is ReplyError
+        and reply.text in (CROSSSLOT, SPLIT_MEANWHILE)
+    )
 
 
 def delivered(session: RedisSession, reply: Reply) -> Reply:
@@ -96,10 +103,16 @@ def _all_delivered(session: RedisSession, reply: Reply) -> Reply:
     return [delivered(session, each) for each in reply] if reply.__class__ is list else reply
 
 
+def _only_shard(session: RedisSession, slots: Collection[int]) -> int | None:
+    """Return the shard that has all these slots, or None if they are in several shards."""
+    shard, *others = set(map(session.shards.__getitem__, slots))
+    return None if others else shard
+
+
 def stable_shard(session: RedisSession, slots: Collection[int]) -> int | None:
     """Return the shard that has all these slots if it is stable, or else None."""
-    shard, *others = set(map(session.shards.__getitem__, slots))
-    return shard if not others and shard in session.state.stable_shards else None
+    shard = _only_shard(session, slots)
+    return shard if shard in session.state.stable_shards else None
 
 
 def pipelined(
@@ -109,12 +122,10 @@ def pipelined(
 
     Later commands do not wait for it. So it fails if a split divides its keys nevertheless.
     """
-    router = session.state.router
-    shard_count = router.shard_count
+    shard_count = session.state.router.shard_count
 
     def explained(reply: Reply) -> Reply:
-        is_split = router.shard_count != shard_count and _was_split(reply)
-        return ReplyError(SPLIT_MEANWHILE) if is_split else reply
+        return ReplyError(SPLIT_MEANWHILE) if _was_split(session, shard_count, reply) else reply
 
     mapped = MappedWaiter(waiter, explained)
     return mapped.answer(start(mapped))
@@ -124,13 +135,12 @@ def in_one_shard(
     session: RedisSession, command: DataCommand, args: list[bytes], slots: Collection[int]
 ) -> Steps[Reply]:
     """Run a command if one shard has these slots until then. Otherwise return SEVERAL_SHARDS."""
-    router = session.state.router
-    shard_count = router.shard_count
-    shard, *others = set(map(session.shards.__getitem__, slots))
-    if others:
+    shard_count = session.state.router.shard_count
+    shard = _only_shard(session, slots)
+    if shard is None:
         return SEVERAL_SHARDS
     reply = yield from awaited(partial(session.execute, command, args, shard))
-    return SEVERAL_SHARDS if _was_split(reply) and router.shard_count != shard_count else reply
+    return SEVERAL_SHARDS if _was_split(session, shard_count, reply) else reply
 
 
 def in_order(session: RedisSession, slots: Collection[int], steps: Steps[Reply]) -> Steps[Reply]:
@@ -199,7 +209,7 @@ def attempt(
     shard_count = router.shard_count
     if len(shards) == 1:
         reply = yield from awaited(partial(send, session, watched, commands, min(shards)))
-        is_split = _was_split(reply) and router.shard_count != shard_count
+        is_split = _was_split(session, shard_count, reply)
         return ROUTE_AGAIN if is_split and may_span_shards(session) else reply
     division = _Division(session.shards, sorted(shards))
     for _ in division.adding(watched, commands):
