@@ -34,7 +34,7 @@ from ringleader.runtime.groups.pending import UNCERTAIN, PendingCommand, Pending
 from ringleader.runtime.groups.refusals import RefusalKind, refusal_kind
 from ringleader.runtime.groups.replica import BUSY, Args, Replica
 from ringleader.runtime.groups.request_ids import NONCE, REQUEST_ID, RequestRules
-from ringleader.runtime.groups.routing import HeldCommand, Origin, ReplyWaiter
+from ringleader.runtime.groups.routing import CallbackWaiter, HeldCommand, Origin, ReplyWaiter
 
 SKIPPED: Final = ReplyError(
     "TRYAGAIN an earlier command of this connection got no answer: this one was not executed"
@@ -147,16 +147,6 @@ class Reservation:
     def on_reserved(self, error: ReplyError | None) -> None:
         """Handle the end of `Requests.reserve`: the id exists, or no session could be opened."""
         raise NotImplementedError
-
-
-@final
-class _Callback:
-    """Passes a reply to a function."""
-
-    __slots__ = ("resolve",)
-
-    def __init__(self, resolve: Callable[[Reply], None]) -> None:
-        self.resolve = resolve
 
 
 @final
@@ -409,7 +399,7 @@ class Requests:
             if waiting and not session.is_opening:
                 session.is_opening = True
                 first, args = waiting[0], [request_ids.OPEN, session.nonce]
-                opened = _Callback(partial(self._opened, session))
+                opened = CallbackWaiter(partial(self._opened, session))
                 router.submit(self._pending(Origin(0.0), args, first, opened))
             return
         if session.is_sending:
@@ -449,7 +439,7 @@ class Requests:
         if reply is UNCERTAIN:
             router.uncertain -= 1  # no client gets this reply
             session.is_opening = True
-            opened = _Callback(partial(self._opened, session))
+            opened = CallbackWaiter(partial(self._opened, session))
             router.park(
                 self._pending(Origin(0.0), [request_ids.OPEN, session.nonce], waiting[0], opened)
             )
@@ -481,7 +471,7 @@ class Requests:
     def _attempt(self, request: _Request) -> PendingCommand:
         """Return the command that executes a request, or gets its recorded reply."""
         id = request.session.id_of(request)
-        answered = _Callback(partial(self._answered, request))
+        answered = CallbackWaiter(partial(self._answered, request))
         return self._pending(request.origin, [request.name, id, *request.body], request, answered)
 
     def _answered(self, request: _Request, reply: Reply) -> None:

@@ -389,6 +389,16 @@ class ClusterInfo(Protocol):
 
 
 @final
+class CallbackWaiter:
+    """Passes a command's reply to a function."""
+
+    __slots__ = ("resolve",)
+
+    def __init__(self, resolve: Callable[[Reply], None]) -> None:
+        self.resolve = resolve
+
+
+@final
 class MappedWaiter:
     """Transforms a command's reply with the function `change`, and passes the result on."""
 

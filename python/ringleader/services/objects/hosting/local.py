@@ -9,21 +9,12 @@ from ringleader.errors import Unavailable
 from ringleader.kernels import hashing
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.groups.refusals import RefusalKind, refusal_kind
-from ringleader.runtime.groups.routing import PENDING, Origin
+from ringleader.runtime.groups.routing import PENDING, CallbackWaiter, Origin
 from ringleader.runtime.service import ServiceContext
 from ringleader.services.objects import entries
 from ringleader.services.objects.caller import Request
 from ringleader.services.objects.hosting.dispatcher import Dispatcher
 from ringleader.services.objects.machine import ObjectMachine
-
-
-class _Waiter:
-    """Passes the router's reply to a function."""
-
-    __slots__ = ("resolve",)
-
-    def __init__(self, resolve: Callable[[Any], None]) -> None:
-        self.resolve = resolve
 
 
 class _RequestWaiter:
@@ -117,7 +108,7 @@ class LocalDispatcher(Dispatcher):
         """
         verb = entries.find(args[0])
         assert verb is not None, "the caller has checked the verb"
-        reply = self._router.execute(origin or Origin(0.0), verb, args, shard, _Waiter(done))
+        reply = self._router.execute(origin or Origin(0.0), verb, args, shard, CallbackWaiter(done))
         if reply is not PENDING:
             done(reply)
 

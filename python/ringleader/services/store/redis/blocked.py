@@ -37,7 +37,13 @@ from ringleader.runtime.base.timers import Timer, Timers
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.leader_calls import Answer
 from ringleader.runtime.groups.refusals import RefusalKind, refusal_kind
-from ringleader.runtime.groups.routing import PENDING, CommandRouter, Origin, ReplyWaiter
+from ringleader.runtime.groups.routing import (
+    PENDING,
+    CallbackWaiter,
+    CommandRouter,
+    Origin,
+    ReplyWaiter,
+)
 from ringleader.services.store.machine import streams
 from ringleader.services.store.machine.commands import COMMANDS, INTERNAL, DataCommand
 from ringleader.services.store.machine.cross_shard import CROSSSLOT
@@ -63,16 +69,6 @@ class BlockedClient(Protocol):
 
     def kill(self) -> None:
         """Close the connection without a reply."""
-
-
-@final
-class _Callback:
-    """Passes a command's reply to a function."""
-
-    __slots__ = ("resolve",)
-
-    def __init__(self, resolve: Callable[[Reply], None]) -> None:
-        self.resolve = resolve
 
 
 @final
@@ -386,7 +382,7 @@ class BlockedCommand:
 
         self.is_attempting = True
         owner.unsettled_count += 1
-        return _Callback(resolve)
+        return CallbackWaiter(resolve)
 
     def _give_up(self) -> None:
         """Close the connection, because its pop has had no answer for too long."""

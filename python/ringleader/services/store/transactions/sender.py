@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable
+from functools import partial
 from typing import final
 
 from ringleader.limits import COORDINATOR_REPORT_IDS
@@ -11,27 +12,9 @@ from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.replies import Reply
 from ringleader.runtime.groups.pending import UNCERTAIN, PendingCommand
 from ringleader.runtime.groups.router import Router
-from ringleader.runtime.groups.routing import Origin
+from ringleader.runtime.groups.routing import CallbackWaiter, Origin
 from ringleader.services.store.machine.commands import INTERNAL
 from ringleader.services.store.machine.two_phase import forget_args
-
-
-@final
-class _Call:
-    """Passes the reply to one command to a function."""
-
-    __slots__ = ("_done", "_sender")
-
-    def __init__(self, sender: Sender, done: Callable[[Reply], None]) -> None:
-        self._sender = sender
-        self._done = done
-
-    def resolve(self, reply: Reply) -> None:
-        """Count the command as answered, and deliver its reply."""
-        self._sender.unanswered -= 1
-        if reply is UNCERTAIN:
-            self._sender.router.uncertain -= 1  # no client gets this reply
-        self._done(reply)
 
 
 @final
@@ -69,15 +52,22 @@ class Sender:
         A repeat leaves at the router's next tick, so a command that is always refused cannot spin.
         Each command counts as a connection of its own, so that none waits behind another.
         """
-        router, call = self.router, _Call(self, done)
+        router, waiter = self.router, CallbackWaiter(partial(self._answered, done))
         self.unanswered += 1
         pending = PendingCommand(
-            router, Origin(0.0), INTERNAL[args[0]], args, shard, call, router.clock.now_s()
+            router, Origin(0.0), INTERNAL[args[0]], args, shard, waiter, router.clock.now_s()
         )
         if is_repeat:
             router.park(pending)
         else:
             router.submit(pending)
+
+    def _answered(self, done: Callable[[Reply], None], reply: Reply) -> None:
+        """Count a command as answered, and pass its reply to `done`."""
+        self.unanswered -= 1
+        if reply is UNCERTAIN:
+            self.router.uncertain -= 1  # no client gets this reply
+        done(reply)
 
     def defer(self, shard: int, args: list[bytes], done: Callable[[Reply], None]) -> None:
         """Send a commit together with the next command of a client, if that comes soon.
