@@ -83,7 +83,7 @@ class SlowTurns:
     def pause(self, wait_s: float | None) -> None:
         """Log if the work since `tick` was slow, now that the event loop goes back to sleep.
 
-        `wait_s` is the time until the node's timer fires, if that has been set anew.
+        `wait_s` is the time until the node's timer fires, or None if the timer was not set again.
         """
         now_s = time.monotonic()
         if wait_s is not None or now_s - self._begun_s > SLOW_S:
