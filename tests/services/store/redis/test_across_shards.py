@@ -13,6 +13,7 @@ from support.node_group import NAMES
 from ringleader.limits import MSETNX_KEYS_MAX
 from ringleader.runtime.base.replies import CommandError, ReplyError
 from ringleader.runtime.datadir.level import Level
+from ringleader.runtime.groups.routing import PENDING
 from ringleader.services.store.machine import scripts, two_phase
 from ringleader.services.store.machine.commands import COMMANDS, divided
 from ringleader.services.store.machine.cross_shard import CROSSSLOT, SPLIT_MEANWHILE
@@ -155,6 +156,35 @@ def test_competing_moves_each_get_an_element_of_their_own(cluster: Cluster) -> N
     elements = b"0 1 1 2 3 4 5 6".split()
     assert sorted(filter(None, moved)) == elements
     assert cluster.ask("LRANGE Y 0 -1;EXISTS X") == [elements, 0]
+
+
+@pytest.mark.parametrize("line", ["LMOVE X Y RIGHT LEFT", "RPOPLPUSH X Y", "BRPOPLPUSH X Y 0"])
+def test_a_move_that_is_always_overtaken_times_out_and_changes_nothing(
+    cluster: Cluster, monkeypatch: Any, line: str
+) -> None:
+    state, delayed = cluster.states["c"], []
+    execute = state.transactions.execute
+    monkeypatch.setattr(state.transactions, "execute", lambda *it: delayed.append(it) or PENDING)
+    cluster.ask("RPUSH X 0")
+    client, pushed = Client(cluster, "c").send(line), [b"0"]
+    deadline_s = state.router.clock.now_s() + state.router.timeout_s
+    cluster.until(lambda: delayed)
+    while delayed:  # another client pushes between each read and its transaction
+        assert state.router.clock.now_s() < deadline_s + 0.1
+        pushed.append(b"%d" % len(pushed))
+        cluster.ask(f"RPUSH X {pushed[-1].decode()}", "a")
+        cluster.tick(20)
+        assert execute(*delayed.pop()) is PENDING
+        cluster.until(lambda: delayed or not state.last_on_slot)
+    assert state.router.clock.now_s() >= deadline_s
+    if line.startswith("B"):
+        cluster.tick()
+        assert (client.data, client.session.closing) == (b"", True)
+    else:
+        assert client.replies()[0].startswith("TRYAGAIN")
+    assert cluster.ask("LRANGE X 0 -1;EXISTS Y") == [pushed, 0]
+    assert (state.blocking.commands, state.blocking.unsettled_count) == ({}, 0)
+    cluster.until(cluster.is_clean)
 
 
 def test_a_move_to_a_key_of_another_type_changes_nothing(cluster: Cluster) -> None:

@@ -3,7 +3,7 @@
 Within one shard, each is an ordinary command. Across shards, it is a transaction with conditions
 (`machine/conditions.py`). MSETNX is an MSET on the condition that no key exists. A move reads its
 element, and then pops and pushes on the condition that this element is still next. If it is not,
-another client has changed that end of the list, and the move begins again.
+another client has changed that end of the list, and the move begins again, until the timeout.
 """
 
 from __future__ import annotations
@@ -22,10 +22,15 @@ from ringleader.services.store.machine import commands, conditions
 from ringleader.services.store.machine.commands import check_level, check_sizes, keys_of
 from ringleader.services.store.machine.keys import WRONG_TYPE
 from ringleader.services.store.machine.lists import is_left
+from ringleader.services.store.machine.scripts import ONE_SHARD
 from ringleader.services.store.redis.commands import atomic
 from ringleader.services.store.redis.dispatch import LocalCommand
 from ringleader.services.store.redis.session import RedisSession
 
+_TOO_SLOW: Final = ReplyError(
+    "TRYAGAIN this move across shards did not finish in time, and was not executed. Other "
+    "clients kept modifying its keys, or a shard was slow. " + ONE_SHARD
+)
 #: Runs a command whose keys are in several shards. It also gets their slots.
 _Across: TypeAlias = Callable[[RedisSession, list[bytes], set[int]], Steps[Reply]]
 
@@ -58,16 +63,21 @@ def _read(session: RedisSession, *args: bytes) -> Steps[Reply]:
 
 def _move(session: RedisSession, args: list[bytes], slots: set[int]) -> Steps[Reply]:
     """Run LMOVE or RPOPLPUSH across shards."""
-    return atomic.in_order(session, [slot_of(args[1])], _moving(session, args, slots))
+    router = session.state.router
+    deadline_s = router.clock.now_s() + router.timeout_s
+    return atomic.in_order(session, [slot_of(args[1])], _moving(session, args, slots, deadline_s))
 
 
-def _moving(session: RedisSession, args: list[bytes], slots: set[int]) -> Steps[Reply]:
-    """Try to move the next element until that succeeds, or the source is empty."""
+def _moving(
+    session: RedisSession, args: list[bytes], slots: set[int], deadline_s: float
+) -> Steps[Reply]:
+    """Try to move the next element until that succeeds, the source is empty, or the deadline has
+    passed. The deadline never ends an attempt, so a move that times out has changed nothing."""
     source, destination = args[1:3]
     from_end, to_end = args[3:] or (b"RIGHT", b"LEFT")
     from_left, _ = is_left(from_end), is_left(to_end)
     pop = [b"LTRIM", source, *((b"1", b"-1") if from_left else (b"0", b"-2"))]
-    while True:
+    while session.state.router.clock.now_s() < deadline_s:
         found = yield from _read(session, b"LINDEX", source, b"0" if from_left else b"-1")
         if found is None or found.__class__ is ReplyError:
             return found
@@ -90,6 +100,7 @@ def _moving(session: RedisSession, args: list[bytes], slots: set[int]) -> Steps[
                 return reply
             if reply[0] != 0 and reply[1].__class__ is ReplyError:
                 return reply[1]
+    return _TOO_SLOW
 
 
 ACROSS_SHARDS: Final[dict[bytes, _Across]] = {
