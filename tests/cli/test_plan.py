@@ -157,7 +157,7 @@ def test_plan_with_a_policy(run: Run) -> None:
     assert told["policy"] == {"replicas": {"eu": 2, "us": 1}, "spread": "zone"}
     assert told["share_moved"] == movement.share
     printed = run("plan", "old.toml", "new.toml", "--policy", "eu=2,us=1", "--spread", "zone")
-    assert "its 3 replicas together" in printed.stdout
+    assert "of one copy of all data" in printed.stdout
     assert "300.00%" in printed.stdout
 
 

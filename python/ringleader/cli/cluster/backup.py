@@ -290,8 +290,9 @@ def restore(
         click.echo(f"Restore every other node with --token {token}{options}, then start them all.")
     if config.locks:
         click.echo(
-            f"Clients may rely on their locks for {config.locks.timeout_ms_max / 1000:g} s after "
-            "the old cluster has stopped, plus any lock-delay. Do not start before that."
+            "Before you start the nodes, wait until the old cluster has been stopped for "
+            f"{config.locks.timeout_ms_max / 1000:g} s, plus the longest delay of your locks. "
+            "Until then, its clients may believe that they still hold locks."
         )
 
 

@@ -178,9 +178,8 @@ def _summary(plan: Plan[Movement]) -> str:
     movement = plan.movement
     if not movement:
         return "Nothing moves."
-    lines = [f"moves              {percent(movement.share)} of the key space"]
-    if movement.policy is not None:
-        lines[0] += f", its {movement.policy.total} replicas together"
+    whole = "the key space" if movement.policy is None else "one copy of all data"
+    lines = [f"moves              {percent(movement.share)} of {whole}"]
     if plan.bytes is not None:
         lines[0] += f", {format_bytes(plan.bytes)}"
     lines.append(f"had to             {percent(movement.needed_share)}, given each node's share")

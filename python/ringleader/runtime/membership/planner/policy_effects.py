@@ -51,7 +51,7 @@ def warnings(old: ClusterMap, new: ClusterMap) -> Steps[tuple[str, ...]]:
     return (
         *(
             f"{names} would not survive the loss of datacenter {' or of '.join(dcs)}: to survive "
-            "it, no datacenter may hold half of the replicas or more"
+            "it, each datacenter must hold less than half of the replicas"
             for dcs, names in _merged(fatal)
         ),
         *(
