@@ -158,6 +158,13 @@ CONSOLE_EVENTS_MAX: Final = 128
 PROBE_CLIENT_NAME: Final = b"ringleader-probe"
 #: From this part of its memory limit on, a node's data gets a warning.
 MEMORY_WARNING_PART: Final = 0.8
+#: From this part of its cgroup's memory limit on, a node's process gets a warning.
+PROCESS_MEMORY_WARNING_PART: Final = 0.9
+#: Shortest time between two log lines about slow turns of the event loop.
+SLOW_TURN_LOG_PERIOD_S: Final = 5.0
+#: Time in which a node must accept a command's connection at its `host`, before the command tries
+#: the `client_host`.
+HOST_PROBE_SECONDS: Final = 2.0
 #: A node's clock corrects its difference from the system's clock by at most this fraction of the
 #: elapsed time. If the difference is at least CLOCK_JUMP_MS, it reports a jump.
 CLOCK_SLEW: Final = 0.05

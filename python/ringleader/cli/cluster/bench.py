@@ -201,11 +201,12 @@ def _nodes(
 ) -> tuple[list[tuple[str, int]], str, str | None]:
     """Return the servers' addresses, their password, and their TLS authority (None without TLS)."""
     if directory is not None or file is not None:
+        from ringleader.cli.cluster import client_hosts
         from ringleader.cli.cluster.finding import cluster_of
 
         config = cluster_of(directory, file, secrets=True)
         return (
-            [(node.host, node.port) for node in config.nodes],
+            client_hosts.addresses(config.nodes),
             config.password,
             (config.tls.ca if config.tls.clients else None),
         )

@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 
+from ringleader.cli.cluster import client_hosts
 from ringleader.cli.cluster.held_shards import HeldShards, ShardError
 from ringleader.cli.cluster.resp import RespConnection, RespError, describe_error, tls
 from ringleader.errors import FormatError, SettingError, StorageError
@@ -76,6 +77,7 @@ class Download:
     ) -> None:
         self._config = config
         self._file_nodes = {node.name: node for node in config.nodes}
+        self._host_of: client_hosts.HostOf = client_hosts.host
         self._cluster_id = config.identity().cluster_id
         self._writer = writer
         self._with_locks = with_locks
@@ -99,6 +101,7 @@ class Download:
             SettingError: a node refuses, or belongs to another cluster.
             StorageError: the file cannot be written.
         """
+        self._host_of = await client_hosts.choose(self._config.nodes)
         await self._refresh()
         for name in self._ranks:
             self._config.node(name)
@@ -174,13 +177,13 @@ class Download:
         """
 
         async def at(node: NodeConfig) -> RespConnection:
-            password = self._config.password
-            opening = RespConnection.open(node.host, node.port, password=password, tls=self._tls)
+            host, password = self._host_of(node), self._config.password
+            opening = RespConnection.open(host, node.port, password=password, tls=self._tls)
             return await asyncio.wait_for(opening, seconds)
 
         now = self._config.node(name)
         from_file = self._file_nodes.get(name, now)
-        if (from_file.host, from_file.port) != (now.host, now.port):
+        if (self._host_of(from_file), from_file.port) != (self._host_of(now), now.port):
             with suppress(OSError):
                 return await at(from_file)
             del self._file_nodes[name]

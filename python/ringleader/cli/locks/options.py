@@ -107,6 +107,7 @@ def _from_cluster_file(
     """Return the hosts of a cluster's lock service, and its password and certificate authority
     unless these are given."""
     with needed("node", "reading a cluster file"):
+        from ringleader.cli.cluster import client_hosts
         from ringleader.cli.cluster.finding import cluster_of
 
     config = cluster_of(directory, file)
@@ -118,10 +119,10 @@ def _from_cluster_file(
         password = cluster_of(directory, file, secrets=True).password
     if ca is None and config.tls.clients:
         ca = config.tls.ca
+    nodes = [node for node in config.nodes if node.name in config.cell.replicas]
     hosts = ",".join(
-        f"[{node.host}]:{node.locks_port}" if ":" in node.host else f"{node.host}:{node.locks_port}"
-        for node in config.nodes
-        if node.name in config.cell.replicas
+        f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        for host, port in client_hosts.addresses(nodes, "locks_port")
     )
     return hosts, password, ca
 
