@@ -32,7 +32,8 @@ services:
     environment:
       <<: *environment
       RINGLEADER_CLIENT_PORT: "7001"
-    ports: ["127.0.0.1:7001:7001", "127.0.0.1:7201:26379"]
+      RINGLEADER_LOCKS_PORT: "7301"
+    ports: ["127.0.0.1:7001:7001", "127.0.0.1:7201:26379", "127.0.0.1:7301:7301"]
     volumes: ["node-1:/data"]
 
   node-2:
@@ -41,7 +42,8 @@ services:
     environment:
       <<: *environment
       RINGLEADER_CLIENT_PORT: "7002"
-    ports: ["127.0.0.1:7002:7002", "127.0.0.1:7202:26379"]
+      RINGLEADER_LOCKS_PORT: "7302"
+    ports: ["127.0.0.1:7002:7002", "127.0.0.1:7202:26379", "127.0.0.1:7302:7302"]
     volumes: ["node-2:/data"]
 
   node-3:
@@ -50,7 +52,8 @@ services:
     environment:
       <<: *environment
       RINGLEADER_CLIENT_PORT: "7003"
-    ports: ["127.0.0.1:7003:7003", "127.0.0.1:7203:26379"]
+      RINGLEADER_LOCKS_PORT: "7303"
+    ports: ["127.0.0.1:7003:7003", "127.0.0.1:7203:26379", "127.0.0.1:7303:7303"]
     volumes: ["node-3:/data"]
 
 volumes:

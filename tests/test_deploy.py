@@ -71,6 +71,13 @@ def test_a_pod_is_not_ready_before_its_lag_would_show() -> None:
     assert (probe["successThreshold"] - 1) * probe["periodSeconds"] > LAGGING_S
 
 
+def test_compose_publishes_the_addresses_that_clients_are_given() -> None:
+    for service in deploy.compose()["services"].values():
+        given = service["environment"]
+        for port in (given["RINGLEADER_CLIENT_PORT"], given.get("RINGLEADER_LOCKS_PORT", 2181)):
+            assert f"{given['RINGLEADER_ADVERTISED_CLIENT_HOST']}:{port}:{port}" in service["ports"]
+
+
 def test_no_secret_has_a_default() -> None:
     assert not [name for name in deploy.manifests() if name.startswith("Secret/")]
     for service in deploy.compose()["services"].values():

@@ -170,7 +170,7 @@ def compose_services(engine: Engine) -> dict[str, Spec]:
         for volume, path in (it.split(":") for it in service["volumes"]):
             assert path == image.volume  # so Docker gives it the owner of the image's folder
             mounts[path] = engine.volume(volume, image.user, 0o700), True
-        client_port, http_port = (int(it.rpartition(":")[2]) for it in service["ports"])
+        client_port, http_port, _ = (int(it.rpartition(":")[2]) for it in service["ports"])
         specs[name] = Spec(
             hostname=service["hostname"],
             dns_name=name,
