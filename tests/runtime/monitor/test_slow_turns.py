@@ -66,3 +66,27 @@ def test_only_the_work_of_a_sleeping_node_is_timed(
     slow.tick()
     slow.beat(0.1)
     assert (slow.count, asked) == (count, [0.02])
+
+
+def test_an_overloaded_node_logs_its_longest_turns_and_counts_the_others(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    now = [0.0]
+    clocks = SimpleNamespace(monotonic=lambda: now[0], thread_time=lambda: now[0])
+    monkeypatch.setattr(turns, "time", clocks)
+    logger: Any = CapturingLogger()
+    slow = turns.SlowTurns(logger, 0.01)
+
+    def logged_after(*lengths_s: float) -> list[tuple[int, int]]:
+        for seconds in lengths_s:
+            now[0] += seconds
+            slow.beat()
+        return [(it.kwargs["ms"], it.kwargs.get("left_out")) for it in logger.calls]
+
+    assert logged_after(0.1, 0.1, 0.9, *[0.1] * 20) == [(100, 0)]
+    assert logged_after(*[0.01] * 300) == [(100, 0), (900, 21)]
+    assert logger.calls[1].kwargs["ago_ms"] == pytest.approx(4000, abs=11)
+    assert len(logged_after(0.2)) == 2
+    slow.stop()
+    assert logged_after()[2:] == [(200, 0)]
+    assert slow.count == 24

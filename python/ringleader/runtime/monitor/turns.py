@@ -11,12 +11,15 @@ it is, so such work is counted, but explained only if it lasts beyond the end of
 from __future__ import annotations
 
 import atexit
+import math
 import signal
 import threading
 import time
 from collections.abc import Callable
 from types import FrameType
+from typing import NamedTuple
 
+from ringleader.limits import SLOW_TURN_LOG_PERIOD_S
 from ringleader.runtime.monitor.logs import Logger
 
 #: A longer turn is counted and logged.
@@ -30,9 +33,21 @@ IDLE_S = 0.01
 FRAMES_MAX = 8
 
 
+class _Turn(NamedTuple):
+    """A slow turn: its length, its CPU time, what ran in it, and when it ended."""
+
+    took_s: float
+    cpu_s: float
+    doing: str
+    ended_s: float
+
+
 class SlowTurns:
     """Detects iterations of the event loop that take longer than `SLOW_S`, and logs the functions
     that ran in them. `count` and `seconds` are the totals of all such turns.
+
+    At most one line is logged in `SLOW_TURN_LOG_PERIOD_S`. It describes the longest turn since the
+    last line. Its `ago_ms` says when that turn ended, and its `left_out` counts the others.
 
     With `is_shared`, an application competes for the GIL, so a slow turn is logged as no warning.
     """
@@ -46,6 +61,10 @@ class SlowTurns:
         self._is_shared = is_shared
         self._tick_s = tick_s
         self._has_alarm = False
+        #: The number of slow turns since the last line of the log, and the longest of them.
+        self._unlogged = 0
+        self._longest: _Turn | None = None
+        self._logged_s = -math.inf
         self._begun_s = self._sampled_s = 0.0
         self._begin(tick_s)
 
@@ -68,6 +87,7 @@ class SlowTurns:
 
     def stop(self) -> None:
         """Stop sampling the stack during slow event-loop iterations, and cancel the alarm."""
+        self._log(time.monotonic())
         if self._has_alarm:
             self._has_alarm = False
             signal.setitimer(signal.ITIMER_REAL, 0)
@@ -96,7 +116,8 @@ class SlowTurns:
 
         The node calls this whenever it sets its timer, to fire in `wait_s`: by default, in a tick.
         """
-        took_s = time.monotonic() - self._begun_s
+        now_s = time.monotonic()
+        took_s = now_s - self._begun_s
         if took_s > SLOW_S:
             self.count += 1
             self.seconds += took_s
@@ -105,9 +126,27 @@ class SlowTurns:
             doing = max(samples, key=samples.__getitem__, default="unknown")
             if cpu_s < took_s / 2:
                 doing = f"mostly waiting, for a CPU or the system, in: {doing}"
-            log = self._logger.info if self._is_shared else self._logger.warning
-            log("slow turn", ms=round(took_s * 1000), cpu_ms=round(cpu_s * 1000), doing=doing)
+            self._unlogged += 1
+            if self._longest is None or took_s > self._longest.took_s:
+                self._longest = _Turn(took_s, cpu_s, doing, now_s)
+        if self._unlogged and now_s - self._logged_s >= SLOW_TURN_LOG_PERIOD_S:
+            self._log(now_s)
         self._begin(self._tick_s if wait_s is None else wait_s)
+
+    def _log(self, now_s: float) -> None:
+        """Log the longest slow turn since the last line, if there was one."""
+        if (turn := self._longest) is None:
+            return
+        log = self._logger.info if self._is_shared else self._logger.warning
+        log(
+            "slow turn",
+            ms=round(turn.took_s * 1000),
+            cpu_ms=round(turn.cpu_s * 1000),
+            ago_ms=round((now_s - turn.ended_s) * 1000),
+            left_out=self._unlogged - 1,
+            doing=turn.doing,
+        )
+        self._unlogged, self._longest, self._logged_s = 0, None, now_s
 
     def _begin(self, wait_s: float) -> None:
         """Start timing an event-loop iteration, and set the alarm for its first stack sample."""
