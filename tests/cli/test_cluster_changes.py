@@ -4,6 +4,7 @@ import json
 from types import SimpleNamespace
 
 import pytest
+from msgspec.msgpack import encode
 from runtime.membership.agents import AgentEnvironment, World
 
 from ringleader.cli.cluster import admin_client
@@ -74,16 +75,21 @@ def test_a_node_comes_and_another_goes(cluster, world):
     assert cluster("remove c --json", 2)["outcome"] == "refused"
 
 
-def test_watching_outlasts_stale_reports_but_not_a_problem(cluster, world):
+def test_a_status_outlasts_stale_reports_but_not_a_problem(cluster, world, monkeypatch):
     def forget_leaders():
         for host in world.up.values():
             for state in host.agent.liveness.states().values():
                 state.replicas.leads.clear()
 
     world.run(3)
+    (coordinator,) = (it.agent for it in world.up.values() if it.agent.coordinator)
     forget_leaders()
-    assert "no leader for shard" in cluster("status", 1)
-    forget_leaders()
+    assert "no leader" not in cluster("status")
+    with monkeypatch.context() as patch:
+        patch.setattr(admin_client.time, "sleep", lambda _: None)  # no newer report arrives
+        patch.setattr(admin, "ask", lambda *_, **__: encode(coordinator.status()))
+        forget_leaders()
+        assert "no leader for shard" in cluster("status", 1)
     assert "no leader" not in cluster("status --watch")
     world.up["b"].drivers[0]._fail(MemoryError())
     world.run(3)
@@ -161,6 +167,8 @@ def test_a_database_is_created_and_changed(cluster, world):
     status = cluster("status --json")
     assert (status["shards"], [node["shards"] for node in status["nodes"]]) == (2, [2, 2, 2])
     assert status["database_policies"]["2"]["memory_bytes"] == 10**9
+    rows = [line.split() for line in cluster("status").splitlines() if " up " in line]
+    assert sum(int(row[row.index("up") + 4]) for row in rows) == 3  # two shards and the database
 
 
 def test_an_invitation_without_moves_says_so():

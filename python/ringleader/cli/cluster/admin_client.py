@@ -155,6 +155,11 @@ class AdminClient:
         self.seen = self._ask(AdminEnvelope(), ClusterStatus)
         return self.seen
 
+    def next_status(self) -> ClusterStatus:
+        """Wait for `POLL_S`, and then fetch the cluster's status."""
+        time.sleep(POLL_S)
+        return self.status()
+
     def _decide(self, request: AdminRequest, dry_run: bool) -> AdminReply:
         """Send an admin request until a coordinator decides on it, and return its acceptance."""
         until = time.monotonic() + COORDINATOR_S

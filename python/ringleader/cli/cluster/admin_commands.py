@@ -85,6 +85,9 @@ def _status(client: AdminClient, watch: bool) -> str:
         raise NotDoneError("; ".join(client.seen.problems))
     if watch and client.watch(pending).problems:
         client.watch(unconfirmed)
+    # Unlike `client.watch`, this does not wait for a coordinator, and no other problem delays it.
+    while not watch and _lacks_leader(client.seen) and unconfirmed(client.seen):
+        client.next_status()
     status = client.seen
     client.result |= msgspec.structs.asdict(status)
     client.result["policy"] = msgspec.structs.asdict(status.policy)  # with its defaults
@@ -96,6 +99,14 @@ def _status(client: AdminClient, watch: bool) -> str:
     if status.problems:
         raise NotDoneError
     return ""
+
+
+def _lacks_leader(status: ClusterStatus) -> bool:
+    """Return whether the coordinator has found a group that no node's last report claims to lead.
+
+    Nodes report only about once a second, so the group may already have a new leader.
+    """
+    return bool(status.coordinator) and any("no leader for" in it for it in status.problems)
 
 
 def _add(client: AdminClient, name: str, dc: str | None, zone: str, weight: float) -> str:

@@ -138,11 +138,12 @@ def _nodes_table(status: ClusterStatus) -> Table:
         colour = _COLOURS.get(node.state, "yellow")
         if node.problems and not is_down:
             state, colour = "degraded" if state == "up" else f"{state}, degraded", "red"
+        leads = node.leads + sum(it.leader == node.name for it in status.databases)
         table.add_row(
             node.name,
             *(getattr(node, key) for key in places),
             Text(state, colour),
-            *(f"{number:g}" for number in (node.weight, node.shards, node.goal, node.leads)),
+            *(f"{number:g}" for number in (node.weight, node.shards, node.goal, leads)),
             "" if is_down else format_bytes(node.bytes),
             node.version,
         )
