@@ -212,6 +212,16 @@ def test_the_console_shows_no_shard_as_whole_while_a_replica_is_missing() -> Non
     assert (shard["state"], shard["faults"]) == ("short", {"b": "missing"})
 
 
+@pytest.mark.parametrize(("used", "limit", "count"), [(91, 100, 1), (89, 100, 0), (91, 0, 0)])
+def test_the_console_warns_of_a_process_near_its_cgroups_limit(
+    used: int, limit: int, count: int
+) -> None:
+    near = status("b", resident_bytes=used, cgroup_memory_bytes=limit)
+    now = finish(overview.summary(CONFIG, answers(b=near), {}, set(), None))
+    assert [it.startswith("b: ") and "cgroup" in it for it in now["warnings"]] == [True] * count
+    assert not now["problems"]
+
+
 def test_the_lag_of_a_dead_node_is_not_the_whole_log() -> None:
     given = answers(a=status("a", shard={"lag": {"b": 900, "c": 2}}), b="connection refused")
     assert collect.merge_statuses(CONFIG, given)["shards"][0]["lag"] == {"c": 2}

@@ -316,6 +316,8 @@ def node_state(status: LocalNodeStatus) -> NodeState:
         },
         locked_shards=transactions["locked_shards"] if transactions else [],
         awaited_shards=transactions["awaited_shards"] if transactions else [],
+        resident_bytes=status.get("resident_bytes", 0),
+        cgroup_memory_bytes=status.get("cgroup_memory_bytes", 0),
     )
 
 

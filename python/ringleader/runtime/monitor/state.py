@@ -113,6 +113,8 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
         databases: the databases in its cluster map, by the number of their group.
         locked_shards: the shards that it leads in which a transaction keeps slots locked.
         awaited_shards: the other shards of those transactions, which do not answer.
+        resident_bytes: the resident memory of the process; 0 if unknown.
+        cgroup_memory_bytes: the memory limit of its cgroup; 0 if there is none.
     """
 
     ready: bool = True
@@ -137,6 +139,8 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
     databases: dict[int, DatabaseState] = {}
     locked_shards: list[int] = []
     awaited_shards: list[int] = []
+    resident_bytes: int = 0
+    cgroup_memory_bytes: int = 0
 
     @property
     def database_of(self) -> dict[int, int]:

@@ -20,7 +20,12 @@ from enum import IntEnum
 from types import MappingProxyType
 from typing import Final, NamedTuple, TypeAlias
 
-from ringleader.limits import CELL_GROUP, MEMORY_WARNING_PART, SHARDS_MAX
+from ringleader.limits import (
+    CELL_GROUP,
+    MEMORY_WARNING_PART,
+    PROCESS_MEMORY_WARNING_PART,
+    SHARDS_MAX,
+)
 from ringleader.runtime.monitor import state as kinds
 from ringleader.runtime.monitor.state import LAGGING_S, Fault, NodeState
 
@@ -249,6 +254,12 @@ def _shortages(state: NodeState) -> Iterable[Problem]:
     elif 0 < MEMORY_WARNING_PART * state.memory_bytes_max <= state.data_bytes:
         text = f"memory is low: its data takes over {MEMORY_WARNING_PART * 100:.0f} % of"
         yield Problem(Severity.WARNING, f"{text} memory_bytes_max; delete keys or raise the limit")
+    if 0 < PROCESS_MEMORY_WARNING_PART * state.cgroup_memory_bytes < state.resident_bytes:
+        text = (
+            f"its process takes over {PROCESS_MEMORY_WARNING_PART * 100:.0f} % of its cgroup's "
+            "memory limit, at which the kernel kills it; raise that limit or add nodes"
+        )
+        yield Problem(Severity.WARNING, text)
     for number, database in state.databases.items():
         if database.is_full and number in state.replicas.leads:
             text = (
