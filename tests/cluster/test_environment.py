@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import socket
 import subprocess
 import sys
 import time
@@ -12,11 +13,15 @@ import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 import redis
+from click.testing import CliRunner
+from support.certificates import Authority
 from support.ports import free_ports
 
+from ringleader.cli.app import app
 from ringleader.runtime.config.cluster_secret import new_secret
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.map.effective import stored_map
@@ -113,8 +118,8 @@ class Pods:
             until(lambda name=name: self.page(name, "/health"))
         until(lambda: not any(it.goal or it.move for it in self.map(names[0]).groups.values()))
 
-    def client(self, name: str, password: str = PASSWORD) -> redis.Redis:
-        return redis.Redis("127.0.0.1", self.ports[name][0], password=password)
+    def client(self, name: str, password: str = PASSWORD, **options: Any) -> redis.Redis:
+        return redis.Redis("127.0.0.1", self.ports[name][0], password=password, **options)
 
 
 @pytest.fixture
@@ -259,3 +264,99 @@ def test_one_of_two_nodes_on_loopback_without_a_secret_needs_refetch(pods: Pods)
     pods.settle("ab")
     with pods.client("a", "") as client:
         assert client.get("key") == b"value"
+
+
+def test_multi_paxos_in_two_datacenters_grows_and_refetches(pods: Pods) -> None:
+    pods.peers = "abcd"
+    for name, dc in zip("abcde", ("eu", "eu", "us", "us", "us"), strict=True):
+        pods.extra[name] = {
+            "CONSENSUS": "paxos",
+            "DC": dc,
+            "REPLICAS": "eu=1,us=2",
+            "LEADERS": "us",
+            "ROUND_TRIPS": "eu.us=20",
+        }
+
+    def is_as_asked() -> bool:
+        seen = json.loads(pods.run("a", "status", "--json"))
+        dcs = {it["name"]: it["dc"] for it in seen["nodes"]}
+        for shard in seen["shards"]:
+            assert sorted(dcs[name] for name in shard["replicas"]) == ["eu", "us", "us"]
+        return all(dcs.get(it["leader"]) == "us" for it in seen["shards"])
+
+    pods.start("abcd")
+    pods.settle("abcd")
+    assert pods.map().head.consensus == "paxos"
+    until(is_as_asked)
+    with pods.client("a") as client:
+        assert client.set("key", "value")
+    pods.start("e")
+    pods.settle("eabcd")
+    pods.stop("c", wipe=True)
+    pods.start("c")
+    pods.settle("abcde")
+    pods.run("c", "status", "--wait", "30")
+    until(is_as_asked)
+    for name in "ce":
+        assert json.loads(pods.page(name, "/status"))["consensus"] == "paxos"
+        with pods.client(name) as client:
+            assert client.get("key") == b"value"
+    pods.stop("e")
+    assert "only a new cluster" not in pods.log("e")
+    pods.extra["e"]["CONSENSUS"] = "raft"
+    assert "RINGLEADER_CONSENSUS" in pods.run("e", "serve", code=2)
+
+
+def test_own_certificates_serve_peers_clients_and_commands(pods: Pods) -> None:
+    authority = Authority(pods.folder / "tls")
+    for name in "abcd":
+        cert = authority.issue(name, f"subjectAltName=DNS:{name},IP:127.0.0.1")
+        pods.extra[name] = {
+            "SECRET": "",
+            "TLS_CERT": str(cert),
+            "TLS_KEY": str(cert.with_suffix(".key")),
+            "TLS_CA": str(authority.pem),
+            "TLS_PEERS": "true",
+            "TLS_CLIENTS": "true",
+        }
+    tls = {"ssl": True, "ssl_ca_certs": str(authority.pem)}
+    pods.extra["e"] = pods.extra["d"]
+    assert "DNS:e" in pods.run("e", "serve", "--check", code=2)
+    pods.start("abcd")
+    pods.settle("abcd")
+    with pods.client("d", **tls) as client:
+        assert client.set("key", "value")
+    pods.stop("b", wipe=True)
+    pods.start("b")
+    pods.settle("abcd")
+    with pods.client("b", **tls) as client:
+        assert client.get("key") == b"value"
+    pods.run("b", "status", "--wait", "30")
+    pods.run("d", "backup", str(pods.folder / "backup"))
+    assert "locked" in pods.run("b", "lock", "/job", "--", "echo", "locked")
+    pods.run("b", "cluster", "remove", "d")
+    pods.waits("d", "cluster add d")
+
+
+def test_commands_outside_the_nodes_network_use_the_host_for_clients(
+    pods: Pods, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pods.peers = "a"
+    pods.extra["a"] = {
+        "PEERS": f"a=localhost:{pods.ports['a'][1]}",
+        "HOST": "localhost",
+        "ADVERTISED_CLIENT_HOST": "127.0.0.1",
+    }
+    pods.start("a")
+    pods.settle("a")
+    look_up = socket.getaddrinfo
+
+    def outside(host: str, *more: Any, **named: Any) -> Any:
+        if host == "localhost":
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return look_up(host, *more, **named)
+
+    monkeypatch.setattr(socket, "getaddrinfo", outside)
+    for words in (["backup", str(pods.folder / "backup")], ["cell", "ls", "/"]):
+        done = CliRunner().invoke(app, words, env=pods.environment("a"))
+        assert done.exit_code == 0, done.output
