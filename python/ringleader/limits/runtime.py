@@ -162,8 +162,8 @@ MEMORY_WARNING_PART: Final = 0.8
 PROCESS_MEMORY_WARNING_PART: Final = 0.9
 #: Shortest time between two log lines about slow turns of the event loop.
 SLOW_TURN_LOG_PERIOD_S: Final = 5.0
-#: Time in which a node must accept a command's connection at its `host`, before the command tries
-#: the `client_host`.
+#: Time in which a node's `host` must accept or refuse a command's connection, before the command
+#: tries the `client_host`.
 HOST_PROBE_SECONDS: Final = 2.0
 #: A node's clock corrects its difference from the system's clock by at most this fraction of the
 #: elapsed time. If the difference is at least CLOCK_JUMP_MS, it reports a jump.

@@ -23,40 +23,48 @@ def host(node: NodeConfig) -> str:
     return node.host
 
 
+def has_two_hosts(node: NodeConfig) -> bool:
+    """Return whether a node gives its clients another host than its `host`."""
+    return node.host_for_clients != node.host
+
+
 async def choose(nodes: Sequence[NodeConfig], port: str = "port") -> HostOf:
     """Return the function that gives each node's host for this command.
 
-    That is `host`, unless no node accepts a connection there and some node does at its
+    That is `host`, unless no `host` can be reached and some node accepts a connection at its
     `client_host`. `port` names the port to try. Without any `client_host`, nothing is tried.
+
+    A `host` that refuses the connection has been reached, and its node is stopped. What answers at
+    a `client_host` may then be another cluster, such as the one whose file was copied.
     """
-    others = [node for node in nodes if node.host_for_clients != node.host]
-    if (
-        others
-        and not await _any_accepts([(node.host, getattr(node, port)) for node in nodes])
-        and await _any_accepts([(node.client_host, getattr(node, port)) for node in others])
-    ):
+    inner = [(node.host, getattr(node, port)) for node in nodes]
+    outer = [(node.client_host, getattr(node, port)) for node in nodes if has_two_hosts(node)]
+    if outer and not await _any_answers(inner, or_refuses=True) and await _any_answers(outer):
         return lambda node: node.host_for_clients
     return host
 
 
 def addresses(nodes: Sequence[NodeConfig], port: str = "port") -> list[tuple[str, int]]:
     """Return the host that `choose` gives for each node, with the port that `port` names."""
-    host_of = asyncio.run(choose(nodes, port))
+    host_of = asyncio.run(choose(nodes, port)) if any(map(has_two_hosts, nodes)) else host
     return [(host_of(node), getattr(node, port)) for node in nodes]
 
 
-async def _any_accepts(candidates: Sequence[tuple[str, int]]) -> bool:
-    """Return whether any of these addresses accepts a TCP connection in time. Nothing is sent."""
+async def _any_answers(candidates: Sequence[tuple[str, int]], *, or_refuses: bool = False) -> bool:
+    """Return whether any of these addresses accepts a TCP connection in time. With `or_refuses`, a
+    refusal counts too. Nothing is sent."""
 
-    async def accepts(address: tuple[str, int]) -> bool:
+    async def answers(address: tuple[str, int]) -> bool:
         try:
             async with asyncio.timeout(HOST_PROBE_SECONDS):
                 (await resolver.connect(await resolver.resolve(*address))).close()
+        except ConnectionRefusedError:
+            return or_refuses
         except (OSError, UnicodeError):
             return False
         return True
 
-    tasks = [asyncio.create_task(accepts(it)) for it in candidates]
+    tasks = [asyncio.create_task(answers(it)) for it in candidates]
     try:
         for answer in asyncio.as_completed(tasks):
             if await answer:
