@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import shutil
@@ -22,6 +23,7 @@ from support.certificates import Authority
 from support.ports import free_ports
 
 from ringleader.cli.app import app
+from ringleader.cli.cluster import bench, load
 from ringleader.runtime.config.cluster_secret import new_secret
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.map.effective import stored_map
@@ -360,3 +362,36 @@ def test_commands_outside_the_nodes_network_use_the_host_for_clients(
     for words in (["backup", str(pods.folder / "backup")], ["cell", "ls", "/"]):
         done = CliRunner().invoke(app, words, env=pods.environment("a"))
         assert done.exit_code == 0, done.output
+
+
+@pytest.fixture
+def published(pods: Pods) -> Pods:
+    """Two nodes whose host for clients works only outside their network, as in Compose."""
+    pods.peers = "ab"
+    for name in "ab":
+        pods.extra[name] = {"ADVERTISED_CLIENT_HOST": "outside.invalid", "REPLICAS": "2"}
+    pods.start("ab")
+    pods.settle("ab")
+    return pods
+
+
+def test_the_url_of_a_database_has_the_host_for_clients(published: Pods) -> None:
+    made = json.loads(published.run("a", "cluster", "set", "--db", "1", "memory", "1GB", "--json"))
+    port = published.ports[made["database"]["leader"]][0]
+    assert made["url"] == f"redis://outside.invalid:{port}/1"
+
+
+def test_a_benchmark_inside_the_nodes_network_stays_there(
+    published: Pods, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run_load = bench.run_load
+
+    def checked(plan: load.BenchPlan, processes: int) -> load.BenchResult:
+        owners = {it for each in asyncio.run(load.owners_of(plan)) for it in each}
+        assert owners == {("127.0.0.1", published.ports[name][0]) for name in "ab"}
+        return run_load(plan, processes)
+
+    monkeypatch.setattr(bench, "run_load", checked)
+    words = ["bench", "--cluster", "--clients", "2", "--requests", "20", "--json"]
+    done = CliRunner().invoke(app, words, env=published.environment("a"), catch_exceptions=False)
+    assert json.loads(done.stdout)["kinds"]["all"]["count"] > 0

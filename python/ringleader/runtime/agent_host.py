@@ -112,7 +112,10 @@ class AgentHost:
         own = registry.config.node(self.name)
         address = {key: getattr(own, key) for key in ADDRESS}
         setup = messages.NodeSetup(
-            address, registry.config.limits.patience_ms, registry.config.tls.clients
+            address,
+            registry.config.limits.patience_ms,
+            registry.config.tls.clients,
+            own.client_host,
         )
         self._tls = registry.config.tls
         self._key_lock = threading.Lock()

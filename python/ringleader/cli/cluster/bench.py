@@ -163,7 +163,7 @@ def bench(
     from ringleader.cli.tables import console
     from ringleader.runtime.config.password import plain_text
 
-    nodes, password, their_ca = _nodes(addresses, directory, file)
+    nodes, password, their_ca, hosts = _nodes(addresses, directory, file)
     if password_env is not None:
         if password_env not in os.environ:
             raise click.UsageError(f"--password-env {password_env}: this variable is not set.")
@@ -171,6 +171,7 @@ def bench(
     processes = min(processes, given["clients"], requests or processes)  # none without work
     plan = BenchPlan(
         nodes=nodes,
+        hosts=hosts,
         password=password,
         ca=ca if ca is not None else their_ca,
         seconds=seconds if seconds is not None else 0.0 if requests else 10.0,
@@ -198,18 +199,21 @@ def bench(
 
 def _nodes(
     addresses: tuple[str, ...], directory: str | None, file: str | None
-) -> tuple[list[tuple[str, int]], str, str | None]:
-    """Return the servers' addresses, their password, and their TLS authority (None without TLS)."""
+) -> tuple[list[tuple[str, int]], str, str | None, dict[str, str]]:
+    """Return the servers' addresses, their password, their TLS authority (None without TLS), and
+    the value for `BenchPlan.hosts`."""
     if directory is not None or file is not None:
         from ringleader.cli.cluster import client_hosts
         from ringleader.cli.cluster.finding import cluster_of
+        from ringleader.services.store.views import node_id
 
         config = cluster_of(directory, file, secrets=True)
-        return (
-            client_hosts.addresses(config.nodes),
-            config.password,
-            (config.tls.ca if config.tls.clients else None),
-        )
+        nodes, hosts = client_hosts.addresses(config.nodes), {}
+        is_inside = nodes == [(node.host, node.port) for node in config.nodes]
+        if is_inside and any(map(client_hosts.has_two_hosts, config.nodes)):
+            cluster_id = config.identity().cluster_id
+            hosts = {node_id(cluster_id, node.name): node.host for node in config.nodes}
+        return nodes, config.password, config.tls.ca if config.tls.clients else None, hosts
     found = []
     for address in addresses or (DEFAULT_ADDRESS,):
         host, _, port = address.rpartition(":")
@@ -217,7 +221,7 @@ def _nodes(
         if not host or not port.isdigit() or not 0 < int(port[:6]) < 65_536:
             raise click.UsageError(f"--at {address}: write HOST:PORT.")
         found.append((host, int(port)))
-    return found, "", None
+    return found, "", None, {}
 
 
 # --- processes ----------------------------------------------------------------------------------
@@ -419,7 +423,7 @@ def summary(plan: BenchPlan, processes: int, result: BenchResult) -> dict[str, A
             "histogram": [[upper_us(at), count] for at, count in histogram.to_list()[1:]],
         }
     settings = asdict(plan)
-    for hidden in ("password", "first_key", "fill_keys"):
+    for hidden in ("password", "hosts", "first_key", "fill_keys"):
         del settings[hidden]
     return {
         "plan": {**settings, "processes": processes},

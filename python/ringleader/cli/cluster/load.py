@@ -51,6 +51,8 @@ class BenchPlan:
     Attributes:
         nodes: initial addresses, assigned to clients round robin.
         cluster: go to the node that has the key, by CLUSTER SLOTS.
+        hosts: by node id, the host to dial instead of the one in CLUSTER SLOTS, which may work only
+            outside the nodes' network.
         mix: weights of `KINDS`.
         keys: number of keys. This process fills `fill_keys` of them, from `first_key`.
         seconds, requests: stop at the first of these limits; 0: no limit.
@@ -78,6 +80,7 @@ class BenchPlan:
     fill: bool = False
     first_key: int = 0
     fill_keys: int = 0
+    hosts: dict[str, str] = field(default_factory=dict)
 
     @classmethod
     def from_json(cls, text: str) -> BenchPlan:
@@ -537,6 +540,9 @@ async def owners_of(plan: BenchPlan) -> list[list[Address]]:
         owners: list[list[Address]] = [[] for _ in range(SLOTS)]
         # One address for each node: slot 0 may have another, and too few keys for a pipeline.
         by_id = {it[2]: it for row in ranges for it in row[2:] if len(it) > 2}
+        for id, own_host in plan.hosts.items():
+            if entry := by_id.get(id.encode()):
+                entry[0] = own_host.encode()
         for first, last, *nodes in ranges:
             known = [by_id[it[2]] if len(it) > 2 else it for it in nodes]
             addresses = [(each[0].decode() or host, each[1]) for each in known]

@@ -78,7 +78,8 @@ def _describe(client: AdminClient, database: DatabaseStatus) -> str:
     client.print_line(f"{title} is on {', '.join(database.replicas)}; {database.leader} leads it")
     client.print_line(f"{title} survives {survival(database.survives)}")
     node = next(node for node in client.seen.nodes if node.name == database.leader)
-    host = f"[{node.host}]" if ":" in node.host else node.host
+    host = node.client_host or node.host
+    host = f"[{host}]" if ":" in host else host
     url = f"{'rediss' if node.has_tls else 'redis'}://{host}:{node.port}/{database.number}"
     client.result["url"] = url
     return url

@@ -60,6 +60,7 @@ class ClusterNodeStatus(Struct, frozen=True):
         problems: the node's own problems, which `ClusterStatus.problems` merges by cause.
         stop_risks: why it is not safe to stop the node now. It is empty if a stop is safe.
         has_tls: whether the node's clients must use TLS.
+        client_host: the host that the node advertises to clients; "" from an older release.
     """
 
     name: str
@@ -83,6 +84,7 @@ class ClusterNodeStatus(Struct, frozen=True):
     problems: tuple[str, ...] = ()
     stop_risks: tuple[str, ...] = ()
     has_tls: bool = False
+    client_host: str = ""
 
 
 class MoveStatus(Struct, frozen=True):
@@ -399,6 +401,7 @@ class _Tally:
             self.pending_deletes[name],
             max(0, node.drained_until_ms - now_ms) / 1000,
             has_tls=bool(report and report.setup and report.setup.has_tls),
+            client_host=(report.setup.client_host if report and report.setup else "") or node.host,
         )
 
     def job(self, job: AdminJob, rate: float, now_ms: int) -> JobStatus:

@@ -66,11 +66,13 @@ class NodeSetup(Struct, frozen=True, omit_defaults=True):
         address: the host and ports, by the names of the fields of `NodeDescriptor`.
         patience_ms: the node's timeout for commands, or 0 if unknown.
         has_tls: whether the node's clients must use TLS.
+        client_host: the host that the node advertises to clients, or "" if that is its `host`.
     """
 
     address: dict[str, str | int] = {}
     patience_ms: Count = 0
     has_tls: bool = False
+    client_host: str = ""
 
 
 class NodeReport(_Message, frozen=True, tag="Report"):
