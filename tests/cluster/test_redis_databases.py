@@ -12,6 +12,7 @@ import pytest
 import redis
 from cluster.processes import Cluster, wait_until
 from cluster.test_clients import NODES, client_of
+from cluster.test_residency import database
 from redis.exceptions import OutOfMemoryError
 
 
@@ -121,16 +122,17 @@ def test_writes_take_effect_once_while_leaders_are_killed(tmp_path: Path, consen
 
         total = 0
         for turn in range(3):
-            status = cluster.admin("eu-1", "status", codes=(0, 1))
-            (leader,) = (it["leader"] for it in status["databases"] if it["number"] == 1)
+            leader = wait_until(lambda: database(cluster, "eu-1", 1).get("leader"), "a leader")
             others = [name for name in NODES if name != leader]
             is_over.clear()
             with ThreadPoolExecutor(8) as pool:
                 jobs = [pool.submit(work, others[at % 2], f"{turn}:{at}") for at in range(8)]
-                time.sleep(0.5)
-                cluster.kill(leader)
-                time.sleep(0.5)
-                is_over.set()
+                try:
+                    time.sleep(0.5)
+                    cluster.kill(leader)
+                    time.sleep(0.5)
+                finally:
+                    is_over.set()
                 total += sum(job.result() for job in jobs)
             cluster.start(leader)
             cluster.healthy(leader)
