@@ -239,5 +239,12 @@ def test_a_damaged_result_gets_an_error_or_a_reply(seed: int) -> None:
         assert not (type(replies[0]) is ReplyError and machine.count), args
 
 
+@pytest.mark.parametrize("commands", [b"0.5", b"", b"\x90", b"\x91\x90", b"\x91\x01"])
+def test_a_dry_run_without_valid_commands_is_refused(commands: bytes) -> None:
+    machine = Store()
+    ((reply,),) = machine.apply([(1, encode_batch(1, [[scripts.TRY, commands, b"k"]]))])
+    assert (type(reply), machine.faults) == (ReplyError, 0)
+
+
 def test_a_script_that_was_logged_as_it_is_changes_nothing() -> None:
     assert Store().apply([(1, encode_batch(1, [INCR]))]) == [[ReplyError(scripts.NOT_RUN)]]

@@ -37,7 +37,7 @@ from ringleader.runtime.base.streams import (
     shaped,
 )
 from ringleader.runtime.groups.attachments import ATTACHED
-from ringleader.services.store.machine.batches import decode_commands, decoding_commands
+from ringleader.services.store.machine.batches import BAD_BATCH, decode_commands, decoding_commands
 from ringleader.services.store.machine.internal import Watch, exec_args
 from ringleader.services.store.machine.keys import Keys
 
@@ -45,6 +45,7 @@ RUN: Final = b"SCRIPT.RUN"
 EXEC: Final = b"SCRIPT.EXEC"
 DONE: Final = b"SCRIPT.DONE"
 TRY: Final = b"SCRIPT.TRY"
+_NO_COMMANDS: Final = "ERR the dry run of a script has no valid list of commands"
 ONE_SHARD: Final = "Give its keys one {hash tag}, or use a database from 1 to 15"
 #: The letters of a mode: the script may not write, and it may use only the slots of its keys.
 READ_ONLY: Final = b"r"
@@ -182,7 +183,7 @@ def try_(store: Keys, args: list[bytes]) -> Reply:
     """Run SCRIPT.TRY: run commands on a copy of the keys, and return the last reply, packed.
 
     Raises:
-        CommandError: that takes too long for a read, which cannot pause.
+        CommandError: the commands are malformed, or take too long for a read, which cannot pause.
     """
     steps = _trying(store, args[1])
     try:
@@ -196,7 +197,13 @@ def try_(store: Keys, args: list[bytes]) -> Reply:
 
 
 def _trying(store: Keys, payload: bytes) -> Generator[None, None, Reply]:
-    replies = yield from store.running_on_copy((yield from decoding_commands(payload)))
+    try:
+        commands = yield from decoding_commands(payload)
+    except BAD_BATCH:
+        raise CommandError(_NO_COMMANDS) from None
+    replies = yield from store.running_on_copy(commands)
+    if replies == []:
+        raise CommandError(_NO_COMMANDS)
     return pack((yield from whole(replies[-1]))) if replies.__class__ is list else replies
 
 
