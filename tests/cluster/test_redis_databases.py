@@ -12,7 +12,7 @@ import pytest
 import redis
 from cluster.processes import Cluster, wait_until
 from cluster.test_clients import NODES, client_of
-from cluster.test_residency import database
+from cluster.test_residency import database as status_of
 from redis.exceptions import OutOfMemoryError
 
 
@@ -122,7 +122,7 @@ def test_writes_take_effect_once_while_leaders_are_killed(tmp_path: Path, consen
 
         total = 0
         for turn in range(3):
-            leader = wait_until(lambda: database(cluster, "eu-1", 1).get("leader"), "a leader")
+            leader = wait_until(lambda: status_of(cluster, "eu-1", 1).get("leader"), "a leader")
             others = [name for name in NODES if name != leader]
             is_over.clear()
             with ThreadPoolExecutor(8) as pool:

@@ -930,6 +930,11 @@ class TestFuzz:
             replies = talk.read() + talk.commit()
             if talk.session.closing:
                 return
+            if name.upper().endswith("SUBSCRIBE") and len(replies) > 1:
+                # As in Redis, each channel gets a reply. Without channels, UNSUBSCRIBE means all.
+                assert {reply[0] for reply in replies} == {name.lower().encode()}
+                assert len(replies) == len(args) or not args
+                continue
             assert len(replies) == 1 or (name.upper() == "CLIENT" and not replies)
             if not replies:
                 return
