@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import importlib.util
 import itertools
 import json
 import os
@@ -189,7 +190,9 @@ def test_a_slowdown_fails_the_threshold(
 
 @pytest.mark.soak
 def test_each_case_gets_a_histogram(saved: Path) -> None:
-    pytest.importorskip("pygal")
+    # Importing pygal here would add an import hook that makes later failed imports warn.
+    if importlib.util.find_spec("pygal") is None:
+        pytest.skip("pygal is not installed")
     done = run_fake(saved, f"--benchmark-histogram={saved}/plot")
     assert done.returncode == 0, done.stdout
     call, load = (path.read_text("utf-8") for path in sorted(saved.glob("plot-*.svg")))
