@@ -9,6 +9,7 @@ import re
 import shutil
 import subprocess
 import sys
+from importlib import import_module
 from pathlib import Path
 
 import pytest
@@ -119,21 +120,29 @@ def test_results_become_a_page(results: Path, tmp_path: Path) -> None:
     run = json.loads(results.read_text("utf-8")) | {"commit": "0123456789ab"}
     clean.write_text(json.dumps(run), encoding="utf-8")
     without = [f"--without={suite}" for suite, reason in LACKING.items() if reason()]
+    # These two cases need numba and a free-threaded Python, which `make build` does not install.
+    if {"compiled/one_key[numba]", "compiled/second_thread"} & set(run["skipped"]):
+        without.append("--without=compiled")
     done = run_module("bench.page", str(clean), "--root", str(tmp_path), *without)
     assert done.returncode == 0, done.stderr
     page = (tmp_path / "docs" / "performance.md").read_text("utf-8")
     tables = [part.splitlines() for part in page.split("\n\n") if "| Best peer |" in part]
-    peers = {line.split(" | ")[2] for lines in tables for line in lines[2:]} - {"none"}
+    peers = {line.split(" | ")[2] for lines in tables for line in lines[2:]}
+    peers -= {"none", "a loop over `ring[key]`"}  # That loop is ringleader's own code.
     assert peers
     assert [name for name in peers if not re.search(r"\d\.\d", name)] == []
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
-def test_large_requests_get_their_answers() -> None:
+def test_large_requests_get_their_answers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.syspath_prepend(ROOT)
+    titles = [title for cases in import_module("bench.stalls").CASES.values() for title in cases]
     command = [sys.executable, "-m", "bench.stalls", "--scale", "0.01", "--no-redis"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, encoding="utf-8", check=False)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert len(done.stdout.splitlines()) == 2 + 12
+    assert [line.split(" | ")[0] for line in done.stdout.splitlines()[2:]] == [
+        f"| {title}" for title in titles
+    ]
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
