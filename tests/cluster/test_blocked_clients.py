@@ -27,7 +27,8 @@ def test_blocked_clients(tmp_path: Path, consensus: str) -> None:
     with Cluster(tmp_path, settings=settings) as cluster:
         cluster.start()
         cluster.call("eu-1", "RPUSH", "q", "first")
-        leader = cluster.leader("q")
+        leader = "eu-1"  # Any other first leader would hand over to it during the test.
+        wait_until(lambda: cluster.leader("q") == leader, "the preferred node leads")
         own, other = sorted(set(cluster.nodes) - {leader})
         assert cluster.call(own, "BRPOP", "q", 0) == [b"q", b"first"]
         assert cluster.call(own, "BRPOP", "q", 0.05, db=2) is None

@@ -8,7 +8,8 @@ from urllib.request import urlopen
 
 import pytest
 import redis
-from cluster.processes import Cluster
+from cluster.processes import Cluster, wait_until
+from cluster.test_residency import database
 
 ENDLESS = (
     "while true do end",
@@ -38,6 +39,13 @@ def test_endless_scripts_change_nothing_and_cost_no_leader(tmp_path: Path) -> No
             )
             return [[shard["term"] for shard in status["shards"]] for status in statuses]
 
+        def preferred_nodes_lead() -> bool:
+            found = database(cluster, "eu-1", 1)
+            return cluster.leader("n") == "eu-1" and found["leader"] == found["replicas"][0]
+
+        # A handover to a preferred leader would raise a term too.
+        wait_until(preferred_nodes_lead, "the preferred nodes lead")
+        wait_until(lambda: len(set(map(tuple, terms()))) == 1, "all nodes know the terms")
         before = terms()
         assert all(len(each) >= 2 for each in before), before
         for at, rest in enumerate(ENDLESS):
