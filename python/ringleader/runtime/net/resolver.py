@@ -26,7 +26,8 @@ Endpoint: TypeAlias = tuple[socket.AddressFamily, Any]
 
 #: The lookups in progress, by host and port.
 _lookups: dict[tuple[str, int], Future[list[Endpoint]]] = {}
-os.register_at_fork(after_in_child=_lookups.clear)  # their threads do not exist in the child
+if hasattr(os, "register_at_fork"):  # Windows lacks it, and commands import this module there too.
+    os.register_at_fork(after_in_child=_lookups.clear)  # their threads do not exist in the child
 
 
 def look_up(host: str, port: int) -> list[Endpoint]:
