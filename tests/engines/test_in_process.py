@@ -232,7 +232,8 @@ placed = ringleader.duckdb.with_owner(db, "range(10_000_000_000)", "range", ring
 print(placed.limit(1).fetchall(), db.execute("FROM placed").fetchone())
 """
     said = subprocess.check_output([sys.executable, "-c", program], encoding="utf-8", timeout=60)
-    assert said == "[(0, 'a')] (0, 'a')\n"
+    # On a busy machine, DuckDB also prints a progress bar.
+    assert "[(0, 'a')] (0, 'a')" in said.splitlines()
 
 
 @pytest.mark.parametrize(
