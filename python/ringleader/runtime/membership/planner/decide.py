@@ -266,8 +266,8 @@ class _Draft:
         zones = sorted({node.zone for node in self.map.nodes.values() if node.dc == dc})
         if not request.zone and zones and all(zones):
             self.notes.append(
-                f"without --zone, {request.name} is in none of the zones {listed(zones)}, "
-                "and counts as a further zone"
+                f"without --zone, {request.name} counts as a further zone "
+                f"(existing zones: {listed(zones)})"
             )
         unknown = [it.name for it in self.map.nodes.values() if it.port and not it.second_port]
         if unknown and self._is_store:
