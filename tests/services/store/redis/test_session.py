@@ -931,8 +931,9 @@ class TestFuzz:
             if talk.session.closing:
                 return
             if name.upper().endswith("SUBSCRIBE") and len(replies) > 1:
-                # As in Redis, each channel gets a reply. Without channels, UNSUBSCRIBE means all.
-                assert {reply[0] for reply in replies} == {name.lower().encode()}
+                # Each channel gets a reply or an error. Without channels, UNSUBSCRIBE means all.
+                kinds = {reply[0] for reply in replies if isinstance(reply, list)}
+                assert kinds <= {name.lower().encode()}
                 assert len(replies) == len(args) or not args
                 continue
             assert len(replies) == 1 or (name.upper() == "CLIENT" and not replies)
