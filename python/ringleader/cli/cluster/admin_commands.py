@@ -185,8 +185,8 @@ def _drain(client: AdminClient, node: str, time: str) -> str:
     client.watch(pending)
     if client.seen.unchecked is None and plan.notes and not client.dry_run:
         # A coordinator of an older release gives its verdict only as a note.
-        raise NotDoneError(f"{node} leads nothing, but it is not safe to stop")
-    done = f"{node} leads nothing for {duration(seconds)}"
+        raise NotDoneError(f"{node} is drained, but it is not safe to stop")
+    done = f"{node} is drained for {duration(seconds)}"
     return _check_safe_to_stop(client, node, done, "it is safe to stop", "it is not safe to stop")
 
 

@@ -287,7 +287,9 @@ def restore(
     if len(config.nodes) > 1:
         options = "".join(f" --db {each}" for each in databases)
         options += "".join(f" --reset-placement {each}" for each in reset)
-        click.echo(f"Restore every other node with --token {token}{options}, then start them all.")
+        click.echo(
+            f"Restore any remaining nodes with --token {token}{options}, then start all nodes."
+        )
     if config.locks:
         click.echo(
             "Before you start the nodes, wait until the old cluster has been stopped for "
