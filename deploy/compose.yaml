@@ -33,7 +33,12 @@ services:
       <<: *environment
       RINGLEADER_CLIENT_PORT: "7001"
       RINGLEADER_LOCKS_PORT: "7301"
-    ports: ["127.0.0.1:7001:7001", "127.0.0.1:7201:26379", "127.0.0.1:7301:7301"]
+      RINGLEADER_SECOND_PORT: "7401" # Redis Cluster clients find this port by themselves
+    ports:
+      - "127.0.0.1:7001:7001"
+      - "127.0.0.1:7201:26379"
+      - "127.0.0.1:7301:7301"
+      - "127.0.0.1:7401:7401"
     volumes: ["node-1:/data"]
 
   node-2:
@@ -43,7 +48,12 @@ services:
       <<: *environment
       RINGLEADER_CLIENT_PORT: "7002"
       RINGLEADER_LOCKS_PORT: "7302"
-    ports: ["127.0.0.1:7002:7002", "127.0.0.1:7202:26379", "127.0.0.1:7302:7302"]
+      RINGLEADER_SECOND_PORT: "7402"
+    ports:
+      - "127.0.0.1:7002:7002"
+      - "127.0.0.1:7202:26379"
+      - "127.0.0.1:7302:7302"
+      - "127.0.0.1:7402:7402"
     volumes: ["node-2:/data"]
 
   node-3:
@@ -53,7 +63,12 @@ services:
       <<: *environment
       RINGLEADER_CLIENT_PORT: "7003"
       RINGLEADER_LOCKS_PORT: "7303"
-    ports: ["127.0.0.1:7003:7003", "127.0.0.1:7203:26379", "127.0.0.1:7303:7303"]
+      RINGLEADER_SECOND_PORT: "7403"
+    ports:
+      - "127.0.0.1:7003:7003"
+      - "127.0.0.1:7203:26379"
+      - "127.0.0.1:7303:7303"
+      - "127.0.0.1:7403:7403"
     volumes: ["node-3:/data"]
 
 volumes:

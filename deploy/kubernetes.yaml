@@ -98,10 +98,13 @@ spec:
             - {name: RINGLEADER_DIR, value: /data/node}
             # On shared CPUs, the default of 150 ms causes needless elections.
             - {name: RINGLEADER_TIMING_ELECTION_MS, value: "500"}
+            # Without this port, a Redis Cluster client would list each key several times.
+            - {name: RINGLEADER_SECOND_PORT, value: "6380"}
             - {name: RINGLEADER_SECRET_FILE, value: /etc/ringleader/secret}
             - {name: RINGLEADER_PASSWORD_FILE, value: /etc/ringleader/password}
           ports:
             - {name: client, containerPort: 6379}
+            - {name: second, containerPort: 6380}
             - {name: locks, containerPort: 2181}
             - {name: peer, containerPort: 16379}
             - {name: http, containerPort: 26379}

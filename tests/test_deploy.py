@@ -74,7 +74,7 @@ def test_a_pod_is_not_ready_before_its_lag_would_show() -> None:
 def test_compose_publishes_the_addresses_that_clients_are_given() -> None:
     for service in deploy.compose()["services"].values():
         given = service["environment"]
-        for port in (given["RINGLEADER_CLIENT_PORT"], given.get("RINGLEADER_LOCKS_PORT", 2181)):
+        for port in (given[f"RINGLEADER_{kind}_PORT"] for kind in ("CLIENT", "SECOND", "LOCKS")):
             assert f"{given['RINGLEADER_ADVERTISED_CLIENT_HOST']}:{port}:{port}" in service["ports"]
 
 

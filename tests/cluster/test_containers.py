@@ -170,7 +170,7 @@ def compose_services(engine: Engine) -> dict[str, Spec]:
         for volume, path in (it.split(":") for it in service["volumes"]):
             assert path == image.volume  # so Docker gives it the owner of the image's folder
             mounts[path] = engine.volume(volume, image.user, 0o700), True
-        client_port, http_port, _ = (int(it.rpartition(":")[2]) for it in service["ports"])
+        client_port, http_port, *_ = (int(it.rpartition(":")[2]) for it in service["ports"])
         specs[name] = Spec(
             hostname=service["hostname"],
             dns_name=name,
@@ -200,8 +200,8 @@ def wait_until_healthy(engine: Engine) -> None:
 
 
 @contextlib.contextmanager
-def connected(container: Container, seconds: float) -> Iterator[Connection]:
-    address = container.address, container.spec.client_port
+def connected(container: Container, seconds: float, port: int = 0) -> Iterator[Connection]:
+    address = container.address, port or container.spec.client_port
     with Connection(socket.create_connection(address, seconds)) as connection:
         assert connection.call("AUTH", PASSWORD) == b"OK"
         yield connection
@@ -251,6 +251,20 @@ def check_keys(container: Container, numbers: list[int]) -> None:
         assert [connection.reply() for _ in numbers] == [b"%d" % it for it in numbers]
 
 
+def check_listing(engine: Engine, numbers: list[int]) -> None:
+    """Check that a cluster client, which asks each master, sees each of these keys once."""
+    expected, containers = {b"key:%d" % it for it in list(numbers)}, engine.running.values()
+    with connected(next(iter(containers)), 10) as connection:
+        masters = {tuple(it[2][:2]) for it in connection.call("CLUSTER", "SLOTS")}
+    assert len(masters) > 1
+    listed = []
+    for host, port in masters:
+        (master,) = (it for it in containers if it.spec.dns_name == host.decode())
+        with connected(master, 10, port) as connection:
+            listed += connection.call("KEYS", "*")
+    assert sorted(it for it in listed if it in expected) == sorted(expected)
+
+
 def nodes(engine: Engine) -> dict[str, dict]:
     """Return the nodes of the cluster map, once the cluster is healthy and nothing moves."""
     first = next(iter(engine.running.values()))
@@ -283,6 +297,7 @@ def test_pods_start_change_all_addresses_and_scale(engine: Engine) -> None:
             f"zone-{it}" for it in "0120"
         ]
         assert seen["ringleader-3"]["shards"] > 0
+        check_listing(engine, writer.acknowledged)
         writer.check()
 
         as_documented(engine, "cluster remove")
@@ -337,9 +352,13 @@ def test_compose_starts_and_replaces_a_lost_volume(engine: Engine) -> None:
         as_documented(engine, "status")
         with connected(alone, 10) as connection:
             told = {
-                tuple(node[:2]) for it in connection.call("CLUSTER", "SLOTS") for node in it[2:]
+                f"{host.decode()}:{port}:{port}"
+                for it in connection.call("CLUSTER", "SLOTS")
+                for host, port, *_ in it[2:]
             }
-        assert told == {(b"127.0.0.1", it.client_port) for it in services.values()}
+        published = [it["ports"] for it in deploy.compose()["services"].values()]
+        assert told <= set().union(*published)
+        assert all(told.intersection(it) for it in published)
 
         engine.kill("node-1")
         shutil.rmtree(services["node-1"].mounts[engine.image.volume][0])
@@ -357,7 +376,8 @@ def test_pods_replicate_a_class(engine: Engine) -> None:
     pods.mounts[engine.image.workdir] = code, False
     pods.variables["RINGLEADER_CLASS"] = "counter:Counter"
     (container,) = pods.spec["template"]["spec"]["containers"]
-    container["env"] = [it for it in container["env"] if "PASSWORD" not in it["name"]]
+    of_the_store = "RINGLEADER_PASSWORD_FILE", "RINGLEADER_SECOND_PORT"
+    container["env"] = [it for it in container["env"] if it["name"] not in of_the_store]
     counter = runpy.run_path(str(code / "counter.py"), run_name="counter")["Counter"]
 
     def add() -> int:
