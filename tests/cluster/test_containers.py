@@ -280,6 +280,18 @@ def nodes(engine: Engine) -> dict[str, dict]:
     return {it["name"]: it for it in status["nodes"]}
 
 
+def restore(pods: StatefulSet, backup: bytes) -> None:
+    """Delete the pods and their data, and start new ones from this backup."""
+    for name in list(pods.engine.running):
+        pods.engine.kill(name)
+    for volume in (pods.engine.folder / "volumes").glob("*-ringleader-*"):
+        shutil.rmtree(volume)
+    pods.variables["RINGLEADER_RESTORE"] = "/data/orders.backup"
+    for ordinal in pods.ordinals:
+        (pods.pod(ordinal).mounts["/data"][0] / "orders.backup").write_bytes(backup)
+    pods.start(pods.ordinals)
+
+
 def test_pods_start_change_all_addresses_and_scale(engine: Engine) -> None:
     pods = StatefulSet(engine)
     with Writer(engine) as writer:
@@ -327,14 +339,7 @@ def test_a_backup_is_restored_into_new_pods(engine: Engine) -> None:
         writer.check()
     as_documented(engine, "ringleader backup")
     saved = run(engine.running["ringleader-0"], "cat", "/tmp/orders.backup")
-    for name in list(engine.running):
-        engine.kill(name)
-    shutil.rmtree(engine.folder / "volumes")
-
-    pods.variables["RINGLEADER_RESTORE"] = "/data/orders.backup"
-    for ordinal in pods.ordinals:
-        (pods.pod(ordinal).mounts["/data"][0] / "orders.backup").write_bytes(saved)
-    pods.start(pods.ordinals)
+    restore(pods, saved)
     for container in engine.running.values():
         check_keys(container, writer.acknowledged)
 
@@ -374,7 +379,7 @@ def test_pods_replicate_a_class(engine: Engine) -> None:
     pods, code = StatefulSet(engine), engine.volume("code", "0:0", 0o755)
     (code / "counter.py").write_text(COUNTER, encoding="utf-8")
     pods.mounts[engine.image.workdir] = code, False
-    pods.variables["RINGLEADER_CLASS"] = "counter:Counter"
+    pods.variables |= {"RINGLEADER_CLASS": "counter:Counter", "RINGLEADER_SHARDS": "4"}
     (container,) = pods.spec["template"]["spec"]["containers"]
     of_the_store = "RINGLEADER_PASSWORD_FILE", "RINGLEADER_SECOND_PORT"
     container["env"] = [it for it in container["env"] if it["name"] not in of_the_store]
@@ -396,3 +401,12 @@ def test_pods_replicate_a_class(engine: Engine) -> None:
     as_documented(engine, "cluster remove")
     engine.stop("ringleader-3")
     assert add() == 3
+
+    page = (ROOT / "docs" / "howto" / "containers.md").read_text(encoding="utf-8")
+    (program,) = re.findall(r"```python\n(# backup\.py\n.*?)```", page, re.DOTALL)
+    run(engine.running["ringleader-0"], "python3", "-c", program)
+    assert nodes(engine).keys() == engine.running.keys()
+    saved = run(engine.running["ringleader-0"], "cat", "/tmp/objects.backup")
+    assert add() == 4
+    restore(pods, saved)
+    assert add() == 4
