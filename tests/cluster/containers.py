@@ -211,7 +211,7 @@ class Engine:
         self._names: dict[str, str] = {}
         self._lock = threading.Lock()
         compileall.compile_dir(CODE, quiet=1)  # the image has bytecode too
-        python = f'PYTHONPATH="{CODE}" exec "{sys.executable}" "$@"'
+        python = f'exec "{sys.executable}" "$@"'
         install(folder / "stand-ins", {"ringleader": RINGLEADER, "python3": python})
         (folder / "resolv.conf").write_text("nameserver 127.0.0.1\n", encoding="ascii")
         (folder / "hosts").touch(0o644)

@@ -357,13 +357,17 @@ def test_compose_starts_and_replaces_a_lost_volume(engine: Engine) -> None:
         as_documented(engine, "status")
         with connected(alone, 10) as connection:
             told = {
-                f"{host.decode()}:{port}:{port}"
-                for it in connection.call("CLUSTER", "SLOTS")
-                for host, port, *_ in it[2:]
+                tuple(node[:2]) for it in connection.call("CLUSTER", "SLOTS") for node in it[2:]
             }
-        published = [it["ports"] for it in deploy.compose()["services"].values()]
-        assert told <= set().union(*published)
-        assert all(told.intersection(it) for it in published)
+        normal = {(b"127.0.0.1", it.client_port) for it in services.values()}
+        second = {
+            (b"127.0.0.1", int(it.environment["RINGLEADER_SECOND_PORT"]))
+            for it in services.values()
+        }
+        # Only the leader of slot 0 is named with its normal port.
+        assert told <= normal | second
+        assert len(told & normal) == 1
+        assert len(told & second) >= 2
 
         engine.kill("node-1")
         shutil.rmtree(services["node-1"].mounts[engine.image.volume][0])
@@ -379,7 +383,7 @@ def test_pods_replicate_a_class(engine: Engine) -> None:
     pods, code = StatefulSet(engine), engine.volume("code", "0:0", 0o755)
     (code / "counter.py").write_text(COUNTER, encoding="utf-8")
     pods.mounts[engine.image.workdir] = code, False
-    pods.variables |= {"RINGLEADER_CLASS": "counter:Counter", "RINGLEADER_SHARDS": "4"}
+    pods.variables["RINGLEADER_CLASS"] = "counter:Counter"
     (container,) = pods.spec["template"]["spec"]["containers"]
     of_the_store = "RINGLEADER_PASSWORD_FILE", "RINGLEADER_SECOND_PORT"
     container["env"] = [it for it in container["env"] if it["name"] not in of_the_store]
@@ -402,11 +406,8 @@ def test_pods_replicate_a_class(engine: Engine) -> None:
     engine.stop("ringleader-3")
     assert add() == 3
 
-    page = (ROOT / "docs" / "howto" / "containers.md").read_text(encoding="utf-8")
-    (program,) = re.findall(r"```python\n(# backup\.py\n.*?)```", page, re.DOTALL)
-    run(engine.running["ringleader-0"], "python3", "-c", program)
-    assert nodes(engine).keys() == engine.running.keys()
-    saved = run(engine.running["ringleader-0"], "cat", "/tmp/objects.backup")
+    as_documented(engine, "ringleader backup")
+    saved = run(engine.running["ringleader-0"], "cat", "/tmp/orders.backup")
     assert add() == 4
     restore(pods, saved)
     assert add() == 4

@@ -7,9 +7,10 @@ import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
+from random import Random
 from typing import Any, Self
 
 import msgspec
@@ -18,11 +19,13 @@ from click.testing import CliRunner
 from cluster.releases import FOURTH, release
 from runtime.counter import wait_for
 from support.ports import free_ports
+from support.scale import SEED
 
 from ringleader.cli.app import app
 from ringleader.errors import (
     FormatError,
     OutputExists,
+    RefusedError,
     SettingError,
     SnapshotRefused,
     StorageError,
@@ -30,9 +33,12 @@ from ringleader.errors import (
     VersionError,
 )
 from ringleader.limits import BACKUPS_MAX, OBJECT_BACKUP_PIECE_BYTES
-from ringleader.replicated import Member, command, query, replicate
+from ringleader.replicated import Member, command, new_secret, query, replicate
 from ringleader.replicated.backups import ObjectBackup
-from ringleader.runtime.backup.file import BackupFile
+from ringleader.runtime.backup.file import BackupFile, BackupWriter
+from ringleader.runtime.peers import admin
+from ringleader.runtime.peers.rpc import rpc_call
+from ringleader.services.objects.hosting import backup_gateway as gateway
 from ringleader.services.objects.hosting import backups as messages
 from ringleader.services.objects.schema import Schema
 
@@ -172,6 +178,81 @@ def test_all_shards_are_saved_and_restored_on_other_members(tmp_path: Path, cons
         assert [shard["sessions"] for shard in new["y"].status()["objects"]["shards"]] == [0] * 4
         assert new["y"].get(NAMES[0]).add(1) == 2
         new["x"].backup(tmp_path / "second")  # this needs both replicas to agree
+
+
+def save(directory: Path, path: Path, *options: str, code: int = 0) -> str:
+    """Run `ringleader backup`, and return its output."""
+    wait_for((directory / admin.FILE_NAME).exists, "the admin key is written")
+    result = CliRunner().invoke(app, ["backup", str(path), f"--dir={directory}", *options])
+    assert (result.exit_code, path.exists()) == (code, not code), result.output
+    return result.output
+
+
+@both
+def test_the_command_saves_objects_through_any_member(tmp_path: Path, consensus: str) -> None:
+    notes = OBJECT_BACKUP_PIECE_BYTES // 4
+    with cluster(tmp_path, "abc", shards=2, consensus=consensus, secret=new_secret()) as old:
+        for number, name in enumerate(NAMES):
+            old["b"].get(name).add(number + 1)
+        old["b"].get(NAMES[0]).fill(0, notes)
+        assert "12 objects in 2 shards" in save(tmp_path / "a", tmp_path / "one", "--prefer=c")
+        assert {it.node for it in BackupFile(tmp_path / "one").parts.values()} == {"c"}
+        old["b"].get(NAMES[0]).add(100)
+        old["a"].stop()
+        save(tmp_path / "a", tmp_path / "two")
+    assert "no member answers" in save(tmp_path / "a", tmp_path / "three", code=1)
+    for file, first in (("one", 1), ("two", 101)):
+        with replicate(Tally, shards=2, restore=tmp_path / file) as new:
+            assert [new.get(name).value() for name in NAMES] == [first, *range(2, 13)]
+            assert new.get(NAMES[0]).size() == notes
+
+
+def test_the_command_goes_on_if_its_member_stops_within_a_shard(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    notes, add = OBJECT_BACKUP_PIECE_BYTES // 4, BackupWriter.add
+    with cluster(tmp_path, "abc") as members:
+
+        def stop_and_add(writer: BackupWriter, piece: bytes) -> None:
+            members["a"].stop()
+            add(writer, piece)
+
+        members["b"].get().fill(0, notes)
+        monkeypatch.setattr(BackupWriter, "add", stop_and_add)
+        save(tmp_path / "a", tmp_path / "backup", "--prefer=c")
+    with replicate(Tally, restore=tmp_path / "backup") as new:
+        assert new.get().size() == notes
+
+
+def test_the_gateway_refuses_other_keys_and_survives_bad_requests(tmp_path: Path) -> None:
+    with cluster(tmp_path, "a") as members:
+        members["a"].get().add(5)
+        save(tmp_path / "a", tmp_path / "first")
+        host, _, port = members.common["members"]["a"].partition(":")
+        address, encode = (host, int(port)), msgspec.msgpack.encode
+
+        def send(data: bytes) -> Any:
+            call = admin.ask_node(tmp_path / "a", address, admin.BACKUP, data, 30)
+            return gateway.decode_reply(asyncio.run(call))
+
+        with pytest.raises(RefusedError, match="key"):
+            asyncio.run(rpc_call(address, None, admin.BACKUP, b"x" * 32, encode(gateway.Locate(0))))
+        assert "no shard 1" in send(encode(gateway.Locate(1))).text
+        assert "no shard" in send(encode(gateway.Checkpoint(2**60, 2**60))).text
+        assert isinstance(send(encode(gateway.Checkpoint(0, 2**60))), gateway.Logged)
+        begin = messages.Begin(1, 0, 0)
+        assert "cannot be reached" in send(encode(gateway.Relay("nobody", begin))).text
+        with pytest.raises(RefusedError, match="invalid request"):
+            send(b"\x91" * 100_000)
+        random = Random(SEED)
+        for _ in range(100):
+            request = random.choice([gateway.Checkpoint(0, 1000), gateway.Relay("a", begin)])
+            data = bytearray(encode(request))
+            data[random.randrange(len(data))] = random.randrange(256)
+            with suppress(RefusedError):
+                send(bytes(data))
+            send(encode(gateway.Relay("a", messages.End(1))))
+        assert members["a"].get().add(1) == 6
 
 
 def test_restore_can_stay_in_the_program(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -386,8 +467,9 @@ def test_the_commands_of_the_store_say_what_to_use(tmp_path: Path) -> None:
     for arguments, code, text in (
         (["backup", "--verify", str(FROZEN)], 0, "2 objects in 2 shards"),
         (["backup", "--verify", str(tmp_path / "one")], 0, "1 object in 1 shard,"),
-        ([*saving, "--dir", str(tmp_path / "data")], 2, "member.backup("),
-        ([*saving, "--from-dir", str(tmp_path / "data")], 2, "member.backup("),
+        ([*saving, "--dir", str(tmp_path / "data")], 2, "never if it has no address"),
+        ([*saving, "--dir", str(tmp_path / "data"), "--db=1"], 2, "leave out --db"),
+        ([*saving, "--from-dir", str(tmp_path / "data")], 2, "give --dir"),
         (restore_arguments(tmp_path), 2, "restore="),
     ):
         result = CliRunner().invoke(app, arguments)

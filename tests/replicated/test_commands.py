@@ -59,7 +59,6 @@ def test_status_and_upgrade_need_only_the_peer_port(
         assert cluster.nodes["b"].runtime.level.active == level.NEWEST
         for command in (["serve"], ["bench"]):
             assert "works only with the store" in run(*command, *at, code=2).stderr
-        assert "member.backup(" in run("backup", tmp_path / "file", *at, code=2).stderr
         cluster.nodes["b"].stop()
         screen = run("status", *at, "--check", code=1).stdout
         assert "b is down" in screen

@@ -31,6 +31,7 @@ from ringleader.services.locks import commands as cell_commands
 from ringleader.services.locks import machine as cell_machine
 from ringleader.services.locks import tree as cell_tree
 from ringleader.services.objects import snapshots as object_snapshots
+from ringleader.services.objects.hosting import backup_gateway
 from ringleader.services.objects.hosting import backups as object_backups
 from ringleader.services.objects.hosting import frames as object_frames
 from ringleader.services.objects.hosting import messages as object_messages
@@ -61,6 +62,8 @@ MSGPACK: dict[str, Any] = {
     "peer request": codec.PeerRequest,
     "peer response": codec.PeerResponse,
     "object backup message": object_backups.Message,
+    "object backup request": backup_gateway.Request,
+    "object backup reply": backup_gateway.Reply,
     "object member message": object_messages.Message,
     "object client frame": object_frames.FromClient,
     "object port frame": object_frames.FromMember,

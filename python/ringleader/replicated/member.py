@@ -44,6 +44,7 @@ from ringleader.runtime.datadir import disks, identity
 from ringleader.runtime.monitor import verdict
 from ringleader.runtime.monitor.health import node_state
 from ringleader.runtime.service import Service
+from ringleader.services.objects.hosting.backup_gateway import BackupGateway
 from ringleader.services.objects.hosting.backups import BackupService
 from ringleader.services.objects.hosting.client_port import ClientPort
 from ringleader.services.objects.hosting.service import ObjectService
@@ -166,6 +167,7 @@ class Member(Generic[T]):
         self._service = ObjectService(schema, self._on_fatal)
         self._calls = self._service.calls
         self._backups = BackupService()
+        self._gateway = BackupGateway(self._service, self._backups)
         restore = partial(backups.restore, settings.restore, schema) if settings.restore else None
         self._node = make_node(settings, self._make_services, restore)
         self._service.asks_for_replicas = self._node.asks_for_replicas
@@ -183,7 +185,7 @@ class Member(Generic[T]):
     def _make_services(self) -> Sequence[Service]:
         settings = self._node.settings
         # Without an HTTP port, a member still keeps its history for the consoles of the others.
-        services: list[Service] = [self._service, self._backups, ConsoleService()]
+        services: list[Service] = [self._service, self._backups, self._gateway, ConsoleService()]
         if settings.own.port:
             services.append(ClientPort(self._calls, settings.client_tls))
         return services
@@ -524,7 +526,7 @@ class Member(Generic[T]):
         target = absolute_path("path", path)
         timeout_s = checked_timeout(timeout) or OBJECT_BACKUP_TIMEOUT_S
         try:
-            backups.save(self._node, self._service, self._backups, target, timeout_s)
+            backups.save(partial(backups.ask_own, self._node, self._gateway), target, timeout_s)
         except (MisuseError, TimeoutError):
             self._check_running()  # this says why the member's loop has not answered
             raise

@@ -6,8 +6,10 @@ import asyncio
 import contextlib
 import time
 import tomllib
-from collections.abc import Iterable, Iterator, Sequence
+from collections import deque
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -18,8 +20,8 @@ from ringleader.cli.as_json import json_option, json_text, print_json
 from ringleader.cli.cluster.options import cluster_directory, config_option, dir_option
 from ringleader.cli.files.atomic import signals_unwind
 from ringleader.cli.progress import working
-from ringleader.errors import SettingError
-from ringleader.limits import CELL_GROUP, DATABASES
+from ringleader.errors import SettingError, Unavailable
+from ringleader.limits import CELL_GROUP, DATABASES, OBJECT_BACKUP_SLACK_S
 
 if TYPE_CHECKING:
     from ringleader.node.backup.salvage import KnownLayout
@@ -137,6 +139,9 @@ def backup(
     password in locks.super_file, unless there is none and no znode has an ACL. The original cluster
     file still works after moves and splits, as long as one of its nodes serves.
 
+    With the --dir of a member that replicates a class, this saves the objects, as `member.backup`
+    does. It does not need the class. The members restore such a file themselves.
+
     If a majority of the nodes is lost for good, stop the surviving nodes, use --from-dir, and
     restore the result. Acknowledged writes that only the missing nodes held are then lost, and
     writes that were never acknowledged may take effect.
@@ -157,7 +162,11 @@ def backup(
     from ringleader.node.backup.salvage import salvage
     from ringleader.runtime.backup.file import BackupFile
 
-    _refuse_members([Path(directory)] if directory else directories)
+    if members := [*filter(_has_objects, directories)]:
+        raise SettingError(
+            f"{members[0]}: it has replicated objects, which can be saved only while their "
+            "members run: start the members, and give --dir in place of --from-dir"
+        )
     aborted: list[AbortedTransaction] = []
     more: dict[str, Any] = {}  # what the file does not record
     with reporting() as report:
@@ -168,6 +177,10 @@ def backup(
             original = Backup(copy_of)
             with writing(path) as writer:
                 writer.copy(original, original.excluded_from(for_dc), report)
+        elif directory and _has_objects(Path(directory)):
+            if databases:
+                raise SettingError(f"{directory} has replicated objects: leave out --db")
+            _save_objects(Path(directory), path, patience, prefer, report)
         elif not directories:
             config = (
                 cluster_of(directory, None, secrets=True) if file is None else _client_config(file)
@@ -308,18 +321,32 @@ def writing(path: Path) -> Iterator[BackupWriter]:
         yield writer
 
 
-def _refuse_members(directories: Iterable[Path]) -> None:
-    """Refuse the directories of members that replicate objects, which the program backs up."""
+def _has_objects(directory: Path) -> bool:
+    """Return whether this is the directory of a member that replicates a class."""
     from ringleader.runtime.datadir import identity
 
-    for directory in directories:
-        is_node = (directory / identity.FILE_NAME).exists()
-        if is_node and identity.service_of(identity.read(directory)["cluster"]):
-            raise SettingError(
-                f"{directory}: it has replicated objects, and this command saves only the store: "
-                'call member.backup("FILE") in the program, on any running member. If all run '
-                "under `serve --class`, stop one, and run it with replicate() for the backup"
-            )
+    return (directory / identity.FILE_NAME).exists() and bool(identity.stored_service(directory))
+
+
+def _save_objects(
+    directory: Path, path: Path, patience_s: float, prefer: Sequence[str], report: ReportProgress
+) -> None:
+    """Save replicated objects through the member of `directory`, or another while it is down."""
+    from ringleader.cli.cluster.finding import cluster_of
+    from ringleader.replicated import backups
+    from ringleader.runtime.datadir import identity
+
+    own = identity.read(directory)["node"]
+    nodes = cluster_of(str(directory), None, any_service=True).nodes
+    addresses = deque(
+        (it.host, it.peer_port) for it in sorted(nodes, key=lambda it: it.name != own)
+    )
+    ask = partial(backups.ask_remote, directory, addresses)
+    try:
+        # Even without retries, the first checkpoint of each shard needs time.
+        backups.save(ask, path, max(patience_s, OBJECT_BACKUP_SLACK_S), prefer, report)
+    except Unavailable as error:
+        raise click.ClickException(str(error)) from error
 
 
 def read_map(directory: Path) -> KnownLayout | None:

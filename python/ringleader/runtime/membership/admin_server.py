@@ -110,6 +110,8 @@ class AdminServer:
         self._status = status
         #: Further pages of the HTTP port that the RPC `page` serves, by path. Services add them.
         self.pages: dict[bytes, Callable[[], bytes]] = {}
+        #: Takes the request of an RPC `backup`, and the function for its reply. A service sets it.
+        self.serve_backup: Callable[[bytes, Callable[[bytes], None]], None] | None = None
         self._raise_level = raise_level
         self._peers = peers
         self._agent = agent
@@ -155,6 +157,7 @@ class AdminServer:
             self._peers.rpc_handlers |= {
                 admin.PAGE: RpcHandler(current, self._serve_page, _WRONG_KEY),
                 admin.RAISE_LEVEL: RpcHandler(current, self._serve_level, _WRONG_KEY),
+                admin.BACKUP: RpcHandler(current, self._serve_backup, _WRONG_KEY),
             }
         if self._peers.name in map.nodes and (config.service or config.is_from_environment):
             self._peers.rpc_handlers[joining.INVITE] = RpcHandler(
@@ -214,6 +217,14 @@ class AdminServer:
             call.reply(encode([f"{name} was removed, and its certificate changes nothing"]))
         else:
             call.reply(encode(self._raise_level(decoded(request, int))))
+
+    def _serve_backup(self, call: RpcCall, request: bytes) -> None:
+        """Pass a step of a backup to the service, unless a removed node asks for it."""
+        if name := self._removed(call):
+            raise FormatError(f"{name} was removed, and its certificate gets no backup")
+        if self.serve_backup is None:
+            raise FormatError("this node serves no backups")
+        self.serve_backup(request, call.reply)
 
     def _removed(self, call: RpcCall) -> str:
         """Return the removed node that the caller's certificate names, or "" if there is none."""

@@ -33,6 +33,8 @@ WATCH: Final = "watch"
 #: first gets /status or /layout. The second raises the feature level, and gets the obstacles.
 PAGE: Final = "page"
 RAISE_LEVEL: Final = "level"
+#: A step of a backup in such a cluster. The cluster's service defines the requests.
+BACKUP: Final = "backup"
 #: A node refuses a former key a moment before it has written the new one.
 _REWRITE_S: Final = 2.0
 _POLL_S: Final = 0.05
