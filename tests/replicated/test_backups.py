@@ -1,6 +1,8 @@
 """Backups of replicated objects: what they hold, and what a restore does and refuses."""
 
 import asyncio
+import base64
+import itertools
 import queue
 import subprocess
 import sys
@@ -12,6 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 from typing import Any, Self
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -30,12 +33,14 @@ from ringleader.errors import (
     SnapshotRefused,
     StorageError,
     Unavailable,
+    UnreachableError,
     VersionError,
 )
 from ringleader.limits import BACKUPS_MAX, OBJECT_BACKUP_PIECE_BYTES
 from ringleader.replicated import Member, command, new_secret, query, replicate
 from ringleader.replicated.backups import ObjectBackup
-from ringleader.runtime.backup.file import BackupFile, BackupWriter
+from ringleader.runtime.backup.file import BackupFile
+from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.peers import admin
 from ringleader.runtime.peers.rpc import rpc_call
 from ringleader.services.objects.hosting import backup_gateway as gateway
@@ -200,28 +205,80 @@ def test_the_command_saves_objects_through_any_member(tmp_path: Path, consensus:
         old["b"].get(NAMES[0]).add(100)
         old["a"].stop()
         save(tmp_path / "a", tmp_path / "two")
-    assert "no member answers" in save(tmp_path / "a", tmp_path / "three", code=1)
+    assert "no member answers" in save(tmp_path / "a", tmp_path / "three", "--patience=0", code=1)
     for file, first in (("one", 1), ("two", 101)):
         with replicate(Tally, shards=2, restore=tmp_path / file) as new:
             assert [new.get(name).value() for name in NAMES] == [first, *range(2, 13)]
             assert new.get(NAMES[0]).size() == notes
 
 
-def test_the_command_goes_on_if_its_member_stops_within_a_shard(
+def test_lost_replies_do_not_mix_two_transfers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    notes, add = OBJECT_BACKUP_PIECE_BYTES // 4, BackupWriter.add
-    with cluster(tmp_path, "abc") as members:
+    """If the command repeated a request at another member, it would get pieces twice."""
+    notes, ask, relays = OBJECT_BACKUP_PIECE_BYTES // 4, admin.ask_node, itertools.count()
 
-        def stop_and_add(writer: BackupWriter, piece: bytes) -> None:
-            members["a"].stop()
-            add(writer, piece)
+    async def lose_some_replies(*arguments: Any) -> bytes:
+        reply = await ask(*arguments)
+        message = msgspec.msgpack.decode(arguments[3]).get("message", {})
+        if message.get("type") in ("begin", "next") and next(relays) in (0, 3, 7):
+            raise UnreachableError("the reply was lost")
+        return reply
 
+    monkeypatch.setattr(gateway, "OBJECT_BACKUP_REPLY_BYTES", 1)
+    with cluster(tmp_path, "ab") as members:
         members["b"].get().fill(0, notes)
-        monkeypatch.setattr(BackupWriter, "add", stop_and_add)
-        save(tmp_path / "a", tmp_path / "backup", "--prefer=c")
+        monkeypatch.setattr(admin, "ask_node", lose_some_replies)
+        save(tmp_path / "a", tmp_path / "backup", "--prefer=b")
+    assert next(relays) > 8
     with replicate(Tally, restore=tmp_path / "backup") as new:
         assert new.get().size() == notes
+
+
+def test_the_command_passes_over_a_member_that_reaches_no_leader(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with cluster(tmp_path, "ab") as members:
+        members["b"].get().add(5)
+        cut_off = Mock(execute=lambda shard, args, done: done(ReplyError("CLUSTERDOWN no leader")))
+        monkeypatch.setattr(members["a"]._gateway, "_calls", cut_off)
+        save(tmp_path / "a", tmp_path / "backup")
+    assert total_in(tmp_path / "backup") == 5
+
+
+def test_the_command_waits_for_a_restart_and_for_a_new_key(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ask, calls = admin.ask_node, itertools.count()
+
+    async def fail_at_first(*arguments: Any) -> bytes:
+        if (number := next(calls)) < 4:
+            raise (UnreachableError, RefusedError)[number // 2]("not yet")
+        return await ask(*arguments)
+
+    with cluster(tmp_path, "a") as members:
+        members["a"].get().add(5)
+        monkeypatch.setattr(admin, "ask_node", fail_at_first)
+        save(tmp_path / "a", tmp_path / "backup")
+    assert total_in(tmp_path / "backup") == 5
+
+
+def test_a_removed_member_gets_no_backup(tmp_path: Path) -> None:
+    with cluster(tmp_path, "abc", replicas=2, secret=new_secret()) as members:
+        save(tmp_path / "c", tmp_path / "before")
+        old = (tmp_path / "a" / admin.FILE_NAME).read_bytes()
+
+        def key_of(text: bytes) -> bytes:
+            return base64.b64decode(msgspec.json.decode(text)["key"])
+
+        def current() -> bytes:
+            return key_of((tmp_path / "a" / admin.FILE_NAME).read_bytes())
+
+        members["a"].remove("c")
+        members["c"].stop()
+        wait_for(lambda: current() != key_of(old), "the admin key is replaced")
+        admin.replace_key(tmp_path / "c", current())
+        assert "c was removed" in save(tmp_path / "c", tmp_path / "after", "--patience=0", code=2)
 
 
 def test_the_gateway_refuses_other_keys_and_survives_bad_requests(tmp_path: Path) -> None:

@@ -69,6 +69,8 @@ OBJECT_TASK_RESTART_S: Final = 1.0
 OBJECT_OPERATION_TIMEOUT_S: Final = 60.0
 #: A piece of a backup between members. It is small, because heartbeats share its connection.
 OBJECT_BACKUP_PIECE_BYTES: Final = 2**18
+#: A member collects pieces up to this size for one reply to the maker of a backup.
+OBJECT_BACKUP_REPLY_BYTES: Final = 2**21
 #: How long a backup retries a shard, and how much longer than a replica it waits for a leader.
 OBJECT_BACKUP_TIMEOUT_S: Final = 30.0
 OBJECT_BACKUP_SLACK_S: Final = 5.0

@@ -117,7 +117,7 @@ class EmbeddedNode:
             raise MisuseError(f"the member {self.name} was started before: make a new one")
         self._thread.start()
         try:
-            self._result(self._serving, None)
+            self.result(self._serving, None)
         except BaseException:
             self.stop()
             raise
@@ -164,7 +164,7 @@ class EmbeddedNode:
             self.loop.call_soon_threadsafe(run)
         except (AttributeError, RuntimeError):
             raise MisuseError(f"the member {self.name} does not run") from None
-        return self._result(result, timeout)
+        return self.result(result, timeout)
 
     def ask(self, request: AdminRequest, timeout: float = 30.0) -> AdminReply:
         """Send an admin request to the cluster's coordinator, and return its reply.
@@ -175,7 +175,7 @@ class EmbeddedNode:
         last = AdminReply("later", "no coordinator has answered")
         while (left_s := end_s - time.monotonic()) > 0:
             try:
-                last = self._result(self.call(lambda: _submit(self.runtime, request)), left_s)
+                last = self.result(self.call(lambda: _submit(self.runtime, request)), left_s)
             except TimeoutError:
                 break
             if last.outcome != "later":
@@ -219,7 +219,7 @@ class EmbeddedNode:
         if threading.current_thread() is self._thread:
             raise MisuseError(f"the member {self.name} cannot wait for itself: use another thread")
 
-    def _result(self, future: Future[_T], timeout: float | None) -> _T:
+    def result(self, future: Future[_T], timeout: float | None) -> _T:
         """Wait for a result from the node's thread, unless that thread ends first."""
         both: list[Future[Any]] = [future, self.ended]
         concurrent.futures.wait(both, timeout, concurrent.futures.FIRST_COMPLETED)

@@ -28,7 +28,7 @@ from ringleader.limits import (
     POLL_PERIOD_S,
 )
 from ringleader.node.console.service import ConsoleService
-from ringleader.replicated import backups, operations
+from ringleader.replicated import backups, operations, saving
 from ringleader.replicated.blocking import in_thread, with_aio
 from ringleader.replicated.embedded import EmbeddedNode
 from ringleader.replicated.handles import Handle, checked_timeout
@@ -110,10 +110,10 @@ def replicate(
         refetch: a label of your choice. The member discards its own data and fetches the data from
             the other members. It does so only once for each label, so a restart with the same label
             discards nothing.
-        restore: a file that `Member.backup` wrote. A new cluster begins with the objects in this
-            file. Stop the old cluster first, and give every member the same file. The argument can
-            stay in the program, because it is ignored if the directory is not empty, or if the
-            member joins or refetches.
+        restore: a file from `Member.backup` or `ringleader backup`. A new cluster begins with the
+            objects in this file. Stop the old cluster first, and give every member the same file.
+            The argument can stay in the program, because it is ignored if the directory is not
+            empty, or if the member joins or refetches.
 
     Raises:
         SchemaError: the class cannot be replicated safely. The message names the field.
@@ -526,7 +526,7 @@ class Member(Generic[T]):
         target = absolute_path("path", path)
         timeout_s = checked_timeout(timeout) or OBJECT_BACKUP_TIMEOUT_S
         try:
-            backups.save(partial(backups.ask_own, self._node, self._gateway), target, timeout_s)
+            saving.save(saving.OwnGateway(self._node, self._gateway), target, timeout_s)
         except (MisuseError, TimeoutError):
             self._check_running()  # this says why the member's loop has not answered
             raise

@@ -127,15 +127,10 @@ def _repeat_until(attempt: Callable[[], bool], failure: str) -> None:
 
 
 def log_entry(
-    node: EmbeddedNode,
-    service: ObjectService,
-    shard: int,
-    args: list[bytes],
-    what: str,
-    timeout_s: float = OBJECT_OPERATION_TIMEOUT_S,
+    node: EmbeddedNode, service: ObjectService, shard: int, args: list[bytes], what: str
 ) -> Any:
     """Log an entry that may safely be repeated until a leader answers, and return its outcome."""
-    deadline_s = time.monotonic() + timeout_s
+    deadline_s = time.monotonic() + OBJECT_OPERATION_TIMEOUT_S
     while (left_s := deadline_s - time.monotonic()) > 0:
         answer: Future[bytes | ReplyError] = Future()
         node.call(partial(service.calls.execute, shard, args, answer.set_result))
@@ -146,6 +141,6 @@ def log_entry(
             break
         time.sleep(POLL_PERIOD_S)
     raise OutcomeUnknown(
-        f"{what} got no answer from shard {shard} in {timeout_s:g} s: call it "
+        f"{what} got no answer from shard {shard} in {OBJECT_OPERATION_TIMEOUT_S:g} s: call it "
         f"again. {service.calls.trouble()}".rstrip()
     )

@@ -6,10 +6,8 @@ import asyncio
 import contextlib
 import time
 import tomllib
-from collections import deque
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, replace
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -21,7 +19,7 @@ from ringleader.cli.cluster.options import cluster_directory, config_option, dir
 from ringleader.cli.files.atomic import signals_unwind
 from ringleader.cli.progress import working
 from ringleader.errors import SettingError, Unavailable
-from ringleader.limits import CELL_GROUP, DATABASES, OBJECT_BACKUP_SLACK_S
+from ringleader.limits import CELL_GROUP, DATABASES
 
 if TYPE_CHECKING:
     from ringleader.node.backup.salvage import KnownLayout
@@ -139,8 +137,9 @@ def backup(
     password in locks.super_file, unless there is none and no znode has an ACL. The original cluster
     file still works after moves and splits, as long as one of its nodes serves.
 
-    With the --dir of a member that replicates a class, this saves the objects, as `member.backup`
-    does. It does not need the class. The members restore such a file themselves.
+    To save replicated objects, give a member's own directory as --dir. The command does not need
+    their class. To restore such a file, start the members with `serve --class --restore FILE`, or
+    with `restore=FILE` in Python.
 
     If a majority of the nodes is lost for good, stop the surviving nodes, use --from-dir, and
     restore the result. Acknowledged writes that only the missing nodes held are then lost, and
@@ -333,18 +332,14 @@ def _save_objects(
 ) -> None:
     """Save replicated objects through the member of `directory`, or another while it is down."""
     from ringleader.cli.cluster.finding import cluster_of
-    from ringleader.replicated import backups
+    from ringleader.replicated import saving
     from ringleader.runtime.datadir import identity
 
     own = identity.read(directory)["node"]
     nodes = cluster_of(str(directory), None, any_service=True).nodes
-    addresses = deque(
-        (it.host, it.peer_port) for it in sorted(nodes, key=lambda it: it.name != own)
-    )
-    ask = partial(backups.ask_remote, directory, addresses)
+    addresses = [(it.host, it.peer_port) for it in sorted(nodes, key=lambda it: it.name != own)]
     try:
-        # Even without retries, the first checkpoint of each shard needs time.
-        backups.save(ask, path, max(patience_s, OBJECT_BACKUP_SLACK_S), prefer, report)
+        saving.save(saving.RemoteGateways(directory, addresses), path, patience_s, prefer, report)
     except Unavailable as error:
         raise click.ClickException(str(error)) from error
 

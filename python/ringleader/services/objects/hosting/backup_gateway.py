@@ -6,9 +6,10 @@
     Checkpoint  shard               >
                                     <  Logged   the outcome of that log entry
     Relay       a message, member   >
-                                    <  that member's answer (`backups.py`)
+                                    <  Begun or Pieces, from that member (`backups.py`)
 
-A `Refusal` may take the place of any reply. The gateway keeps no state between two requests.
+A `Refusal` may take the place of any reply. A transfer belongs to the gateway that has begun it,
+and its pieces have no offsets. So the maker must never repeat a `Relay`, here or at another member.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from typing import Annotated, Final, TypeAlias
 import msgspec
 
 from ringleader.errors import FormatError
+from ringleader.limits import OBJECT_BACKUP_REPLY_BYTES, OBJECT_BACKUP_SLACK_S
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.runtime import Runtime
 from ringleader.runtime.service import Service
@@ -28,8 +30,10 @@ from ringleader.services.objects.hosting.backups import (
     Answer,
     BackupService,
     Begin,
+    Begun,
     End,
     Next,
+    Piece,
     Refusal,
 )
 from ringleader.services.objects.hosting.service import ObjectService
@@ -72,8 +76,15 @@ class Logged(msgspec.Struct, frozen=True, tag="logged"):
     result: bytes
 
 
+class Pieces(msgspec.Struct, frozen=True, tag="pieces"):
+    """Carries the next bytes of a snapshot. It joins several pieces, because each RPC is costly."""
+
+    data: bytes
+    is_last: bool
+
+
 Request: TypeAlias = Locate | Checkpoint | Relay
-Reply: TypeAlias = Located | Logged | Answer
+Reply: TypeAlias = Located | Logged | Begun | Pieces | Refusal
 _REQUESTS: Final = msgspec.msgpack.Decoder(Request)
 _REPLIES: Final = msgspec.msgpack.Decoder(Reply)
 
@@ -105,11 +116,11 @@ class BackupGateway(Service):
         assert isinstance(self.runtime, Runtime)
         self.runtime.admin_server.serve_backup = self._serve
 
-    def ask(self, request: Request) -> Future[Reply] | Future[Answer]:
+    def ask(self, request: Request) -> Future[Reply]:
         """Carry out a request, and return its reply, which is a `Refusal` if it takes too long."""
         if isinstance(request, Relay):
             if not isinstance(request.message, End):
-                return self._backups.ask(request.source, request.message)
+                return self._relay(request.source, request.message)
             self._backups.send(request.source, request.message)
             return _settled(Refusal(request.message.transfer, "ERR the transfer has ended"))
         shards = self.runtime.router.shard_count
@@ -119,6 +130,25 @@ class BackupGateway(Service):
             return self._checkpoint(request)
         sources = self._backups.sources(request.shard)
         return _settled(Located(self.runtime.config.name, shards, sources))
+
+    def _relay(self, source: str, message: Begin | Next) -> Future[Reply]:
+        """Pass a message to a member. Repeat a `Next` until the reply is large or late."""
+        reply: Future[Reply] = Future()
+        data, loop = bytearray(), self.runtime.loop
+        until_s = loop.time() + OBJECT_BACKUP_SLACK_S
+
+        def take(answered: Future[Answer]) -> None:
+            if not isinstance(answer := answered.result(), Piece):
+                reply.set_result(answer)
+                return
+            data.extend(answer.data)
+            if answer.data and len(data) < OBJECT_BACKUP_REPLY_BYTES and loop.time() < until_s:
+                self._backups.ask(source, message).add_done_callback(take)
+            else:
+                reply.set_result(Pieces(bytes(data), is_last=not answer.data))
+
+        self._backups.ask(source, message).add_done_callback(take)
+        return reply
 
     def _checkpoint(self, request: Checkpoint) -> Future[Reply]:
         """Log a checkpoint, which may safely be repeated if its outcome is unknown."""
@@ -131,7 +161,8 @@ class BackupGateway(Service):
             if isinstance(result, bytes):
                 reply.set_result(Logged(result))
             else:
-                reply.set_result(Refusal(0, f"TRYAGAIN {self._calls.trouble()}"))
+                cause = self._calls.trouble() or (result.text if result else "")
+                reply.set_result(Refusal(0, f"TRYAGAIN {cause}"))
 
         timer = self.runtime.loop.call_later(request.wait_ms / 1000, finish, None)
         self._calls.execute(request.shard, entries.checkpoint_args(), finish)

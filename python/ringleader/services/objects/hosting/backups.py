@@ -1,6 +1,6 @@
-"""Sends the snapshots of shards to the member that makes a backup, over the peer connections.
+"""Sends the snapshots of shards to the gateway of a backup, over the peer connections.
 
-    the member that makes the backup         a member with a replica, which may be the same
+    the member with the gateway              a member with a replica, which may be the same
     Begin   shard, checkpoint             >
                                           <  Begun   log index, number of objects
     Next                                  >
@@ -163,7 +163,7 @@ class BackupService(Service):
         for transfer, question in list(self._questions.items()):
             self._handle(question.source, Refusal(transfer, "TRYAGAIN this member has stopped"))
 
-    # --- the member that makes the backup -------------------------------------------------------
+    # --- the member with the gateway ------------------------------------------------------------
 
     def sources(self, shard: int) -> list[str]:
         """Return the members with a replica of a shard: this one first, and the leader last."""
