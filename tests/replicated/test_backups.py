@@ -7,6 +7,7 @@ import queue
 import subprocess
 import sys
 import threading
+from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -37,12 +38,13 @@ from ringleader.errors import (
     VersionError,
 )
 from ringleader.limits import BACKUPS_MAX, OBJECT_BACKUP_PIECE_BYTES
-from ringleader.replicated import Member, command, new_secret, query, replicate
+from ringleader.replicated import Member, command, new_secret, query, replicate, saving
 from ringleader.replicated.backups import ObjectBackup
-from ringleader.runtime.backup.file import BackupFile
+from ringleader.runtime.backup.file import BackupFile, BackupWriter
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.peers import admin
 from ringleader.runtime.peers.rpc import rpc_call
+from ringleader.services.objects import snapshots
 from ringleader.services.objects.hosting import backup_gateway as gateway
 from ringleader.services.objects.hosting import backups as messages
 from ringleader.services.objects.schema import Schema
@@ -216,12 +218,18 @@ def test_lost_replies_do_not_mix_two_transfers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """If the command repeated a request at another member, it would get pieces twice."""
-    notes, ask, relays = OBJECT_BACKUP_PIECE_BYTES // 4, admin.ask_node, itertools.count()
+    notes, ask = OBJECT_BACKUP_PIECE_BYTES // 4, admin.ask_node
+    to_lose = ["begun", "second piece", "last piece"]
+    pieces: Counter[int] = Counter()
 
     async def lose_some_replies(*arguments: Any) -> bytes:
         reply = await ask(*arguments)
-        message = msgspec.msgpack.decode(arguments[3]).get("message", {})
-        if message.get("type") in ("begin", "next") and next(relays) in (0, 3, 7):
+        kind = (fields := msgspec.msgpack.decode(reply))["type"]
+        if kind == "pieces":
+            pieces[transfer := msgspec.msgpack.decode(arguments[3])["message"]["transfer"]] += 1
+            kind = "last piece" if fields["is_last"] else "second piece" * (pieces[transfer] == 2)
+        if to_lose[:1] == [kind]:
+            del to_lose[0]
             raise UnreachableError("the reply was lost")
         return reply
 
@@ -230,9 +238,36 @@ def test_lost_replies_do_not_mix_two_transfers(
         members["b"].get().fill(0, notes)
         monkeypatch.setattr(admin, "ask_node", lose_some_replies)
         save(tmp_path / "a", tmp_path / "backup", "--prefer=b")
-    assert next(relays) > 8
+    assert not to_lose
     with replicate(Tally, restore=tmp_path / "backup") as new:
         assert new.get().size() == notes
+
+
+def test_a_snapshot_with_a_doubled_piece_is_not_verified(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    add = BackupWriter.add
+
+    def add_twice(writer: BackupWriter, piece: bytes) -> None:
+        add(writer, 2 * piece if piece.startswith(snapshots.MAGIC) else piece)
+
+    monkeypatch.setattr(BackupWriter, "add", add_twice)
+    with replicate(Tally) as member, pytest.raises(FormatError, match="bytes after its end"):
+        member.backup(tmp_path / "backup")
+    assert not any(tmp_path.iterdir())
+
+
+def test_a_failed_backup_releases_its_snapshot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(gateway, "OBJECT_BACKUP_REPLY_BYTES", 1)
+    with replicate(Tally) as member:
+        with monkeypatch.context() as patch:
+            patch.setattr(BackupWriter, "add", Mock(side_effect=StorageError("the disk is full")))
+            for _ in range(BACKUPS_MAX):
+                with pytest.raises(StorageError):
+                    member.backup(tmp_path / "backup")
+        member.backup(tmp_path / "backup", timeout=2)
 
 
 def test_the_command_passes_over_a_member_that_reaches_no_leader(
@@ -252,13 +287,16 @@ def test_the_command_waits_for_a_restart_and_for_a_new_key(
     ask, calls = admin.ask_node, itertools.count()
 
     async def fail_at_first(*arguments: Any) -> bytes:
-        if (number := next(calls)) < 4:
+        if (number := next(calls)) == 1:
+            await asyncio.sleep(1.1)  # the outage lasts longer than a refusal may
+        if number < 4:
             raise (UnreachableError, RefusedError)[number // 2]("not yet")
         return await ask(*arguments)
 
     with cluster(tmp_path, "a") as members:
         members["a"].get().add(5)
         monkeypatch.setattr(admin, "ask_node", fail_at_first)
+        monkeypatch.setattr(saving, "OBJECT_BACKUP_SLACK_S", 1.0)
         save(tmp_path / "a", tmp_path / "backup")
     assert total_in(tmp_path / "backup") == 5
 
@@ -278,13 +316,15 @@ def test_a_removed_member_gets_no_backup(tmp_path: Path) -> None:
         members["c"].stop()
         wait_for(lambda: current() != key_of(old), "the admin key is replaced")
         admin.replace_key(tmp_path / "c", current())
-        assert "c was removed" in save(tmp_path / "c", tmp_path / "after", "--patience=0", code=2)
+        host, _, port = members.common["members"]["a"].partition(":")
+        with pytest.raises(RefusedError, match="c was removed, and its certificate gets no backup"):
+            saving.RemoteGateways(tmp_path / "c", [(host, int(port))]).ask(gateway.Locate(0))
 
 
 def test_the_gateway_refuses_other_keys_and_survives_bad_requests(tmp_path: Path) -> None:
     with cluster(tmp_path, "a") as members:
         members["a"].get().add(5)
-        save(tmp_path / "a", tmp_path / "first")
+        save(tmp_path / "a", tmp_path / "first", "--patience=0")
         host, _, port = members.common["members"]["a"].partition(":")
         address, encode = (host, int(port)), msgspec.msgpack.encode
 

@@ -31,12 +31,14 @@ from ringleader.services.objects.schema import Schema
 class ObjectBackup(BackupFile):
     """A backup file of replicated objects, which is open for reading with the classes of `schema`.
 
+    Without a schema, `load` checks only that a snapshot is whole.
+
     Raises:
         FormatError: the file is no backup of objects, or its manifest is damaged.
         StorageError: the file cannot be read.
     """
 
-    def __init__(self, path: Path, schema: Schema) -> None:
+    def __init__(self, path: Path, schema: Schema | None = None) -> None:
         super().__init__(path)
         self._schema = schema
         if self.service != SERVICE:
@@ -47,6 +49,8 @@ class ObjectBackup(BackupFile):
 
     def load(self, group: int) -> int:
         """Load a shard's snapshot as a member would, and return its number of objects."""
+        if self._schema is None:
+            return snapshots.count_objects(self.sources[group])
         machine = ObjectMachine(self._schema)
         machine.restore(self.sources[group])
         return machine.count

@@ -1,7 +1,8 @@
 """Saves all replicated objects to a backup file, for `Member.backup` and `ringleader backup`.
 
 A backup first logs a checkpoint in each shard, and then copies a replica whose checksum a majority
-has confirmed there. That replica has every command acknowledged before, and has not diverged.
+has confirmed there. That replica has every command acknowledged before. The checksum covers the
+commands' results and the objects that commands have changed, but not a change that a query made.
 
 A member's `BackupGateway` carries out each step. If a step fails, the next gateway repeats it. The
 copy of a shard then begins again under a new number, because a transfer belongs to one gateway.
@@ -11,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import secrets
 import time
 from collections import deque
@@ -29,6 +31,7 @@ from ringleader.errors import (
     UnreachableError,
 )
 from ringleader.limits import OBJECT_BACKUP_SLACK_S, PEER_RPC_SECONDS, POLL_PERIOD_S
+from ringleader.replicated.backups import ObjectBackup
 from ringleader.replicated.embedded import EmbeddedNode
 from ringleader.runtime.backup.file import BackupWriter, ReportProgress, writing
 from ringleader.runtime.peers import admin
@@ -119,18 +122,18 @@ def save(
         return _retry(gateways, timeout_s, partial(step, gateways, *arguments))
 
     wait_s = min(timeout_s or PEER_RPC_SECONDS, PEER_RPC_SECONDS - OBJECT_BACKUP_SLACK_S)
-    with writing(path) as writer:
+    with writing(path, ObjectBackup) as writer:
         first = retry(_locate, 0)
         checkpoints = [retry(_log_checkpoint, shard, wait_s) for shard in range(first.shards)]
         for shard, checkpoint in enumerate(checkpoints):
             report("saving", shard, first.shards)
-            retry(_copy_shard, writer, shard, checkpoint, prefer)
+            retry(_copy_shard, writer, shard, checkpoint, prefer, wait_s)
         writer.finish(first.cluster, report)
 
 
 def _retry(gateways: Gateways, timeout_s: float, step: Callable[[], _T]) -> _T:
     """Repeat a step until it succeeds, or until every gateway has failed and the time is up."""
-    since_s = None
+    since_s = refused_since_s = math.inf
     #: The latest failure at each gateway.
     failures: deque[RingleaderError] = deque(maxlen=gateways.count)
     while True:
@@ -138,11 +141,13 @@ def _retry(gateways: Gateways, timeout_s: float, step: Callable[[], _T]) -> _T:
             return step()
         except (Unavailable, UnreachableError, RefusedError) as error:
             failures.append(error)
-        since_s = since_s or time.monotonic()
+        now_s = time.monotonic()
+        since_s = min(since_s, now_s)
         # A key is refused for a moment while it is replaced. A longer refusal is final.
-        is_refused = all(isinstance(it, RefusedError) for it in failures)
-        patience_s = min(timeout_s, OBJECT_BACKUP_SLACK_S) if is_refused else timeout_s
-        if len(failures) == gateways.count and time.monotonic() >= since_s + patience_s:
+        is_refused = isinstance(failures[-1], RefusedError)
+        refused_since_s = min(refused_since_s, now_s) if is_refused else math.inf
+        until_s = min(since_s + timeout_s, refused_since_s + OBJECT_BACKUP_SLACK_S)
+        if len(failures) == gateways.count and now_s >= until_s:
             break
         gateways.switch()
         time.sleep(POLL_PERIOD_S)
@@ -171,15 +176,25 @@ def _log_checkpoint(gateways: Gateways, shard: int, wait_s: float) -> int:
 
 
 def _copy_shard(
-    gateways: Gateways, writer: BackupWriter, shard: int, checkpoint: int, prefer: Sequence[str]
+    gateways: Gateways,
+    writer: BackupWriter,
+    shard: int,
+    checkpoint: int,
+    prefer: Sequence[str],
+    wait_s: float,
 ) -> None:
     """Copy a shard from the first of its replicas that serves it."""
     failures = {}
+    verdict_due_s = time.monotonic() + min(wait_s, OBJECT_BACKUP_SLACK_S)
     for source in sorted(_locate(gateways, shard).sources, key=lambda name: name not in prefer):
-        begin = Begin(secrets.randbits(60), shard, checkpoint)
-        if (refusal := _copy_replica(gateways, writer, source, begin)) is None:
-            return
-        if isinstance(refusal, Refusal) and refusal.text.startswith("UNSAVABLE "):
+        while True:
+            begin = Begin(secrets.randbits(60), shard, checkpoint)
+            if (refusal := _copy_replica(gateways, writer, source, begin)) is None:
+                return
+            if _code(refusal) != "PENDING" or time.monotonic() >= verdict_due_s:
+                break
+            time.sleep(POLL_PERIOD_S)  # the replicas are still comparing their checksums
+        if _code(refusal) == "UNSAVABLE":
             raise SnapshotRefused(f"no backup was made: {_cause(refusal)}")
         failures[source] = _cause(refusal)
     details = "; ".join(f"{name}: {why}" for name, why in sorted(failures.items()))
@@ -192,6 +207,7 @@ def _copy_replica(
     gateways: Gateways, writer: BackupWriter, source: str, begin: Begin
 ) -> Reply | None:
     """Copy one member's snapshot into the file. Return None, or the reply that ended the copy."""
+    reply = None
     try:
         reply = begun = gateways.ask(Relay(source, begin))
         if isinstance(begun, Begun):
@@ -203,8 +219,14 @@ def _copy_replica(
                     return None
         return reply
     finally:
-        with contextlib.suppress(RingleaderError, TimeoutError):  # the gateway is gone, or hangs
-            gateways.ask(Relay(source, End(begin.transfer)))
+        if not (isinstance(reply, Pieces) and reply.is_last):
+            with contextlib.suppress(RingleaderError, TimeoutError):  # the gateway may be gone
+                gateways.ask(Relay(source, End(begin.transfer)))
+
+
+def _code(reply: Reply) -> str:
+    """Return the code with which a refusal begins, or "" for another reply."""
+    return reply.text.partition(" ")[0] if isinstance(reply, Refusal) else ""
 
 
 def _cause(reply: Reply) -> str:

@@ -170,8 +170,12 @@ def backup(
     more: dict[str, Any] = {}  # what the file does not record
     with reporting() as report:
         if verify:
-            saved = BackupFile(path)  # objects cannot be loaded without their class
-            (saved if saved.service else Backup(path)).verify(report)
+            if BackupFile(path).service:
+                from ringleader.replicated.backups import ObjectBackup
+
+                ObjectBackup(path).verify(report)
+            else:
+                Backup(path).verify(report)
         elif copy_of and for_dc is not None:
             original = Backup(copy_of)
             with writing(path) as writer:
@@ -330,7 +334,7 @@ def _has_objects(directory: Path) -> bool:
 def _save_objects(
     directory: Path, path: Path, patience_s: float, prefer: Sequence[str], report: ReportProgress
 ) -> None:
-    """Save replicated objects through the member of `directory`, or another while it is down."""
+    """Save replicated objects through the member of `directory`, or another if that fails."""
     from ringleader.cli.cluster.finding import cluster_of
     from ringleader.replicated import saving
     from ringleader.runtime.datadir import identity

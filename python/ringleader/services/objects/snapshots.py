@@ -252,6 +252,15 @@ def read_header(source: SnapshotSource) -> Header:
     return header
 
 
+def count_objects(source: SnapshotSource) -> int:
+    """Check the frames of a snapshot, which needs no class, and return its number of objects.
+
+    Raises:
+        FormatError: the snapshot is not whole.
+    """
+    return sum(kind == _OBJECT for kind, _, _ in _frames(source))
+
+
 def load(schema: Schema, source: SnapshotSource) -> Generator[None, None, Contents]:
     """Decode a snapshot in short steps, and return its contents.
 

@@ -161,8 +161,8 @@ class BackupGateway(Service):
             if isinstance(result, bytes):
                 reply.set_result(Logged(result))
             else:
-                cause = self._calls.trouble() or (result.text if result else "")
-                reply.set_result(Refusal(0, f"TRYAGAIN {cause}"))
+                error = result.text if isinstance(result, ReplyError) else ""
+                reply.set_result(Refusal(0, f"TRYAGAIN {self._calls.trouble() or error}"))
 
         timer = self.runtime.loop.call_later(request.wait_ms / 1000, finish, None)
         self._calls.execute(request.shard, entries.checkpoint_args(), finish)

@@ -175,7 +175,9 @@ class BackupService(Service):
     def ask(self, source: str, request: Begin | Next) -> Future[Answer]:
         """Send a request to a member, and return its answer, or a `Refusal` if none comes."""
         answer: Future[Answer] = Future()
-        if self.runtime.ready and self._reaches(source):
+        if request.transfer in self._questions:
+            answer.set_result(Refusal(request.transfer, "ERR its last request is unanswered"))
+        elif self.runtime.ready and self._reaches(source):
             wait_s = self.runtime.router.timeout_s + OBJECT_BACKUP_SLACK_S
             until_s = self.runtime.loop.time() + wait_s
             self._questions[request.transfer] = _Question(source, until_s, answer)
@@ -214,7 +216,7 @@ class BackupService(Service):
             raise CommandError("TRYAGAIN its replica has diverged")
         own = machine.checkpoint
         if own is None or own.index < checkpoint or machine.report is not None:
-            raise CommandError("TRYAGAIN no majority has confirmed its checksum yet")
+            raise CommandError("PENDING no majority has confirmed its checksum yet")
         if machine.disputed is not None:
             raise CommandError(
                 "TRYAGAIN no majority of the replicas agrees, so call accept() on the member whose "
