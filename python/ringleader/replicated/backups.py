@@ -31,7 +31,7 @@ from ringleader.services.objects.schema import Schema
 class ObjectBackup(BackupFile):
     """A backup file of replicated objects, which is open for reading with the classes of `schema`.
 
-    Without a schema, `load` checks only that a snapshot is whole.
+    Without a schema, `load` checks only a snapshot's frames, and counts its objects.
 
     Raises:
         FormatError: the file is no backup of objects, or its manifest is damaged.

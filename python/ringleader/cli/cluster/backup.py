@@ -138,8 +138,8 @@ def backup(
     file still works after moves and splits, as long as one of its nodes serves.
 
     To save replicated objects, give a member's own directory as --dir. The command does not need
-    their class. To restore such a file, start the members with `serve --class --restore FILE`, or
-    with `restore=FILE` in Python.
+    their class. To restore such a file, add `--restore FILE` to the members' `serve` command, or
+    pass `restore=FILE` in Python.
 
     If a majority of the nodes is lost for good, stop the surviving nodes, use --from-dir, and
     restore the result. Acknowledged writes that only the missing nodes held are then lost, and

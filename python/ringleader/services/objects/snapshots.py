@@ -256,7 +256,7 @@ def count_objects(source: SnapshotSource) -> int:
     """Check the frames of a snapshot, which needs no class, and return its number of objects.
 
     Raises:
-        FormatError: the snapshot is not whole.
+        FormatError: a frame is damaged, or the snapshot does not end with its end mark.
     """
     return sum(kind == _OBJECT for kind, _, _ in _frames(source))
 
