@@ -6,6 +6,7 @@ import asyncio
 import gc
 import json
 import os
+import socket
 import ssl
 import subprocess
 import sys
@@ -255,6 +256,21 @@ def failure(address: str, **arguments: Any) -> str:
         with pytest.raises(Unavailable) as caught:
             client.get(timeout=0.01).add(1)
     return str(caught.value)
+
+
+def test_a_reconnection_does_not_hide_the_cause_of_a_refusal() -> None:
+    seen: list[str] = []
+    with socket.create_server((HOST, 0)) as server:
+        server.settimeout(30)
+        with connect(Counter, f"{HOST}:{server.getsockname()[1]}") as client:
+            client._dispatcher.opening()
+            for _ in range(2):
+                with server.accept()[0] as accepted:
+                    accepted.recv(1)  # the client knows that it is connected
+                    time.sleep(0.05)
+                    seen.append(client._dispatcher.trouble())
+    assert "does not answer" in seen[0]
+    assert "does it need token=" in seen[1]
 
 
 def test_only_the_token_of_the_secret_gets_in() -> None:

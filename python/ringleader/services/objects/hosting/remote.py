@@ -286,6 +286,7 @@ class RemoteDispatcher(Dispatcher):
         host, port = self.addresses[address]
         context, server_name = self.credentials or (None, None)
         pause_s, jitter = limits.OBJECT_RECONNECT_S, random.SystemRandom()
+        dial_problem = ""
         while True:
             try:
                 async with asyncio.timeout(limits.OBJECT_CONNECT_S):
@@ -297,11 +298,12 @@ class RemoteDispatcher(Dispatcher):
                         server_hostname=server_name,
                     )
             except OSError as error:
-                self.problems[address] = _describe(error)
+                self.problems[address] = dial_problem = _describe(error)
                 if all(problem == _WRONG_AUTHORITY for problem in self.problems.values()):
                     self.release_waiters()
             else:
-                if not connection.ended.done():
+                # A failure to connect is outdated now. A refusal after connecting may well recur.
+                if self.problems[address] == dial_problem:
                     self.problems[address] = "it does not answer"
                 await asyncio.shield(connection.ended)
                 if connection.routes is not None:
