@@ -217,14 +217,16 @@ from ringleader.replicated import connect
 counter = connect(Counter, sys.argv[1], token=os.environ["TOKEN"]).get()
 watch = counter.value.watch()
 assert (counter.add(1), next(watch)) == (1, 1)
+def add_and_print():  # in one write, or the numbers of the three processes could run together
+    os.write(1, b"".join([b"%d " % counter.add(1) for _ in range(20)]))
 children = []
 for _ in range(2):
     if not (pid := os.fork()):
-        print(*[counter.add(1) for _ in range(20)], "", end="", flush=True)
+        add_and_print()
         assert any(total == 61 for total in watch)
         sys.exit()
     children.append(pid)
-print(*[counter.add(1) for _ in range(20)], "", end="", flush=True)
+add_and_print()
 assert [os.waitpid(pid, 0)[1] for pid in children] == [0, 0]
 assert counter.add(1) == 62
 """
