@@ -22,7 +22,7 @@ DOCS = Path(__file__).resolve().parent
 
 PARTS: dict[str, dict[str, Callable[[], str]]] = {
     "howto/availability.md": {"better": better_placements},
-    "howto/choose.md": {"comparison": comparison},
+    "reference/algorithms.md": {"comparison": comparison},
     "design/raft.md": {"roles": roles},
     "design/paxos.md": {
         "roles": lambda: roles(paxos),

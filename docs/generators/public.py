@@ -101,8 +101,8 @@ PAGES = (
                     Entry("ringleader.numba.owner"),
                     Entry("ringleader.numba.snapshot_type"),
                 ),
-                "Every locator has the method `snapshot`. [The guide to compiled "
-                "code](../../howto/compiled.md) also lists the functions of the C API.",
+                "Every locator has the method `snapshot`. See [how to use it from compiled "
+                "code](../../howto/compiled.md), and [the functions of the C API](../c-api.md).",
             ),
             Section(
                 "Mapped ring files",
