@@ -205,10 +205,13 @@ def test_work_that_is_not_done_gives_exit_code_1(cluster, world):
     assert cluster("set replicas 2 --wait 0 --json", 1)["job"]["state"] == "running"
     assert cluster("set replicas 2 --json")["job"]["state"] == "done"
     assert "not safe to stop" in cluster("drain a", 1)
-    del world.up["b"], world.up["c"]
+    del world.up["b"]
+    world.run(3)
+    assert "the replicas of b are rebuilt" in cluster("status", 1)
+    del world.up["c"]
     world.run(3)
     assert "no coordinator answers" in (said := cluster("status", 1))
-    assert "the replicas of b are rebuilt" in said
+    assert "are rebuilt" not in said
     assert "run the command again" in cluster("pause", 1)
     del world.up["a"]
     assert "no node answers" in cluster("status", 1)

@@ -49,7 +49,10 @@ def invoke(line: str, **env: str) -> Result:
 
 def test_the_token_comes_from_a_file_or_the_environment() -> None:
     Path("secret").write_text(f"{SECRET}\n{new_secret()}\n", "utf-8")
-    assert invoke("token --secret-file secret").stdout == client_token(SECRET) + "\n"
+    result = invoke("token --secret-file secret")
+    assert result.stdout == client_token(SECRET) + "\n"
+    assert "the first of two secrets" in result.stderr
+    assert not invoke("token", RINGLEADER_SECRET=SECRET).stderr
     printed = invoke("token --json", RINGLEADER_SECRET=SECRET).stdout
     assert json.loads(printed)["token"] == client_token(SECRET)
     assert "--secret-file or RINGLEADER_SECRET" in invoke("token").stderr

@@ -301,6 +301,18 @@ def test_the_command_waits_for_a_restart_and_for_a_new_key(
     assert total_in(tmp_path / "backup") == 5
 
 
+def test_a_refused_key_ends_the_wait_although_a_member_is_down(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    errors = [RefusedError("wrong key"), UnreachableError("down"), RefusedError("wrong key")]
+    gateways = Mock(count=3, ask=Mock(side_effect=itertools.islice(itertools.cycle(errors), 30)))
+    monkeypatch.setattr(saving, "time", Mock(monotonic=itertools.count().__next__))
+    monkeypatch.setattr(saving, "OBJECT_BACKUP_SLACK_S", 5)
+    with pytest.raises(RefusedError, match="wrong key"):
+        saving.save(gateways, tmp_path / "backup", timeout_s=3600)
+    assert gateways.ask.call_count == 6
+
+
 def test_a_removed_member_gets_no_backup(tmp_path: Path) -> None:
     with cluster(tmp_path, "abc", replicas=2, secret=new_secret()) as members:
         save(tmp_path / "c", tmp_path / "before")

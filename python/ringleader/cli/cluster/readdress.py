@@ -100,7 +100,10 @@ def readdress(words: Sequence[str], directory: Path, as_json: bool) -> None:
         )
     if map is None:
         click.echo("This cluster has no map yet: put the same addresses into its cluster file.")
-    click.echo(f"{name} has these addresses now. Do the same for each other node.")
+    click.echo(
+        f"{name} has these addresses now. Do the same for each other node, unless you have given "
+        "the cluster these addresses with `ringleader cluster set`."
+    )
 
 
 def _parsed(words: Sequence[str]) -> _Given:

@@ -21,6 +21,12 @@ def token(secret_file: str | None, as_json: bool) -> None:
 
     if not (secrets := read_secrets(secret_file)):
         raise click.UsageError(f"Give the members' secret with --secret-file or {SECRET_VARIABLE}.")
+    if len(secrets) > 1:
+        click.echo(
+            "Note: this is the token of the first of two secrets. During a rotation, clients need "
+            "the token of the new secret. To be sure of getting it, give only the new secret.",
+            err=True,
+        )
     if as_json:
         print_json({"token": client_token(secrets[0])})
     else:
