@@ -181,7 +181,7 @@ def test_dry_runs_change_nothing(cluster, world):
         said = cluster(f"{line} --dry-run")
         assert said.endswith("nothing was changed\n")
         assert "rl1-" not in said
-    assert "survives the loss of no node (now: 1 node)" in cluster("set replicas 1 --dry-run")
+    assert "survives the loss of no node (before: 1 node)" in cluster("set replicas 1 --dry-run")
     assert "this would set moves 3" in cluster("set moves 3 --dry-run")
     assert "in that state already" in cluster("resume --dry-run")
     assert world.map == before

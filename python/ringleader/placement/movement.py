@@ -449,7 +449,8 @@ class Movement:
     def between_kept(self) -> int:
         """The exact length copied from nodes that stay to nodes that were already there.
 
-        If nodes only join or only leave, and weights do not change, all of it is unnecessary.
+        If nodes only join, and weights do not change, all of it is unnecessary. If nodes leave, it
+        can be necessary, because a node that stays may send a replica in place of one that leaves.
         """
         kept = np.zeros(len(self.nodes), dtype=np.int64)
         for ids, weights in ((self._a_ids, self.old.nodes), (self._b_ids, self.new.nodes)):

@@ -208,7 +208,7 @@ def _check_safe_to_stop(client: AdminClient, node: str, done: str, safe: str, un
         is_late = next(polls) * POLL_S >= min(CATCH_UP_S, client.wait_s / 2)
         if is_late or not risks(status):
             return []
-        return [Text(f"waiting for every group to have an up-to-date majority without {node}")]
+        return [Text(f"waiting until an up-to-date majority remains without {node}")]
 
     if client.dry_run:
         return ""

@@ -250,7 +250,7 @@ def plan_lines(plan: ChangePlan) -> Iterator[str]:
     elif plan.invited:
         yield f"{when}nothing moves to it"
     if plan.moves or plan.before != plan.after:
-        now = ", as now" if plan.before == plan.after else f" (now: {losses(plan.before)})"
+        now = ", as now" if plan.before == plan.after else f" (before: {losses(plan.before)})"
         yield f"afterwards, the cluster survives the loss of {losses(plan.after)}{now}"
 
 
