@@ -208,6 +208,9 @@ def test_work_that_is_not_done_gives_exit_code_1(cluster, world):
     del world.up["b"]
     world.run(3)
     assert "the replicas of b are rebuilt" in cluster("status", 1)
+    cluster("pause")
+    assert "are rebuilt" not in cluster("status", 1)
+    cluster("resume")
     del world.up["c"]
     world.run(3)
     assert "no coordinator answers" in (said := cluster("status", 1))

@@ -301,16 +301,24 @@ def test_the_command_waits_for_a_restart_and_for_a_new_key(
     assert total_in(tmp_path / "backup") == 5
 
 
-def test_a_refused_key_ends_the_wait_although_a_member_is_down(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    ("kinds", "raised", "seconds"),
+    [
+        ((RefusedError, UnreachableError, RefusedError), RefusedError, 8),
+        ((RefusedError, UnreachableError, UnreachableError), RefusedError, 61),
+        ((RefusedError, Unavailable, Unavailable), Unavailable, 61),
+    ],
+)
+def test_only_a_majority_that_refuses_the_key_ends_the_wait_early(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kinds: Any, raised: Any, seconds: int
 ) -> None:
-    errors = [RefusedError("wrong key"), UnreachableError("down"), RefusedError("wrong key")]
-    gateways = Mock(count=3, ask=Mock(side_effect=itertools.islice(itertools.cycle(errors), 30)))
+    """Each request takes one second of a simulated clock."""
+    gateways = Mock(count=3, ask=Mock(side_effect=itertools.cycle(kind("no") for kind in kinds)))
     monkeypatch.setattr(saving, "time", Mock(monotonic=itertools.count().__next__))
     monkeypatch.setattr(saving, "OBJECT_BACKUP_SLACK_S", 5)
-    with pytest.raises(RefusedError, match="wrong key"):
-        saving.save(gateways, tmp_path / "backup", timeout_s=3600)
-    assert gateways.ask.call_count == 6
+    with pytest.raises(raised):
+        saving.save(gateways, tmp_path / "backup", timeout_s=60)
+    assert gateways.ask.call_count == seconds
 
 
 def test_a_removed_member_gets_no_backup(tmp_path: Path) -> None:

@@ -143,10 +143,9 @@ def _retry(gateways: Gateways, timeout_s: float, step: Callable[[], _T]) -> _T:
             failures.append(error)
         now_s = time.monotonic()
         since_s = min(since_s, now_s)
-        # A key is refused for a moment while it is replaced. A longer refusal is final, unless
-        # another gateway accepts the key. A gateway that is down does neither.
-        answers = [it for it in failures if not isinstance(it, UnreachableError)]
-        is_refused = bool(answers) and all(isinstance(it, RefusedError) for it in answers)
+        # A key is refused for a moment while it is replaced. A longer refusal by a majority is
+        # final. A single refusal is not, because another cluster may have an old address by now.
+        is_refused = 2 * sum(isinstance(it, RefusedError) for it in failures) > gateways.count
         refused_since_s = min(refused_since_s, now_s) if is_refused else math.inf
         until_s = min(since_s + timeout_s, refused_since_s + OBJECT_BACKUP_SLACK_S)
         if len(failures) == gateways.count and now_s >= until_s:

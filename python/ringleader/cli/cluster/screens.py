@@ -115,10 +115,10 @@ def _pending_changes(node: ClusterNodeStatus, status: ClusterStatus) -> Iterator
     drain, the rebuilding of its replicas elsewhere, or the deletion of its former replicas."""
     left_s = status.policy.repair_after_s - node.down_s
     has_data = node.goal or any(node.name in it.replicas for it in status.databases)
-    can_change = not any(NO_COORDINATOR in problem for problem in status.problems)
+    is_halted = status.policy.paused or any(NO_COORDINATOR in it for it in status.problems)
     if node.drained_s:
         yield f"{node.name} is drained for another {duration(node.drained_s)}"
-    elif node.state == "down" and has_data and can_change and left_s > 0:
+    elif node.state == "down" and has_data and left_s > 0 and not is_halted:
         yield (
             f"in {duration(left_s)}, the replicas of {node.name} are rebuilt on other nodes that "
             "have room"
