@@ -83,6 +83,7 @@ def test_an_address_follows_the_file_until_it_is_set() -> None:
     alone = dataclasses.replace(edited, is_local=True)
     assert [node.port for node in effective(alone, map).nodes] == [9001, 8002, 7003]
     (said,) = ignored_settings(edited, map)
+    assert "has 9001; if that is right, write it here too" in said
     assert "`ringleader cluster set n1 port=8001`" in said
 
 
