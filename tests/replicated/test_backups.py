@@ -306,14 +306,16 @@ def test_the_command_waits_for_a_restart_and_for_a_new_key(
     [
         ((RefusedError, UnreachableError, RefusedError), RefusedError, 8),
         ((RefusedError, UnreachableError, UnreachableError), RefusedError, 61),
-        ((RefusedError, Unavailable, Unavailable), Unavailable, 61),
+        ((RefusedError, UnreachableError), RefusedError, 61),
+        ((RefusedError, Unavailable, RefusedError), Unavailable, 61),
     ],
 )
 def test_only_a_majority_that_refuses_the_key_ends_the_wait_early(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kinds: Any, raised: Any, seconds: int
 ) -> None:
     """Each request takes one second of a simulated clock."""
-    gateways = Mock(count=3, ask=Mock(side_effect=itertools.cycle(kind("no") for kind in kinds)))
+    errors = itertools.cycle(kind("no") for kind in kinds)
+    gateways = Mock(count=len(kinds), ask=Mock(side_effect=errors))
     monkeypatch.setattr(saving, "time", Mock(monotonic=itertools.count().__next__))
     monkeypatch.setattr(saving, "OBJECT_BACKUP_SLACK_S", 5)
     with pytest.raises(raised):

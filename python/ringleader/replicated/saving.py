@@ -145,7 +145,9 @@ def _retry(gateways: Gateways, timeout_s: float, step: Callable[[], _T]) -> _T:
         since_s = min(since_s, now_s)
         # A key is refused for a moment while it is replaced. A longer refusal by a majority is
         # final. A single refusal is not, because another cluster may have an old address by now.
-        is_refused = 2 * sum(isinstance(it, RefusedError) for it in failures) > gateways.count
+        refusals = sum(isinstance(it, RefusedError) for it in failures)
+        is_accepted = any(isinstance(it, Unavailable) for it in failures)
+        is_refused = 2 * refusals > gateways.count and not is_accepted
         refused_since_s = min(refused_since_s, now_s) if is_refused else math.inf
         until_s = min(since_s + timeout_s, refused_since_s + OBJECT_BACKUP_SLACK_S)
         if len(failures) == gateways.count and now_s >= until_s:
