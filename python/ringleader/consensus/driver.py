@@ -72,12 +72,7 @@ class Recovered:
 
 
 class Storage(Protocol):
-    """Keeps the durable state of one group: its log, its hard state and its snapshot.
-
-    A storage should also have the attribute `stored_position`, a tuple of three numbers: the stored
-    term, the term of the last stored entry, and the index of that entry. An empty storage has
-    `(0, 0, 0)`. `Driver` uses the tuple to refuse a core that was built without the stored state.
-    """
+    """Keeps the durable state of one group: its log, its hard state and its snapshot."""
 
     @property
     def failed(self) -> BaseException | None:
