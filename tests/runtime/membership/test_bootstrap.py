@@ -83,8 +83,14 @@ def test_an_address_follows_the_file_until_it_is_set() -> None:
     alone = dataclasses.replace(edited, is_local=True)
     assert [node.port for node in effective(alone, map).nodes] == [9001, 8002, 7003]
     (said,) = ignored_settings(edited, map)
-    assert "has 9001; if that is right, write it here too" in said
-    assert "`ringleader cluster set n1 port=8001`" in said
+    assert "has 9001; to change that, run" in said
+    assert "`ringleader cluster set n1 port=8001`; to keep it, write it here too" in said
+
+
+def test_no_warning_advises_an_edit_of_a_weight() -> None:
+    (said,) = ignored_settings(file(), founded(file(), SetNode("n1", weight=2)))
+    assert said.startswith("weight of n1: the cluster map has 2")
+    assert "write it here" not in said
 
 
 @pytest.mark.parametrize(

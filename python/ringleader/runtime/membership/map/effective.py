@@ -186,7 +186,6 @@ def ignored_settings(config: ClusterConfig, map: ClusterMap) -> Iterator[str]:
             value, mapped = getattr(in_file[name], key), getattr(node, key)
             is_unknown = config.is_embedded and key in ("port", "http_port")  # each sets its own
             if value != mapped and key not in node.file_fields and not is_unknown:
-                yield (
-                    f"{key} of {name}: the cluster map has {mapped!r}; if that is right, write it "
-                    f"here too; otherwise run `ringleader cluster set {name} {key}={value}`"
-                )
+                advice = warning(f"{key} of {name}", repr(mapped), f"set {name} {key}={value}")
+                # Only an address may be edited, because the rest is part of the cluster's identity.
+                yield advice + ("; to keep it, write it here too" if key in ADDRESS else "")
