@@ -332,7 +332,7 @@ def _has_objects(directory: Path) -> bool:
 
 
 def _save_objects(
-    directory: Path, path: Path, patience_s: float, prefer: Sequence[str], report: ReportProgress
+    directory: Path, path: Path, timeout_s: float, prefer: Sequence[str], report: ReportProgress
 ) -> None:
     """Save replicated objects through the member of `directory`, or another if that fails."""
     from ringleader.cli.cluster.finding import cluster_of
@@ -343,7 +343,7 @@ def _save_objects(
     nodes = cluster_of(str(directory), None, any_service=True).nodes
     addresses = [(it.host, it.peer_port) for it in sorted(nodes, key=lambda it: it.name != own)]
     try:
-        saving.save(saving.RemoteGateways(directory, addresses), path, patience_s, prefer, report)
+        saving.save(saving.RemoteGateways(directory, addresses), path, timeout_s, prefer, report)
     except Unavailable as error:
         raise click.ClickException(str(error)) from error
 

@@ -16,7 +16,6 @@ from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, DatabasePol
 from ringleader.runtime.membership.planner.forecast import MOVE_SECONDS
 from ringleader.runtime.membership.planner.requests import ChangePlan, PlannedMove
 from ringleader.runtime.membership.report import (
-    NO_COORDINATOR,
     ClusterNodeStatus,
     ClusterStatus,
     JobStatus,
@@ -115,7 +114,7 @@ def _pending_changes(node: ClusterNodeStatus, status: ClusterStatus) -> Iterator
     drain, the rebuilding of its replicas elsewhere, or the deletion of its former replicas."""
     left_s = status.policy.repair_after_s - node.down_s
     has_data = node.goal or any(node.name in it.replicas for it in status.databases)
-    is_halted = status.policy.paused or any(NO_COORDINATOR in it for it in status.problems)
+    is_halted = status.policy.paused or not status.coordinator
     if node.drained_s:
         yield f"{node.name} is drained for another {duration(node.drained_s)}"
     elif node.state == "down" and has_data and left_s > 0 and not is_halted:
