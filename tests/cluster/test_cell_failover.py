@@ -17,7 +17,7 @@ from cluster.processes import wait_until
 from support.scale import scaled
 
 from ringleader.cli.app import app
-from ringleader.limits import CELL_GROUP, CELL_MULTI_MAX
+from ringleader.limits import CELL_GROUP, CELL_MULTI_MAX, METRICS_SECONDS_MIN
 
 pytestmark = pytest.mark.soak
 
@@ -266,6 +266,7 @@ def test_clients_leave_a_node_whose_disk_failed(cell: CellCluster) -> None:
     health = cell.page(names[0], "/health")  # the whole node has failed, and says so once
     assert "failed: " in health
     assert health.count("File too large") == 1
+    time.sleep(METRICS_SECONDS_MIN)  # the node may still serve the page of an earlier test
     assert "ringleader_locks_ready 0" in cell.page(names[0], "/metrics")
     code, said = cell.run("status", "--check")
     assert code == 1

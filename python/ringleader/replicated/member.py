@@ -551,7 +551,10 @@ class Member(Generic[T]):
         }
 
     def metrics(self) -> str:
-        """Return this member's metrics in the text format of Prometheus, as `/metrics` does."""
+        """Return this member's metrics in the text format of Prometheus, as `/metrics` does.
+
+        The values can be half a second old, because they are computed at most twice per second.
+        """
         self._check_running()
         return self._node.call(lambda: self._node.runtime.metrics.page()).decode()
 
