@@ -394,7 +394,8 @@ class Counter:
 
 @pytest.mark.soak
 def test_a_member_shows_its_objects(browser: Browser, tmp_path: Path) -> None:
-    ports, secret = free_ports(5), new_secret()
+    *ports, client_port = free_ports(6)
+    secret = new_secret()
     addresses = {name: f"127.0.0.1:{port}" for name, port in zip("abc", ports, strict=False)}
     with ExitStack() as stack:
         members = [
@@ -404,7 +405,7 @@ def test_a_member_shows_its_objects(browser: Browser, tmp_path: Path) -> None:
                 members=addresses,
                 directory=tmp_path / name,
                 secret=secret,
-                **({"http_port": port} if port else {}),
+                **({"http_port": port} if port else {"port": client_port}),
             )
             for name, port in zip("abc", (*ports[3:], 0), strict=True)
         ]
@@ -422,6 +423,7 @@ def test_a_member_shows_its_objects(browser: Browser, tmp_path: Path) -> None:
         browser.sees("Requests 0 per second", ".chart")
         browser.sees("c started")
         assert [row[-1] for row in browser.rows("Addresses")] == [*map(str, ports[3:]), DASH]
+        assert [row[2] for row in browser.rows("Addresses")] == [DASH, DASH, str(client_port)]
         picture(browser, MORE / "objects.png", 3)
         browser.leave()
 

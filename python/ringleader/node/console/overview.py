@@ -99,7 +99,8 @@ def summary(
         nodes.append(
             {key: node[key] for key in kept}
             | {key: status.get(key) for key in figures.RESOURCES}
-            | {key: getattr(config.node(name), key) for key in ("port", "peer_port", "locks_port")}
+            | {key: getattr(config.node(name), key) for key in ("peer_port", "locks_port")}
+            | {"port": node["port"]}
             | {"cpu": traffics.get(name, Traffic()).cpu}
             | {"http_port": node["http_port"] or status.get("http_port", 0)}
             | _figures([traffics.get(name, Traffic())])

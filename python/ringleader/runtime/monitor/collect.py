@@ -198,7 +198,8 @@ def merge_statuses_in_steps(
                 "pid": status.get("pid", (pids or {}).get(node.name)),
                 "host": node.host,
                 "client_host": _client_host(node, answer),
-                "port": node.port,
+                # A member's configuration lacks the client ports of the other initial members.
+                "port": status.get("port") or node.port,
                 "peer_port": node.peer_port,
                 "http_port": node.http_port,
                 "alive": not isinstance(answer, str),
