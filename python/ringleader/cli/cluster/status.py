@@ -104,6 +104,10 @@ def show(out: Console, seen: dict[str, Any], contents: str = "keys") -> None:
     from ringleader.runtime.monitor.databases import DatabaseStatus
 
     lines = [(message, "red") for message in problems(seen)]
+    if any("refetch=" in message for message, _ in lines):
+        # A member's status names the argument of `replicate`, however the member was started.
+        hint = "With `ringleader serve --class`, the flag for refetch= is --refetch-label."
+        lines.append((hint, "yellow"))
     for node in seen["nodes"]:
         lines += [(f"{node['name']}: warning: {message}", "yellow") for message in node["warnings"]]
     for message, style in lines:
