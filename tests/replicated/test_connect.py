@@ -297,8 +297,9 @@ def test_a_wrong_token_fails_calls_without_their_timeout() -> None:
     with alone(secret=SECRET) as (_, address):
         client = connect(Counter, address, token=client_token(OTHER))
         counter, begun_s = client.get(timeout=60), time.monotonic()
-        with pytest.raises(Unavailable, match="make the token from a secret"):
+        with pytest.raises(Unavailable, match="make the token from a secret") as raised:
             counter.add(1)
+        assert "majority" not in str(raised.value)  # the members have one
         with pytest.raises(Unavailable, match="make the token from a secret"):
             asyncio.run(counter.add.aio(1))
         assert time.monotonic() < begun_s + 30

@@ -141,7 +141,7 @@ class BoundMethod:
         waited_s = monotonic() - begun_s
         if not self.channel.is_open:
             self.channel.opening()
-            raise self._not_sent(f"no majority of the members was found in {waited_s:.3g} s")
+            raise self._not_sent(f"{self.channel.not_open_text} in {waited_s:.3g} s")
         return max(0.0, self._timeout_s - waited_s) if self._has_timeout else self._timeout_s
 
     def _generation(self, claim: Claim) -> int:

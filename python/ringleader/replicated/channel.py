@@ -13,15 +13,17 @@ from ringleader.services.objects.caller import Call
 class Channel(Protocol):
     """Carries the calls of handles to the shards. Every method may be called from any thread.
 
-    `services.objects.hosting.dispatcher.Dispatcher` implements it.
+    A member uses its `LocalDispatcher` as one, and a client wraps its `RemoteDispatcher`.
 
     Attributes:
         is_open: whether calls may be submitted. While it is False, callers use `opening`.
         is_closed: whether it has ended for good.
+        not_open_text: what the error of a call says if the channel has not opened in time.
     """
 
     is_open: bool
     is_closed: bool
+    not_open_text: str
 
     @property
     def loops(self) -> Set[asyncio.AbstractEventLoop]:

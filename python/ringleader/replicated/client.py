@@ -83,6 +83,8 @@ def _addresses(addresses: object) -> dict[str, tuple[str, int]]:
 class _SharedChannel:
     """The channel that a client and its handles share. It closes when the last of them is gone."""
 
+    not_open_text = "the client could not connect to a leader"
+
     def __init__(self, dispatcher: RemoteDispatcher) -> None:
         self._dispatcher = dispatcher
         self.opening, self.trouble = dispatcher.opening, dispatcher.trouble

@@ -176,6 +176,7 @@ class _SimulatedChannel:
 
     is_open = True
     is_closed = False
+    not_open_text = ""
     loops: frozenset[asyncio.AbstractEventLoop] = frozenset()
 
     def __init__(self, run: ClassRun) -> None:

@@ -48,6 +48,7 @@ class LocalDispatcher(Dispatcher):
     """
 
     runtime: ServiceContext
+    not_open_text = "no majority of the members was found"
 
     def __init__(self) -> None:
         super().__init__()
