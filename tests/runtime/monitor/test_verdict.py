@@ -195,9 +195,9 @@ def test_the_status_tells_of_the_map() -> None:
 
 
 def test_the_status_has_the_client_port_that_a_node_reports() -> None:
-    stale = tuple(dataclasses.replace(it, port=0) if it.name == "b" else it for it in CONFIG.nodes)
+    nodes = tuple(dataclasses.replace(it, port=0) if it.name == "b" else it for it in CONFIG.nodes)
     given = answers(b=status("b") | {"port": 7602}, c="no answer")
-    _, b, c = collect.merge_statuses(dataclasses.replace(CONFIG, nodes=stale), given)["nodes"]
+    _, b, c = collect.merge_statuses(dataclasses.replace(CONFIG, nodes=nodes), given)["nodes"]
     assert (b["port"], c["port"]) == (7602, CONFIG.node("c").port)
 
 

@@ -97,10 +97,9 @@ def summary(
             warned.setdefault(text, []).append(name)
         kept = ("name", "dc", "zone", "host", "client_host", "alive", "version", "shards", "leads")
         nodes.append(
-            {key: node[key] for key in kept}
+            {key: node[key] for key in (*kept, "port", "peer_port")}
             | {key: status.get(key) for key in figures.RESOURCES}
-            | {key: getattr(config.node(name), key) for key in ("peer_port", "locks_port")}
-            | {"port": node["port"]}
+            | {"locks_port": config.node(name).locks_port}
             | {"cpu": traffics.get(name, Traffic()).cpu}
             | {"http_port": node["http_port"] or status.get("http_port", 0)}
             | _figures([traffics.get(name, Traffic())])
