@@ -35,6 +35,7 @@ Start = Callable[..., Any]
 on_both = pytest.mark.parametrize(
     "hosts", ["ours", pytest.param("zookeeper", marks=pytest.mark.soak)], indirect=True
 )
+on_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has /proc/PID/environ")
 _numbers = itertools.count()
 
 
@@ -493,24 +494,62 @@ def test_lock_command(hosts: str, cell: locks.Cell, path: str, python: Start) ->
     assert states(cell, path) == []
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows environments in /proc")
-def test_a_command_ends_when_both_processes_of_ringleader_are_killed(
-    hosts: str, path: str, python: Start
-) -> None:
-    """The command has dropped its environment, and an orphan has left its process group."""
-    script = "(setsid sleep 99 & echo $! $$ $PPID); exec env -i sleep 99"
-    holder = python("-m", "ringleader", "lock", path, "--hosts", hosts, "--", "sh", "-c", script)
-    *job, keeper = map(int, holder.stdout.readline().split())
+def kill_both_and_wait_for_the_job(holder: subprocess.Popen[str]) -> None:
+    """The command must print the ids of its processes, and then the id of its parent."""
+    *job, supervisor = map(int, holder.stdout.readline().split())
     for number in (signal.SIGSTOP, signal.SIGKILL):  # so that neither reacts to the other's end
-        os.kill(keeper, number)
+        os.kill(supervisor, number)
         holder.send_signal(number)
 
     def runs(pid: int) -> bool:
         with suppress(OSError):
-            return bool(Path(f"/proc/{pid}/cmdline").read_bytes())  # a zombie has none
+            return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[0] != b"Z"
         return False
 
-    wait_until(lambda: not any(map(runs, job)), "the command and its child have ended")
+    wait_until(lambda: not any(map(runs, job)), f"the processes {job} have ended")
+
+
+@on_linux
+def test_a_command_ends_when_both_processes_of_ringleader_are_killed(
+    hosts: str, path: str, python: Start
+) -> None:
+    """The command has dropped its environment, and an orphan has left its process group.
+
+    The watchdog is told the command's id late, as it is on a busy machine.
+    """
+    slow_ringleader = """if True:
+        import time
+        from ringleader.cli.app import app
+        from ringleader.cli.locks.watchdog import Watchdog
+
+        guard = Watchdog.guard
+        Watchdog.guard = lambda self, pid: time.sleep(0.5) or guard(self, pid)
+        app()
+    """
+    script = 'exec env -i sh -c "echo $(setsid sleep 99 >&2 & echo $!) $$ $PPID; exec sleep 99"'
+    arguments = ("lock", path, "--hosts", hosts, "--", "sh", "-c", script)
+    kill_both_and_wait_for_the_job(python("-c", slow_ringleader, *arguments))
+
+
+@on_linux
+def test_the_watchdog_finds_a_child_whose_environment_was_unreadable_at_first(
+    hosts: str, path: str, python: Start
+) -> None:
+    """Linux shows an empty environment during exec. This child prolongs that moment."""
+    child = 'echo $$ $2 $3; sleep 0.5; exec env "$1" sleep 99'
+    script = 'env -i sh -c "$1" sh "$(env | grep ^RINGLEADER_LOCK_)" $$ $PPID & wait'
+    arguments = ("lock", path, "--hosts", hosts, "--", "sh", "-c", script, "sh", child)
+    kill_both_and_wait_for_the_job(python("-m", "ringleader", *arguments))
+
+
+@on_linux
+def test_a_command_does_not_inherit_the_signals_that_python_ignores(
+    hosts: str, path: str, python: Start
+) -> None:
+    command = ("grep", "SigIgn", "/proc/self/status")
+    holder = python("-m", "ringleader", "lock", path, "--hosts", hosts, "--", *command)
+    ignored = int(holder.stdout.read().split()[1], 16)
+    assert [ignored >> number - 1 & 1 for number in (signal.SIGPIPE, signal.SIGXFSZ)] == [0, 0]
 
 
 def test_a_command_ends_before_another_holds(

@@ -94,26 +94,48 @@ def _supervise(pipe: Connection, command: Sequence[str], watchdog: Watchdog) -> 
     environment = {**os.environ, "RINGLEADER_SEQUENCER": sequencer, watchdog.mark: "1"}
     if now() < safe_until:
         try:
-            ignored = signal.SIGPIPE, signal.SIGXFSZ  # by Python
-            child = os.posix_spawnp(command[0], list(command), environment, setsigdef=ignored)
+            child = _start(command, environment, watchdog)
         except OSError as error:
             _print_error(f"{command[0]}: {error.strerror}")
             return EXIT_NOT_FOUND if isinstance(error, FileNotFoundError) else EXIT_CANNOT_RUN
-        watchdog.guard(child)
-    try:
-        with suppress(EOFError):
-            while now() < safe_until:
-                if (status := _reap().get(child)) is not None:
-                    return _exit_code(status)
-                wait_s = _STEP_S
-                while pipe.poll(wait_s):
-                    (safe_until, number), wait_s = pipe.recv(), 0
-                    if number:
-                        _signal({child}, number)
-    finally:
-        _end_all(min(now(), safe_until) + notice_s)
+        with child, suppress(EOFError):
+            try:
+                while now() < safe_until:
+                    if (status := _reap().get(child.pid)) is not None:
+                        return _exit_code(status)
+                    wait_s = _STEP_S
+                    while pipe.poll(wait_s):
+                        (safe_until, number), wait_s = pipe.recv(), 0
+                        if number:
+                            _signal({child.pid}, number)
+            finally:
+                _end_all(min(now(), safe_until) + notice_s)
     _print_error("the lock is lost or in doubt, so the command was ended")
     return EXIT_LOST
+
+
+def _start(
+    command: Sequence[str], environment: dict[str, str], watchdog: Watchdog
+) -> subprocess.Popen[bytes]:
+    """Start the command, which inherits the descriptors that `ringleader lock` has inherited.
+
+    The new process gives its id to the watchdog before it runs the command. If the supervisor did
+    that afterwards, it could be killed in between, and the command would run without the lock.
+    """
+
+    def before_exec() -> None:
+        watchdog.guard(os.getpid())
+        # Python ignores these two. If the watchdog is gone, `guard` needs SIGPIPE to be ignored.
+        for number in (signal.SIGPIPE, signal.SIGXFSZ):
+            signal.signal(number, signal.SIG_DFL)
+
+    return subprocess.Popen(
+        command,
+        env=environment,
+        close_fds=False,
+        restore_signals=False,
+        preexec_fn=before_exec,  # This is safe, because the supervisor has only one thread.
+    )
 
 
 def _end_all(kill_s: float, spared: Set[int] = frozenset()) -> None:

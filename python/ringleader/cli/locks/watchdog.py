@@ -14,19 +14,29 @@ import sys
 from contextlib import suppress
 
 #: A command in the background would read /dev/null, so the pipe is passed as descriptor 3.
+#: Linux shows an empty environment for a process that is in the middle of exec, so a search that
+#: finds nothing proves nothing. The search is therefore repeated after growing pauses.
 _SCRIPT = """
 exec 3<&0
 {
     read -r mark
     while read -r line; do
         [ "$line" = cancel ] && exit
-        pids=$line
+        pid=$line
     done
-    while
-        kill -KILL $pids
-        pids=$(grep -lF "$mark=" /proc/[0-9]*/environ | cut -d/ -f3)
-        [ "$pids" ] && [ "$pids" != "$before" ]
-    do before=$pids; done
+    [ "$pid" ] || exit
+    kill -KILL $pid
+    for pause in 0.01 0.02 0.05 0.1 0.2 0.5 1 2 4 0; do
+        killed=
+        while
+            pids=$(grep -lF "$mark=" /proc/[0-9]*/environ | cut -d/ -f3)
+            [ "$pids" ] && [ "$pids" != "$killed" ]
+        do
+            kill -KILL $pids
+            killed=$pids
+        done
+        sleep $pause
+    done
 } <&3 &
 """
 
