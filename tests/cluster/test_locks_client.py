@@ -535,21 +535,49 @@ def test_a_command_ends_when_both_processes_of_ringleader_are_killed(
 def test_the_watchdog_finds_a_child_whose_environment_was_unreadable_at_first(
     hosts: str, path: str, python: Start
 ) -> None:
-    """Linux shows an empty environment during exec. This child prolongs that moment."""
-    child = 'echo $$ $2 $3; sleep 0.5; exec env "$1" sleep 99'
+    """Linux shows an empty environment during exec. This child has none until half a second after
+    the watchdog has killed the command."""
+    child = """
+        [ "$1" ] || exit
+        echo $$ $2 $3
+        while grep -q . /proc/$2/cmdline; do sleep 0.05; done
+        sleep 0.5
+        exec env "$1" sleep 99
+    """
     script = 'env -i sh -c "$1" sh "$(env | grep ^RINGLEADER_LOCK_)" $$ $PPID & wait'
     arguments = ("lock", path, "--hosts", hosts, "--", "sh", "-c", script, "sh", child)
     kill_both_and_wait_for_the_job(python("-m", "ringleader", *arguments))
 
 
 @on_linux
-def test_a_command_does_not_inherit_the_signals_that_python_ignores(
+def test_a_command_does_not_inherit_what_ringleader_blocks_or_ignores(
     hosts: str, path: str, python: Start
 ) -> None:
-    command = ("grep", "SigIgn", "/proc/self/status")
+    command = ("grep", "-E", "Sig(Blk|Ign)", "/proc/self/status")
     holder = python("-m", "ringleader", "lock", path, "--hosts", hosts, "--", *command)
-    ignored = int(holder.stdout.read().split()[1], 16)
+    blocked, ignored = (int(line.split()[1], 16) for line in holder.stdout)
+    assert blocked == 0
     assert [ignored >> number - 1 & 1 for number in (signal.SIGPIPE, signal.SIGXFSZ)] == [0, 0]
+
+
+def test_a_script_runs_without_a_line_that_names_its_interpreter(
+    hosts: str, path: str, python: Start, tmp_path: Path
+) -> None:
+    (job := tmp_path / "job").write_text("exit 5", encoding="utf-8")
+    lock = ("-m", "ringleader", "lock", path, "--hosts", hosts, "--", str(job))
+    assert python(*lock).wait() == 126
+    job.chmod(0o700)
+    assert python(*lock).wait() == 5
+
+
+@on_linux
+def test_no_signal_of_a_terminal_stops_the_supervisor(hosts: str, path: str, python: Start) -> None:
+    """A stopped supervisor could not end the command when the session expires."""
+    command = ("sh", "-c", "grep SigBlk /proc/$PPID/status")
+    holder = python("-m", "ringleader", "lock", path, "--hosts", hosts, "--", *command)
+    blocked = int(holder.stdout.read().split()[1], 16)
+    for number in (signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU):
+        assert blocked >> number - 1 & 1
 
 
 def test_a_command_ends_before_another_holds(

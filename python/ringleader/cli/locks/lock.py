@@ -56,7 +56,8 @@ def lock(
     The command gets RINGLEADER_SEQUENCER in its environment, and the signals of this process. If
     the lock is in doubt, the command and its children get SIGTERM, and SIGKILL a sixth of --timeout
     later, before another can hold the lock. So do children that outlive the command. If
-    the processes of ringleader are killed, the command and its children get SIGKILL at once.
+    the processes of ringleader are killed, the command gets SIGKILL at once. On Linux, so do the
+    children that have kept their environment.
 
     Exit codes: the command's, or 128 and its signal; 2 refused; 75 not acquired within --wait; 76
     the lock was lost or in doubt; 126 the command cannot be run; 127 it was not found.

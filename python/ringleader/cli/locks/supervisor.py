@@ -9,6 +9,7 @@ killed, `watchdog` kills the command.
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
 import signal
 import subprocess
@@ -19,6 +20,7 @@ from collections.abc import Callable, Sequence, Set
 from contextlib import suppress
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
+from typing import NoReturn
 
 from ringleader.cli.locks.watchdog import Watchdog
 from ringleader.locks import Held
@@ -89,53 +91,60 @@ class Supervisor:
 def _supervise(pipe: Connection, command: Sequence[str], watchdog: Watchdog) -> int:
     """Run in the supervisor process: start the command once the lock is held, and end it and its
     descendants when the lock's deadline passes. Return the exit code."""
-    on_signals((*PASSED_ON, "SIGTSTP", "SIGTTIN"), lambda number: None)
+    # The command shares our process group, and its signals must not stop or end the supervisor.
+    names = (*PASSED_ON, "SIGTSTP", "SIGTTIN", "SIGTTOU")
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, map(signal.Signals.__getitem__, names))
     sequencer, notice_s, safe_until = pipe.recv()
-    environment = {**os.environ, "RINGLEADER_SEQUENCER": sequencer, watchdog.mark: "1"}
+    os.environ.update({"RINGLEADER_SEQUENCER": sequencer, watchdog.mark: "1"})
     if now() < safe_until:
         try:
-            child = _start(command, environment, watchdog)
+            child = os.fork()
         except OSError as error:
             _print_error(f"{command[0]}: {error.strerror}")
-            return EXIT_NOT_FOUND if isinstance(error, FileNotFoundError) else EXIT_CANNOT_RUN
-        with child, suppress(EOFError):
-            try:
-                while now() < safe_until:
-                    if (status := _reap().get(child.pid)) is not None:
-                        return _exit_code(status)
-                    wait_s = _STEP_S
-                    while pipe.poll(wait_s):
-                        (safe_until, number), wait_s = pipe.recv(), 0
-                        if number:
-                            _signal({child.pid}, number)
-            finally:
-                _end_all(min(now(), safe_until) + notice_s)
+            return EXIT_CANNOT_RUN
+        if child == 0:
+            _exec(command, mask, watchdog)
+    try:
+        with suppress(EOFError):
+            while now() < safe_until:
+                if (status := _reap().get(child)) is not None:
+                    return _exit_code(status)
+                wait_s = _STEP_S
+                while pipe.poll(wait_s):
+                    (safe_until, number), wait_s = pipe.recv(), 0
+                    if number:
+                        _signal({child}, number)
+    finally:
+        _end_all(min(now(), safe_until) + notice_s)
     _print_error("the lock is lost or in doubt, so the command was ended")
     return EXIT_LOST
 
 
-def _start(
-    command: Sequence[str], environment: dict[str, str], watchdog: Watchdog
-) -> subprocess.Popen[bytes]:
-    """Start the command, which inherits the descriptors that `ringleader lock` has inherited.
+def _exec(command: Sequence[str], mask: Set[int], watchdog: Watchdog) -> NoReturn:
+    """Replace this new process with the command, which starts with the signal mask `mask`.
 
-    The new process gives its id to the watchdog before it runs the command. If the supervisor did
-    that afterwards, it could be killed in between, and the command would run without the lock.
+    The process first gives its id to the watchdog. If the supervisor did that, it could be killed
+    before it had done so, and the command would run without the lock.
     """
-
-    def before_exec() -> None:
-        watchdog.guard(os.getpid())
-        # Python ignores these two. If the watchdog is gone, `guard` needs SIGPIPE to be ignored.
-        for number in (signal.SIGPIPE, signal.SIGXFSZ):
-            signal.signal(number, signal.SIG_DFL)
-
-    return subprocess.Popen(
-        command,
-        env=environment,
-        close_fds=False,
-        restore_signals=False,
-        preexec_fn=before_exec,  # This is safe, because the supervisor has only one thread.
-    )
+    code = EXIT_CANNOT_RUN
+    try:
+        watchdog.guard(os.getpid())  # SIGPIPE is still ignored here, in case the watchdog is gone.
+        ignored_by_python = signal.SIGPIPE, signal.SIGXFSZ
+        for number in signal.valid_signals():
+            if number in ignored_by_python or callable(signal.getsignal(number)):
+                signal.signal(number, signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+        # Unlike `os.execvp`, the `execvp` of POSIX also runs a script that has no "#!" line.
+        words = (ctypes.c_char_p * (len(command) + 1))(*map(os.fsencode, command))
+        ctypes.CDLL(None, use_errno=True).execvp(words[0], words)
+        error = ctypes.get_errno()
+        if error == errno.ENOENT:
+            code = EXIT_NOT_FOUND
+        _print_error(f"{command[0]}: {os.strerror(error)}")
+    except Exception:
+        traceback.print_exc()
+    finally:
+        os._exit(code)
 
 
 def _end_all(kill_s: float, spared: Set[int] = frozenset()) -> None:

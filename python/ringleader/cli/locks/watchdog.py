@@ -16,6 +16,7 @@ from contextlib import suppress
 #: A command in the background would read /dev/null, so the pipe is passed as descriptor 3.
 #: Linux shows an empty environment for a process that is in the middle of exec, so a search that
 #: finds nothing proves nothing. The search is therefore repeated after growing pauses.
+#: BusyBox's `grep -F` would see only the first variable of an environment.
 _SCRIPT = """
 exec 3<&0
 {
@@ -29,7 +30,7 @@ exec 3<&0
     for pause in 0.01 0.02 0.05 0.1 0.2 0.5 1 2 4 0; do
         killed=
         while
-            pids=$(grep -lF "$mark=" /proc/[0-9]*/environ | cut -d/ -f3)
+            pids=$(grep -l "$mark=" /proc/[0-9]*/environ | cut -d/ -f3)
             [ "$pids" ] && [ "$pids" != "$killed" ]
         do
             kill -KILL $pids
