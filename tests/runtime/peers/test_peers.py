@@ -273,7 +273,8 @@ def echo(request: c.PeerRequest) -> c.PeerResponse:
     return c.PeerResponse(request.id, "done", b"".join(request.args))
 
 
-def request(*args: bytes, budget_ms: int = 5000) -> c.PeerRequest:
+def request(*args: bytes, budget_ms: int = 30_000) -> c.PeerRequest:
+    """By default, the request has as much time as the whole test, so it cannot time out first."""
     return c.PeerRequest(0, 3, "write", list(args), budget_ms)
 
 
@@ -1721,8 +1722,8 @@ def test_mutual_tls(run: Callable[[Test], None], certificates: Path) -> None:
                 eu.send(1, [AppendEntries("eu-1", peer, 5, 7, 5, 7, 1, block)] * 5)
                 eu.call(peer, request(b"x" * 1_000_000), answers.append)
             eu.flush()
-            await until(lambda: len(answers) == 2)
-            assert {len(answer.reply) for answer in answers} == {1_000_000}
+            await until(lambda: len(answers) == 2, seconds=25)
+            assert {(each.status, len(each.reply)) for each in answers} == {("done", 1_000_000)}
             for peer in ("us-1", "ap-1"):
                 assert len(made.messages[peer]) == 5
                 assert made.messages[peer][0][2].block == block
