@@ -560,7 +560,7 @@ def test_a_command_does_not_inherit_what_ringleader_blocks_or_ignores(
     assert [ignored >> number - 1 & 1 for number in (signal.SIGPIPE, signal.SIGXFSZ)] == [0, 0]
 
 
-def test_a_script_runs_without_a_line_that_names_its_interpreter(
+def test_a_file_of_unknown_format_is_run_only_if_it_is_text(
     hosts: str, path: str, python: Start, tmp_path: Path
 ) -> None:
     (job := tmp_path / "job").write_text("exit 5", encoding="utf-8")
@@ -568,6 +568,8 @@ def test_a_script_runs_without_a_line_that_names_its_interpreter(
     assert python(*lock).wait() == 126
     job.chmod(0o700)
     assert python(*lock).wait() == 5
+    job.write_bytes(b"\x7fELF\0\nexit 5")
+    assert python(*lock).wait() == 126
 
 
 @on_linux

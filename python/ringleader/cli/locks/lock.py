@@ -57,7 +57,7 @@ def lock(
     the lock is in doubt, the command and its children get SIGTERM, and SIGKILL a sixth of --timeout
     later, before another can hold the lock. So do children that outlive the command. If
     the processes of ringleader are killed, the command gets SIGKILL at once. On Linux, so do the
-    children that have kept their environment.
+    children whose environment is intact and readable.
 
     Exit codes: the command's, or 128 and its signal; 2 refused; 75 not acquired within --wait; 76
     the lock was lost or in doubt; 126 the command cannot be run; 127 it was not found.

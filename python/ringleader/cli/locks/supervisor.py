@@ -11,6 +11,7 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -134,17 +135,30 @@ def _exec(command: Sequence[str], mask: Set[int], watchdog: Watchdog) -> NoRetur
             if number in ignored_by_python or callable(signal.getsignal(number)):
                 signal.signal(number, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
-        # Unlike `os.execvp`, the `execvp` of POSIX also runs a script that has no "#!" line.
-        words = (ctypes.c_char_p * (len(command) + 1))(*map(os.fsencode, command))
-        ctypes.CDLL(None, use_errno=True).execvp(words[0], words)
-        error = ctypes.get_errno()
-        if error == errno.ENOENT:
+        _exec_as_a_shell_does(*command)
+    except OSError as error:
+        if isinstance(error, FileNotFoundError):
             code = EXIT_NOT_FOUND
-        _print_error(f"{command[0]}: {os.strerror(error)}")
+        signal.signal(signal.SIGPIPE, signal.SIG_IGN)
+        _print_error(f"{command[0]}: {error.strerror}")
     except Exception:
         traceback.print_exc()
     finally:
         os._exit(code)
+
+
+def _exec_as_a_shell_does(name: str, *arguments: str) -> NoReturn:
+    """Run the first program of that name in PATH. /bin/sh runs text that has no "#!" line."""
+    program = shutil.which(name) or name
+    try:
+        os.execvp(program, [name, *arguments])
+    except OSError as error:
+        if error.errno != errno.ENOEXEC:
+            raise
+        with open(program, "rb") as file:
+            if b"\0" in file.readline(128):
+                raise
+    os.execv("/bin/sh", ["sh", "--", program, *arguments])
 
 
 def _end_all(kill_s: float, spared: Set[int] = frozenset()) -> None:
