@@ -572,6 +572,43 @@ def test_a_file_of_unknown_format_is_run_only_if_it_is_text(
     assert python(*lock).wait() == 126
 
 
+@pytest.mark.parametrize(
+    ("entry", "first", "code"), [("", "exit 5", 5), (".", "#!/no/such/interpreter", 6)]
+)
+def test_the_first_program_in_the_path_that_can_run_is_run(
+    hosts: str,
+    path: str,
+    python: Start,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    entry: str,
+    first: str,
+    code: int,
+) -> None:
+    (tmp_path / "later").mkdir()
+    for name, text in (("job", first), ("later/job", "#!/bin/sh\nexit 6")):
+        (tmp_path / name).write_text(text, encoding="utf-8")
+        (tmp_path / name).chmod(0o700)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", f"{entry}:{tmp_path}/later")  # "" means the current directory.
+    assert python("-m", "ringleader", "lock", path, "--hosts", hosts, "job").wait() == code
+
+
+def test_a_missing_command_keeps_its_exit_code_if_stderr_is_a_broken_pipe(
+    hosts: str, path: str, python: Start
+) -> None:
+    program = """if True:
+        import os
+        from ringleader.cli.app import app
+
+        reader, writer = os.pipe()
+        os.dup2(writer, 2)
+        os.close(reader)
+        app()
+    """
+    assert python("-c", program, "lock", path, "--hosts", hosts, "/no/such/command").wait() == 127
+
+
 @on_linux
 def test_no_signal_of_a_terminal_stops_the_supervisor(hosts: str, path: str, python: Start) -> None:
     """A stopped supervisor could not end the command when the session expires."""

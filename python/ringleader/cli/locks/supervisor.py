@@ -11,7 +11,6 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -124,8 +123,8 @@ def _supervise(pipe: Connection, command: Sequence[str], watchdog: Watchdog) -> 
 def _exec(command: Sequence[str], mask: Set[int], watchdog: Watchdog) -> NoReturn:
     """Replace this new process with the command, which starts with the signal mask `mask`.
 
-    The process first gives its id to the watchdog. If the supervisor did that, it could be killed
-    before it had done so, and the command would run without the lock.
+    The process first gives its id to the watchdog. The supervisor cannot do that safely, because
+    it could be killed between the fork and that message.
     """
     code = EXIT_CANNOT_RUN
     try:
@@ -139,7 +138,7 @@ def _exec(command: Sequence[str], mask: Set[int], watchdog: Watchdog) -> NoRetur
     except OSError as error:
         if isinstance(error, FileNotFoundError):
             code = EXIT_NOT_FOUND
-        signal.signal(signal.SIGPIPE, signal.SIG_IGN)
+        signal.signal(signal.SIGPIPE, signal.SIG_IGN)  # stderr may be a broken pipe.
         _print_error(f"{command[0]}: {error.strerror}")
     except Exception:
         traceback.print_exc()
@@ -148,17 +147,24 @@ def _exec(command: Sequence[str], mask: Set[int], watchdog: Watchdog) -> NoRetur
 
 
 def _exec_as_a_shell_does(name: str, *arguments: str) -> NoReturn:
-    """Run the first program of that name in PATH. /bin/sh runs text that has no "#!" line."""
-    program = shutil.which(name) or name
-    try:
-        os.execvp(program, [name, *arguments])
-    except OSError as error:
-        if error.errno != errno.ENOEXEC:
-            raise
-        with open(program, "rb") as file:
-            if b"\0" in file.readline(128):
+    """Run the first program in PATH that can run. /bin/sh runs text that has no "#!" line."""
+    denied = None
+    for folder in [""] if "/" in name else os.get_exec_path():
+        program = os.path.join(folder, name)
+        try:
+            os.execv(program, [name, *arguments])
+        except PermissionError as error:
+            denied = error
+        except (FileNotFoundError, NotADirectoryError) as error:
+            missing = error
+        except OSError as error:
+            if error.errno != errno.ENOEXEC:
                 raise
-    os.execv("/bin/sh", ["sh", "--", program, *arguments])
+            with open(program, "rb") as file:
+                if b"\0" in file.readline(128):
+                    raise
+            os.execv("/bin/sh", ["sh", "--", program, *arguments])
+    raise denied or missing
 
 
 def _end_all(kill_s: float, spared: Set[int] = frozenset()) -> None:

@@ -3,7 +3,7 @@
 The watchdog is a shell in a session of its own. It is not a child of ours and does not have our
 name, so a signal for a name, a process group or a tree of processes misses it. It reads a pipe
 that only our processes hold open. If the pipe closes before they have cancelled the watchdog, it
-kills the command. On Linux it also kills every process that has inherited the command's `mark`.
+kills the command. On Linux it also kills every process that shows the command's `mark` in /proc.
 """
 
 from __future__ import annotations
