@@ -9,8 +9,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from ringleader import HashRing, _cgroup
-from ringleader._cgroup import CgroupLimits, read_limits
+from ringleader import HashRing
+from ringleader._internal import cgroup
+from ringleader._internal.cgroup import CgroupLimits, read_limits
 from ringleader.limits import THREAD_KEYS_MIN
 
 V2 = "30 23 0:26 {} /cg rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n"
@@ -121,10 +122,10 @@ def test_damaged_files_give_no_error_and_no_absurd_limit(tmp_path: Path) -> None
 
 def test_the_quota_bounds_the_usable_cpus(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("os.sched_getaffinity", lambda _: set(range(64)), raising=False)
-    monkeypatch.setattr(_cgroup, "quota_cpus", _cgroup.quota_cpus.__wrapped__)
+    monkeypatch.setattr(cgroup, "quota_cpus", cgroup.quota_cpus.__wrapped__)
     for cpus, expected in ((None, 64), (0.1, 1), (2.5, 3), (100.0, 64)):
-        monkeypatch.setattr(_cgroup, "read_limits", lambda cpus=cpus: CgroupLimits(None, cpus))
-        assert _cgroup.usable_cpus() == expected
+        monkeypatch.setattr(cgroup, "read_limits", lambda cpus=cpus: CgroupLimits(None, cpus))
+        assert cgroup.usable_cpus() == expected
 
 
 def test_the_quota_bounds_the_threads_of_a_kernel(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -134,6 +135,6 @@ def test_the_quota_bounds_the_threads_of_a_kernel(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(threading.Thread, "start", lambda it: start(it) or started.append(it))
     for quota, others in ((None, 3), (2, 1), (1, 0)):
         started.clear()
-        monkeypatch.setattr(_cgroup, "quota_cpus", lambda quota=quota: quota)
+        monkeypatch.setattr(cgroup, "quota_cpus", lambda quota=quota: quota)
         assert (ring.lookup(keys, threads=4) == ring.lookup(keys)).all()
         assert len(started) == others

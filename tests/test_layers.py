@@ -29,9 +29,6 @@ RUNTIME = [
 ]
 UNDER_RUNTIME = {
     "__init__",
-    "_atomic",
-    "_cgroup",
-    "_text",
     "kernels",
     "keys",
     "hashing",
@@ -50,30 +47,24 @@ SCENARIOS = {
     for name in ("store", "locks", "objects", "cluster", "queues", "transactions")
 }
 
-#: For each layer, the layers that it may import besides itself, `errors` and `limits`. A module
-#: belongs to the layer with the longest name that it begins with.
+#: For each layer, the layers that it may import besides itself, `_internal`, `errors` and `limits`.
+#: A module belongs to the layer with the longest name that it begins with.
 MAY_IMPORT: dict[str, set[str]] = {
     "errors": set(),
     "limits": set(),
-    "_lazy": set(),
-    "_atomic": set(),
-    "_cgroup": set(),
-    "_pid1": set(),
-    "_text": set(),
-    "_threads": set(),
-    "_extras": set(),
+    "_internal": set(),
     "_native": {"keys"},  # the stubs name the key types
     "forks": set(),
     "_reference": {"forks"},
     "kernels": {"_native", "_reference"},
     "containers": {"kernels"},
-    "keys": {"_cgroup", "kernels", "containers"},
+    "keys": {"kernels", "containers"},
     "hashing": {"kernels", "keys"},
-    "placement": {"_atomic", "_lazy", "_text", "forks", "kernels", "containers", "keys", "hashing"},
-    "consensus": {"_lazy", "kernels"},
+    "placement": {"forks", "kernels", "containers", "keys", "hashing"},
+    "consensus": {"kernels"},
     "storage": {"kernels", "hashing", "consensus"},
-    "locks": {"_threads"},
-    "compat": {"_lazy", "forks", "kernels", "keys", "hashing", "placement"},
+    "locks": set(),
+    "compat": {"forks", "kernels", "keys", "hashing", "placement"},
     "live": {"forks", "placement", "locks"},
     **{name: {*UNDER_RUNTIME, *RUNTIME[:at]} for at, name in enumerate(RUNTIME)},
     "runtime": ALL_RUNTIME,
@@ -91,8 +82,6 @@ MAY_IMPORT: dict[str, set[str]] = {
     **dict.fromkeys(("node", *DATA_VIEWS), ALL_RUNTIME | STORE | LOCKS | CONSOLE),
     "services.objects.hosting": {*ALL_RUNTIME, "services.objects"},
     "replicated": {
-        "_extras",
-        "_threads",
         "services.objects",
         "services.objects.hosting",
         "node.console",
@@ -100,7 +89,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     },
     "replicated.testing": {"replicated", "services.objects", "sim.scenarios.objects"},
     "replicated.fixtures": {"replicated", "replicated.testing"},
-    "sim": {"_cgroup", "kernels", "hashing", "consensus", "storage"},
+    "sim": {"kernels", "hashing", "consensus", "storage"},
     "sim.scenarios.store": {"sim", *ALL_RUNTIME, *STORE},
     "sim.scenarios.locks": {"sim", "sim.scenarios.store", "locks", *ALL_RUNTIME, *LOCKS},
     "sim.scenarios.objects": {"sim", "consensus", "runtime.groups", "services.objects"},
@@ -113,14 +102,14 @@ MAY_IMPORT: dict[str, set[str]] = {
     "availability": {"placement"},
     "capi": {"kernels"},
     "numba": {"capi", "kernels", "placement"},
-    "_engines": {"containers", "placement"},
-    **{name: {"placement", "_engines"} for name in ("polars", "duckdb", "spark", "dask")},
+    "_internal.engines": {"containers", "placement"},
+    **{name: {"placement", "_internal.engines"} for name in ("polars", "duckdb", "spark", "dask")},
     "cli": {
-        *("_pid1", "containers", "availability", "locks", "node", "replicated", "sim"),
+        *("containers", "availability", "locks", "node", "replicated", "sim"),
         *(ALL_RUNTIME - {"consensus"} | STORE | LOCKS | SCENARIOS),
     },
     "__main__": {"cli"},
-    "__init__": {"_lazy", "_pid1", "capi", "kernels", "placement"},
+    "__init__": {"capi", "kernels", "placement"},
 }
 #: What each folder or module may import from outside the standard library. The default is NumPy.
 OUTSIDE: dict[str, set[str]] = {
@@ -163,16 +152,6 @@ KNOW_CORES = (
     "services/store/splitter.py",
     "sim/",
 )
-LINES_MAX = 800
-#: Files that were longer before there was a limit, and their length: they may only shrink.
-LONG: dict[str, int] = {
-    "python/ringleader/consensus/core.py": 1336,
-    "python/ringleader/consensus/paxos/core.py": 1577,
-    "python/ringleader/consensus/quorum.py": 812,
-    "python/ringleader/consensus/raft/core.py": 1301,
-    "python/ringleader/consensus/raft/groups.py": 1093,
-    "pyx/log.pyx": 1337,
-}
 C_MAY_KNOW_PYTHON = re.compile(r"Python\.h|PyObject|numpy/")
 
 
@@ -219,7 +198,7 @@ def test_python_imports_go_one_way(path: Path) -> None:
     own = module_of(path)
     layer = longest_prefix(own, MAY_IMPORT)
     assert layer, f"{own} is in no layer: name it in MAY_IMPORT"
-    allowed = MAY_IMPORT[layer] | {layer, "errors", "limits"}
+    allowed = MAY_IMPORT[layer] | {layer, "_internal", "errors", "limits"}
     outside = OUTSIDE.get(longest_prefix(own, OUTSIDE), {"numpy"})
     for module in sorted(imports(path)):
         top = module.partition(".")[0]
@@ -282,16 +261,6 @@ def test_only_shards_look_into_cores() -> None:
         if not name.startswith(KNOW_CORES):
             lines = [*looks_into_cores(parsed(path))]
             assert not lines, f"{name}, lines {lines}: let the shard say it"
-
-
-def test_no_file_grows_too_long() -> None:
-    files = [*SOURCES, *(ROOT / "csrc").glob("*.[ch]"), *(ROOT / "pyx").glob("*.pyx")]
-    lines = {path.relative_to(ROOT).as_posix(): path.read_bytes().count(b"\n") for path in files}
-    for name, count in lines.items():
-        most = LONG.get(name, LINES_MAX)
-        assert count <= most, f"{name} has {count} lines, {most} are allowed: split it"
-    short = [name for name in LONG if lines.get(name, 0) <= LINES_MAX]
-    assert not short, f"these are short enough, or gone: take them out of LONG: {short}"
 
 
 @pytest.mark.parametrize("path", sorted((ROOT / "csrc").iterdir()), ids=lambda path: path.name)

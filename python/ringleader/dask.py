@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Hashable
 from functools import partial
 
-from ringleader import _engines
+from ringleader._internal import engines
 from ringleader.errors import MissingExtra, SettingTypeError
 from ringleader.placement import Locator
 
@@ -30,7 +30,7 @@ def with_owner(
     ring: Locator,
     column: str = "owner",
     *,
-    nulls: _engines.Nulls = "refuse",
+    nulls: engines.Nulls = "refuse",
 ) -> DataFrame:
     """`df` with one more column: the name of the node that owns the row's `key`.
 
@@ -44,8 +44,8 @@ def with_owner(
         EmptyRingError: no node has a positive weight.
     """
     owners = _checked(df, key, ring, nulls)
-    _engines.check_name("column", column)
-    _engines.check_new(column, column in df.columns)
+    engines.check_name("column", column)
+    engines.check_new(column, column in df.columns)
     names = pd.CategoricalDtype(owners.ring.names)
     # Without `meta`, Dask would try the function on keys of its own, and one of them is null.
     meta = _named(df._meta, owners, column, names)
@@ -68,33 +68,33 @@ def partition_by_owner(df: DataFrame, key: Hashable, ring: Locator) -> DataFrame
 
 
 def _checked(
-    df: DataFrame, key: Hashable, ring: Locator, nulls: _engines.Nulls = "refuse"
-) -> _engines.Owners:
+    df: DataFrame, key: Hashable, ring: Locator, nulls: engines.Nulls = "refuse"
+) -> engines.Owners:
     if not isinstance(df, DataFrame):
         kind = type(df)
         raise SettingTypeError(
             f"df must be a dask.dataframe.DataFrame, not {kind.__module__}.{kind.__name__}"
         )
     if not isinstance(key, int | tuple):
-        _engines.check_name("key", key)
-    _engines.check_key(key, list(df.columns).count(key), df.columns)
+        engines.check_name("key", key)
+    engines.check_key(key, list(df.columns).count(key), df.columns)
     dtype = df._meta[key].dtype
     if isinstance(dtype, pd.CategoricalDtype):
         dtype = dtype.categories.dtype
     if dtype.kind not in "iuOSU":
-        raise _engines.wrong_type(f"column {key!r}", dtype, has_floats=dtype.kind == "f")
-    return _engines.Owners(ring, key, nulls, has_ints=dtype.kind in "iu")
+        raise engines.wrong_type(f"column {key!r}", dtype, has_floats=dtype.kind == "f")
+    return engines.Owners(ring, key, nulls, has_ints=dtype.kind in "iu")
 
 
 def _named(
-    part: pd.DataFrame, owners: _engines.Owners, column: str, names: pd.CategoricalDtype
+    part: pd.DataFrame, owners: engines.Owners, column: str, names: pd.CategoricalDtype
 ) -> pd.DataFrame:
     part = part.copy(deep=False)
     part[column] = pd.Categorical.from_codes(owners.positions(part[owners.key]), dtype=names)
     return part
 
 
-def _packed(part: pd.DataFrame, owners: _engines.Owners) -> pd.DataFrame:
+def _packed(part: pd.DataFrame, owners: engines.Owners) -> pd.DataFrame:
     """Index, columns and positions, under names of our own.
 
     `set_index` drops the index, and overwrites a column named "_partitions".

@@ -12,7 +12,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from ringleader import _engines, limits
+from ringleader import limits
+from ringleader._internal import engines
 from ringleader.errors import MissingExtra, SettingError, SettingTypeError
 from ringleader.placement import Locator
 
@@ -43,7 +44,7 @@ _OWNER_TYPE = pa.dictionary(pa.int32(), pa.string())
 
 
 def register(
-    db: DuckDBPyConnection, name: str, ring: Locator, *, nulls: _engines.Nulls = "refuse"
+    db: DuckDBPyConnection, name: str, ring: Locator, *, nulls: engines.Nulls = "refuse"
 ) -> None:
     """Add the SQL function `name(key)`, which returns the name of the node that owns the key.
 
@@ -70,12 +71,12 @@ def register(
     if not isinstance(name, str):
         raise SettingTypeError(f"name must be a function's name, not {type(name).__name__}")
     subject = f"the argument of {name}()"
-    owners = _engines.Owners(ring, name, nulls, joins_filters=True, subject=subject)
+    owners = engines.Owners(ring, name, nulls, joins_filters=True, subject=subject)
     names = pa.array(owners.ring.names, pa.string())
 
     def owner(keys: Any) -> Any:
         if not _is_key(keys.type):
-            raise _engines.wrong_type(subject, keys.type)
+            raise engines.wrong_type(subject, keys.type)
         return names.take(_positions(owners, keys))
 
     # The stubs demand enums in place of the words that DuckDB documents. Without a list of
@@ -91,7 +92,7 @@ def with_owner(
     ring: Locator,
     column: str = "owner",
     *,
-    nulls: _engines.Nulls = "refuse",
+    nulls: engines.Nulls = "refuse",
 ) -> DuckDBPyRelation:
     """The rows of `source` with one more column: the name of the node that owns the row's `key`.
 
@@ -121,8 +122,8 @@ def with_owner(
             f"source must be a table's name or a SQL query, not {type(source).__name__}; "
             "register() works with any relation or data frame"
         )
-    _engines.check_name("key", key)
-    _engines.check_name("column", column)
+    engines.check_name("key", key)
+    engines.check_name("column", column)
     _check_visible(db, source)
     rows = _subquery(source)
     settings = dict(db.sql(_SETTINGS).fetchall())
@@ -133,12 +134,12 @@ def with_owner(
 
         # DuckDB ignores the case of names, and has already renamed columns of equal names.
         found = [name for name in types if name.lower() == key.lower()]
-        _engines.check_key(key, len(found), types)
-        _engines.check_new(column, any(name.lower() == column.lower() for name in types))
+        engines.check_key(key, len(found), types)
+        engines.check_new(column, any(name.lower() == column.lower() for name in types))
         kind = types[found[0]]
         if kind.id not in {*_INTEGERS, *_TEXTS, "blob"}:
-            raise _engines.wrong_type(f"column {key!r}", kind)
-        owners = _engines.Owners(ring, found[0], nulls, has_ints=kind.id in _INTEGERS)
+            raise engines.wrong_type(f"column {key!r}", kind)
+        owners = engines.Owners(ring, found[0], nulls, has_ints=kind.id in _INTEGERS)
 
         # Arrow would change some types, such as HUGEINT, UUID and TIMETZ. These travel as text.
         pairs = zip(types.items(), types_from_arrow, strict=True)
@@ -158,7 +159,7 @@ class _Scan:
     db: DuckDBPyConnection
     settings: dict[str, str]
     query: str
-    owners: _engines.Owners
+    owners: engines.Owners
     schema: pa.Schema
 
     def __arrow_c_schema__(self) -> Any:
@@ -227,7 +228,7 @@ def _is_key(kind: pa.DataType) -> bool:
     )
 
 
-def _positions(owners: _engines.Owners, keys: Any) -> pa.Array:
+def _positions(owners: engines.Owners, keys: Any) -> pa.Array:
     positions = owners.positions(keys)
     return pa.array(positions, mask=positions < 0 if owners.keeps_nulls else None)
 

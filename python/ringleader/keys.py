@@ -148,7 +148,7 @@ def _share_out(
 ) -> None:
     shares = 1 if column.needs_gil else max(1, min(threads, count // THREAD_KEYS_MIN))
     if shares > 1:
-        from ringleader._cgroup import quota_cpus  # most programs never need it
+        from ringleader._internal.cgroup import quota_cpus  # most programs never need it
 
         # More threads would use up the quota early, and the kernel would pause the whole process.
         shares = min(shares, quota_cpus() or shares)

@@ -6,7 +6,7 @@ from functools import partial
 
 import numpy as np
 
-from ringleader import _engines
+from ringleader._internal import engines
 from ringleader.errors import MissingExtra, SettingTypeError
 from ringleader.placement import Locator
 
@@ -30,7 +30,7 @@ _NUMPY_TYPES: dict[pl.DataType, type[np.integer]] = {
 }
 
 
-def owner(key: str | pl.Expr, ring: Locator, *, nulls: _engines.Nulls = "refuse") -> pl.Expr:
+def owner(key: str | pl.Expr, ring: Locator, *, nulls: engines.Nulls = "refuse") -> pl.Expr:
     """An expression for the name of the node that owns each row's key.
 
         >>> import polars as pl
@@ -60,7 +60,7 @@ def owner(key: str | pl.Expr, ring: Locator, *, nulls: _engines.Nulls = "refuse"
         )
     keys = pl.col(key) if isinstance(key, str) else key
     name = keys.meta.output_name(raise_if_undetermined=False) or str(keys)
-    owners = _engines.Owners(ring, name, nulls, joins_filters=True)
+    owners = engines.Owners(ring, name, nulls, joins_filters=True)
     names = pl.Enum(owners.ring.names)
     codes = pl.Series(dtype=names).to_physical().dtype
     # Python returns only positions. Polars then declares them an Enum, without reading a name.
@@ -68,12 +68,12 @@ def owner(key: str | pl.Expr, ring: Locator, *, nulls: _engines.Nulls = "refuse"
     return positions.cat.to(names).alias("owner")
 
 
-def _positions(owners: _engines.Owners, codes: pl.DataType, keys: pl.Series) -> pl.Series:
+def _positions(owners: engines.Owners, codes: pl.DataType, keys: pl.Series) -> pl.Series:
     """The position of each key's owner, as integers of the type `codes`."""
     kind = keys.dtype
     is_wide = kind in (pl.Int128, pl.UInt128)
     if is_wide or not (kind.is_integer() or isinstance(kind, _OTHER_KEYS)):
-        raise _engines.wrong_type(owners.subject, kind)
+        raise engines.wrong_type(owners.subject, kind)
     positions = owners.positions(keys)
     if owners.keeps_nulls:
         return pl.Series(positions).cast(codes, strict=False)  # -1 does not fit, and becomes null

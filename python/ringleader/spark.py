@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from ringleader import _engines
+from ringleader._internal import engines
 from ringleader.errors import MissingExtra, SettingTypeError
 from ringleader.placement import Locator
 
@@ -35,7 +35,7 @@ def with_owner(
     ring: Locator,
     column: str = "owner",
     *,
-    nulls: _engines.Nulls = "refuse",
+    nulls: engines.Nulls = "refuse",
 ) -> DataFrame:
     """`df` with one more column: the name of the node that owns the row's `key`.
 
@@ -48,8 +48,8 @@ def with_owner(
         EmptyRingError: no node has a positive weight.
     """
     keys, owners = _checked(df, key, ring, nulls)
-    _engines.check_name("column", column)
-    _engines.check_new(column, bool(_fields(df, column)))
+    engines.check_name("column", column)
+    engines.check_new(column, bool(_fields(df, column)))
     # Python returns positions, which cross to the JVM faster than names. Spark folds the JSON into
     # one constant, whereas `lit` of a list would call the JVM once for each name.
     names = functions.from_json(functions.lit(json.dumps([*owners.ring.names])), "array<string>")
@@ -67,7 +67,7 @@ def partition_by_owner(df: DataFrame, key: str, ring: Locator) -> DataFrame:
     return df.repartitionById(len(owners.ring), _positions(keys, owners))
 
 
-def _positions(keys: Column, owners: _engines.Owners) -> Column:
+def _positions(keys: Column, owners: engines.Owners) -> Column:
     def position(batch: pa.Array) -> pa.Array:  # Spark reads these types
         return pa.array(owners.positions(batch))
 
@@ -76,22 +76,22 @@ def _positions(keys: Column, owners: _engines.Owners) -> Column:
 
 
 def _checked(
-    df: DataFrame, key: str, ring: Locator, nulls: _engines.Nulls = "refuse"
-) -> tuple[Column, _engines.Owners]:
+    df: DataFrame, key: str, ring: Locator, nulls: engines.Nulls = "refuse"
+) -> tuple[Column, engines.Owners]:
     if not isinstance(df, DataFrame):
         kind = type(df)
         raise SettingTypeError(
             f"df must be a pyspark.sql.DataFrame, not {kind.__module__}.{kind.__name__}"
         )
-    _engines.check_name("key", key)
+    engines.check_name("key", key)
     fields = _fields(df, key)
-    _engines.check_key(key, len(fields), df.columns)
+    engines.check_key(key, len(fields), df.columns)
     stored = fields[0].dataType
     has_ints = isinstance(stored, types.IntegralType)
     if not has_ints and not isinstance(stored, _OTHER_KEYS):
-        raise _engines.wrong_type(f"column {key!r}", stored.simpleString())
+        raise engines.wrong_type(f"column {key!r}", stored.simpleString())
     quoted = "`" + key.replace("`", "``") + "`"  # or a dot would select a field
-    return df[quoted], _engines.Owners(ring, key, nulls, has_ints=has_ints)
+    return df[quoted], engines.Owners(ring, key, nulls, has_ints=has_ints)
 
 
 def _fields(df: DataFrame, name: str) -> list[types.StructField]:

@@ -22,7 +22,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.ports import free_ports
 
-from ringleader._cgroup import CgroupLimits
+from ringleader._internal.cgroup import CgroupLimits
 from ringleader.cli.cluster.histogram import Histogram, upper_us
 from ringleader.cli.cluster.load import BenchPlan, LoadGenerator, owners_of
 from ringleader.cli.cluster.resp import RespError

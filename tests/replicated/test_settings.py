@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from replicated.counter_nodes import node_of
 
-from ringleader import _extras
+from ringleader._internal import extras
 from ringleader.errors import ClusterFileError, IdentityError, MissingExtra, SettingError
 from ringleader.replicated.settings import TlsFiles, resolve
 from ringleader.runtime.config.cluster_secret import new_secret
@@ -144,7 +144,7 @@ def test_only_addresses_of_this_machine_are_loopback(host: str, expected: bool) 
     assert is_loopback(host) == expected
 
 
-@pytest.mark.parametrize("package", _extras.PACKAGES["replicated"])
+@pytest.mark.parametrize("package", extras.PACKAGES["replicated"])
 def test_a_missing_package_names_the_extra(package: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, package, None)
     monkeypatch.delitem(sys.modules, "ringleader.replicated")

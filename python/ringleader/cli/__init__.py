@@ -50,7 +50,7 @@ def main() -> NoReturn:
         print(new_secret())
         sys.exit(0)
     if sys.argv[1:2] == ["serve"]:
-        from ringleader._cgroup import quota_cpus, usable_cpus
+        from ringleader._internal.cgroup import quota_cpus, usable_cpus
 
         if quota_cpus():  # NumPy's import would start a thread for each CPU of the machine
             os.environ.setdefault("OMP_NUM_THREADS", str(usable_cpus()))

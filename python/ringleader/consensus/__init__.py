@@ -10,7 +10,7 @@ its own package. Imports are lazy: storage loads no core, and one core never loa
 from typing import TYPE_CHECKING
 
 import ringleader.kernels  # noqa: F401  selects the compiled or the source modules
-from ringleader._lazy import lazy_exports
+from ringleader._internal.lazy import lazy_exports
 
 if TYPE_CHECKING:
     from ringleader.consensus.driver import Driver, Outcome, Recovered

@@ -21,7 +21,7 @@ from functools import partial
 from threading import Lock, RLock, Thread, current_thread
 from typing import Any, TypeVar, cast
 
-from ringleader._threads import start_thread
+from ringleader._internal.threads import start_thread
 from ringleader.errors import SessionLost
 from ringleader.locks import wire
 from ringleader.locks.options import Host, Options

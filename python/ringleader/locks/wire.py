@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
-from ringleader._threads import start_thread
+from ringleader._internal.threads import start_thread
 from ringleader.locks.options import Host
 from ringleader.locks.protocol.session import ANSWER_S_MIN, PING, SAFE, Session
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from ringleader._cgroup import read_limits
+from ringleader._internal.cgroup import read_limits
 from ringleader.node import sizing
 from ringleader.node.backup.file import Backup
 from ringleader.node.backup.restore import restore

@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import IO
 
 from ringleader import limits
-from ringleader._cgroup import machine_memory_bytes, read_limits
+from ringleader._internal.cgroup import machine_memory_bytes, read_limits
 from ringleader.errors import ClusterFileError, LocalClusterError
 from ringleader.node import child, logtail
 from ringleader.placement import Replicas

@@ -13,7 +13,7 @@ import signal
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 
-from ringleader._cgroup import read_limits
+from ringleader._internal.cgroup import read_limits
 from ringleader.node import sizing
 from ringleader.node.node import Node, replicated_services
 from ringleader.node.reload import Reloader

@@ -1,6 +1,6 @@
 """Locators decide which node owns a key. Each algorithm has its own module."""
 
-from ringleader._lazy import lazy_exports
+from ringleader._internal.lazy import lazy_exports
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:

@@ -49,7 +49,7 @@ def save_mapped(ring: Locator, path: str | os.PathLike[str]) -> None:
         EmptyRingError: no node has a positive weight.
         OSError: the file cannot be written. An old file stays as it was.
     """
-    from ringleader._atomic import replacing
+    from ringleader._internal.atomic import replacing
     from ringleader.hashing import HASHES
     from ringleader.placement.points import PointRing
 

@@ -31,7 +31,7 @@ from os import PathLike
 from pathlib import Path
 from typing import Any
 
-from ringleader._text import decoded
+from ringleader._internal.text import decoded
 from ringleader.errors import FormatError, RingleaderError, VersionError, nearest
 from ringleader.placement.locator import Locator
 from ringleader.placement.mapped import MAGIC as MAPPED_MAGIC

@@ -18,7 +18,7 @@ This needs `pip install 'ringleader[replicated]'`.
 """
 
 # ruff: noqa: E402
-from ringleader._extras import require
+from ringleader._internal.extras import require
 
 require("replicated", "ringleader.replicated")
 

@@ -7,7 +7,7 @@ import functools
 from collections.abc import Callable
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
 
-from ringleader._threads import start_thread
+from ringleader._internal.threads import start_thread
 
 P = ParamSpec("P")
 R = TypeVar("R")

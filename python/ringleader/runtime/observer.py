@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from ringleader._cgroup import machine_memory_bytes, read_limits
+from ringleader._internal.cgroup import machine_memory_bytes, read_limits
 from ringleader.errors import StorageError
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.config.cluster import ClusterConfig

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Protocol, TypeAlias
 
-from ringleader._cgroup import usable_cpus
+from ringleader._internal.cgroup import usable_cpus
 from ringleader.errors import InvariantViolation, SettingError
 from ringleader.sim import profiles
 from ringleader.sim.clock import Clock

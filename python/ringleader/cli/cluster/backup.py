@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from ringleader._text import decoded
+from ringleader._internal.text import decoded
 from ringleader.cli.as_json import json_option, json_text, print_json
 from ringleader.cli.cluster.options import cluster_directory, config_option, dir_option
 from ringleader.cli.files.atomic import signals_unwind

@@ -132,7 +132,7 @@ def serve(
         env = environment.read(name=name, directory=directory)
         _serve_environment(EnvironmentNode(env, refetch=refetch, is_new=is_new), check, until_eof)
         return
-    from ringleader._cgroup import read_limits
+    from ringleader._internal.cgroup import read_limits
     from ringleader.node import sizing
     from ringleader.runtime.datadir import identity
     from ringleader.runtime.membership.map.effective import (

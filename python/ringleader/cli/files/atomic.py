@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import BinaryIO
 
-from ringleader import _atomic, _pid1
+from ringleader._internal import atomic, pid1
 
 
 @contextmanager
@@ -18,7 +18,7 @@ def replacing(path: str) -> Iterator[BinaryIO]:
 
     The temporary file is deleted if the block fails, also through SIGTERM or SIGHUP.
     """
-    with signals_unwind(), _atomic.replacing(path) as file:
+    with signals_unwind(), atomic.replacing(path) as file:
         yield file
 
 
@@ -32,7 +32,7 @@ def signals_unwind() -> Iterator[None]:
         number: signal.getsignal(number)
         for number in signal.Signals
         if number.name in ("SIGTERM", "SIGHUP")
-        and signal.getsignal(number) in (signal.SIG_DFL, _pid1.exit_at_once)
+        and signal.getsignal(number) in (signal.SIG_DFL, pid1.exit_at_once)
         and threading.current_thread() is threading.main_thread()
     }
     leaving = False

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import IO, Any, BinaryIO
 
 from ringleader import limits
-from ringleader._text import encoding_of
+from ringleader._internal.text import encoding_of
 from ringleader.cli.extras import needed
 from ringleader.cli.files.reading import ReadOptions
 from ringleader.errors import FormatError

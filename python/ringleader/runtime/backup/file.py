@@ -19,7 +19,7 @@ import msgspec
 from msgspec import Meta
 from msgspec.structs import replace
 
-from ringleader import _atomic
+from ringleader._internal import atomic
 from ringleader.consensus.ready import SnapshotSource
 from ringleader.errors import FormatError, OutputExists, StorageError, VersionError
 from ringleader.limits import BACKUP_MANIFEST_BYTES_MAX, BACKUP_PIECE_BYTES, CELL_GROUP, SHARDS_MAX
@@ -346,7 +346,7 @@ def writing(path: Path, reader: type[BackupFile] = BackupFile) -> Iterator[Backu
     `reader` is the class that verifies the file before that.
     """
     _check_free(path)
-    with _atomic.replacing(str(path), mode=0o600) as file:
+    with atomic.replacing(str(path), mode=0o600) as file:
         yield BackupWriter(path, file, reader)
         _check_free(path)
     durable.sync_names(path.parent)

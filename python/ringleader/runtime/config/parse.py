@@ -41,7 +41,7 @@ from types import MappingProxyType
 from typing import Any
 
 from ringleader import limits
-from ringleader._text import decoded
+from ringleader._internal.text import decoded
 from ringleader.errors import ClusterFileError, RingleaderError, nearest
 from ringleader.runtime.config.cluster import (
     BIND_PORTS,
