@@ -34,7 +34,7 @@ from ringleader.runtime.monitor import logs
 from ringleader.runtime.peers import admin
 from ringleader.runtime.runner import Runner
 from ringleader.runtime.runtime import Runtime
-from ringleader.runtime.service import Service, is_shard
+from ringleader.runtime.service import ShardOwner
 
 HOST = "127.0.0.1"
 PORT_KINDS = ("port", "peer_port", "http_port")
@@ -84,14 +84,11 @@ class CounterCommands:
         return False
 
 
-class CounterService(Service):
+class CounterService(ShardOwner):
     """Keeps a counter in each shard."""
 
     name = "counter"
     commands = CounterCommands()
-
-    def owns(self, group: int) -> bool:
-        return is_shard(group)
 
     def machine(self, group: int) -> CounterMachine:
         return CounterMachine()

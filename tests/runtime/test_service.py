@@ -15,12 +15,14 @@ from runtime import counter
 from runtime.counter import CounterService
 from support.ports import free_ports
 
+import ringleader.node.node
+import ringleader.replicated.member  # noqa: F401
 from ringleader.errors import MisuseError, SettingError
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.runtime import Runtime
-from ringleader.runtime.service import Service
+from ringleader.runtime.service import ClusterListener, GroupOwner, Service, Worker
 
 
 @pytest.mark.parametrize("consensus", ["raft", pytest.param("paxos", marks=pytest.mark.soak)])
@@ -59,7 +61,11 @@ def single_node(**more: Any) -> ClusterConfig:
     return parse_config(given, service=CounterService.name)
 
 
-def having(kind: type[Service] = Service, **attributes: Any) -> Service:
+class Talker(CounterService, ClusterListener):
+    """A counter that may exchange data with its peers."""
+
+
+def having(kind: type[Service] = ClusterListener, **attributes: Any) -> Service:
     service = kind()
     vars(service).update(attributes)
     return service
@@ -71,8 +77,8 @@ def having(kind: type[Service] = Service, **attributes: Any) -> Service:
         ([Service()], "but 0 do"),
         ([CounterService(), CounterService()], "but 2 do"),
         ([having(CounterService, commands=None)], "has no `commands`"),
-        ([having(CounterService, prefix=b"x"), having(prefix=b"x")], "not b'x'"),
-        *(([having(CounterService, prefix=it)], "prefix") for it in (b"m", b"r", b"\x91", b"xy")),
+        ([having(Talker, prefix=b"x"), having(prefix=b"x")], "not b'x'"),
+        *(([having(Talker, prefix=it)], "prefix") for it in (b"m", b"r", b"\x91", b"xy")),
     ],
 )
 def test_services_that_do_not_fit_change_nothing(
@@ -89,16 +95,25 @@ def test_a_group_without_a_service_changes_nothing(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
+def test_no_service_has_a_hook_of_an_interface_that_it_lacks() -> None:
+    """The runtime would never call that hook."""
+    services = [Service]
+    for each in services:
+        services += each.__subclasses__()
+    assert {"LockService", "ClientPort"} <= {each.__name__ for each in services}
+    for interface in (GroupOwner, Worker, ClusterListener):
+        hooks = {name for name in vars(interface) if not name.startswith("_")}
+        for service in services:
+            assert issubclass(service, interface) or not hooks & set(dir(service)), service
+
+
 def test_hooks_are_called_in_the_documented_order(tmp_path: Path) -> None:
     calls: list[str] = []
 
-    class Recorder(Service):
+    class Recorder(ClusterListener):
         def __init__(self, name: str) -> None:
             self.note = lambda hook: calls.append(f"{name} {hook}")
             self.prefix = name.encode()
-
-        def open(self, *args: Any) -> None:
-            self.note("open")
 
         def attach(self, runtime: Any) -> None:
             self.note("attach")
@@ -130,7 +145,7 @@ def test_hooks_are_called_in_the_documented_order(tmp_path: Path) -> None:
 
     asyncio.run(run())
     assert calls == [
-        *(f"{name} {hook}" for hook in ("open", "attach", "start") for name in "12"),
+        *(f"{name} {hook}" for hook in ("attach", "start") for name in "12"),
         "2 2 for the second",
         *(f"{name} {hook}" for hook in ("drain", "stop", "close") for name in "21"),
     ]

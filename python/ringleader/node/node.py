@@ -11,7 +11,7 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.runtime import Runtime
-from ringleader.runtime.service import Service, ServiceContext
+from ringleader.runtime.service import ClusterListener, ServiceContext, Worker
 from ringleader.services.locks.hosting.service import LockService
 from ringleader.services.store.redis.server import RedisServer
 from ringleader.services.store.service import StoreService
@@ -58,7 +58,7 @@ class Node(Runtime):
         return self.store.server
 
 
-class _BackupService(Service):
+class _BackupService(Worker, ClusterListener):
     """Serves snapshots of the shards and of the lock service, through the store's Redis port."""
 
     def __init__(self, node: Node) -> None:

@@ -123,7 +123,7 @@ class ReplicaRegistry:
         assert machine is not None, f"no service owns group {number}"
         storage = self.wal.group(number)
         transport = owner.transport(number) if owner else ShardTransport(self.peers, number)
-        if owner and owner.name:  # the store does not compare its replicas
+        if owner and owner.may_diverge:
             transport = DivergenceFilter(transport, machine)
             storage.may_snapshot = lambda: machine.divergence is None
         driver = make_driver(
@@ -135,7 +135,7 @@ class ReplicaRegistry:
             transport,
             machine,
             self._pacer,
-            owner.prepared_log(number) if owner else None,
+            self._services.shard_owner.prepared_log(number) if is_routed else None,
             eager_commit=owner is not None and owner.eager_commit,
         )
         replica = self.running[number] = Replica(

@@ -3,11 +3,11 @@
 Everything runs on one event loop. An iteration of the loop first takes in all commands, messages
 and finished disk writes. Then one *turn* does the work that follows from them:
 
-1. The services queue the commands that they have held back (`Service.before_turn`).
+1. The services queue the commands that they have held back (`Worker.before_turn`).
 2. The replicas with new commands propose them together, each as one batch (`Proposer`).
 3. Each peer gets one frame. This comes first, because a follower's disk is farther than the own.
 4. The write-ahead log writes the records of all groups, with one append and one sync.
-5. The services send their replies to clients (`Service.after_turn`).
+5. The services send their replies to clients (`Worker.after_turn`).
 
 Time is counted in ticks of a clock that also runs while the process is suspended. Before a node
 relies on a lease, it counts all ticks that have passed. So a node that was suspended for a while
@@ -68,7 +68,7 @@ from ringleader.runtime.peers.codec import PeerRequest
 from ringleader.runtime.peers.peer import Responder
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.registry import ReplicaRegistry
-from ringleader.runtime.service import Service, is_shard
+from ringleader.runtime.service import Service, Worker, is_shard
 from ringleader.runtime.service_set import ServiceSet
 from ringleader.runtime.start import listen, listen_http
 from ringleader.storage.directory import Directory
@@ -195,12 +195,12 @@ class Runtime:
         self._turn_due = False
         self._before_turn = (
             self.observer.memory.before_turn,
-            *self.services.overrides(Service.before_turn),
+            *self.services.overrides(Worker.before_turn),
             self._send_requests,
         )
         self._timer = NodeTimer(self.loop, self.clock, self._tick)
         self.observer.turns.on_work = self.wake
-        self._needs_ticks = self.services.overrides(Service.needs_ticks)
+        self._needs_ticks = self.services.overrides(Worker.needs_ticks)
         self._stopping = False
         self.pacer = LoopPacer(self.loop, self._try, self.wake)
         recorded = identity.log_incarnation(directory)
@@ -258,7 +258,7 @@ class Runtime:
             self._receivers: dict[bytes, Callable[[str, bytes], None]] = {
                 quiescence.MARK: self._receive_heartbeat,
                 agent_host.PREFIX: self.agent_host.receive,
-                **{service.prefix: service.receive for service in services if service.prefix},
+                **{it.prefix: it.receive for it in self.services.listeners if it.prefix},
             }
             on_step("loading the data into memory")
             admission.start(self.registry, self._on_storage_failure)
@@ -299,7 +299,7 @@ class Runtime:
         self.router.use_map(nodes, table, generations, opened)
         self.loop.call_soon(self._check_databases)
         self.clock.set_nodes(map.nodes, leads_alone=self.admission.unreplicated_group() is not None)
-        for service in self.services.all:
+        for service in self.services.listeners:
             service.use_map(map)
         self.observer.use(config)
         self.metrics.set_datacenters({node.name: node.dc for node in config.nodes})
@@ -336,7 +336,7 @@ class Runtime:
         every = self._timer.every
         every(POLL_PERIOD_S, self._poll, is_lazy=True)
         every(POLL_PERIOD_S, lambda: self.router.expiry.poll(self.shards))
-        for service in self.services.all:
+        for service in self.services.workers:
             every(service.poll_period_s, service.poll, is_lazy=service.polls_lazily)
         every(CLAIM_PERIOD_S, self._send_claims, is_lazy=True)
         every(rejoin.PERIOD_S, self.admission.step, is_lazy=True)
@@ -377,13 +377,13 @@ class Runtime:
     # --- a turn ---------------------------------------------------------------------------------
 
     def _steps_of_turn(self) -> tuple[Callable[[], None], ...]:
-        """Return the steps of a turn that follow those of `Service.before_turn`."""
+        """Return the steps of a turn that follow those of `Worker.before_turn`."""
         return (
             self.proposer.flush,
             self.peers.flush,
             self.wal.flush,
             self.peers.flush,  # messages that waited only for earlier writes
-            *self.services.overrides(Service.after_turn),
+            *self.services.overrides(Worker.after_turn),
         )
 
     def _send_requests(self) -> None:
@@ -611,11 +611,8 @@ class Runtime:
             self._send_claims()
             self._raise_level_of_new_cluster()
             self._record_cluster_age()
-            for service in self.services.all:
-                service.peer_connected()
-        else:
-            for service in self.services.all:
-                service.peer_disconnected()
+        for service in self.services.listeners:
+            service.peer_changed(is_connected)
 
     def _record_cluster_age(self) -> None:
         """Record durably if the cluster was created by a release without feature levels.

@@ -1,15 +1,19 @@
-"""The interface between the runtime and the services that run on it.
+"""The interfaces between the runtime and the services that run on it.
 
 The runtime replicates, routes, moves and monitors consensus groups, but does not know what their
 commands mean. A *service* supplies that: the state machine, and the way in which clients reach it.
-The smallest service owns the shards:
+It inherits from the interfaces that it needs, each of which is a `Service`:
 
-    class CounterService(Service):
+    ShardOwner          has the state machine of the shards
+    ReservedGroupOwner  has the state machine of a group beside the shards
+    Worker              works in each turn, or periodically
+    ClusterListener     follows the cluster map and the peers, and exchanges data with them
+
+The smallest service needs only the first:
+
+    class CounterService(ShardOwner):
         name = "counter"
         commands = CounterCommands()            # a `CommandTable`
-
-        def owns(self, group):
-            return is_shard(group)
 
         def machine(self, group):
             return CounterMachine()             # a `ReplicaMachine`
@@ -33,7 +37,8 @@ thread. No hook may block. Another thread reaches the runtime through `loop.call
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -45,7 +50,7 @@ from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.databases import DatabaseOpener
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.datadir.refetch import Refetch
-from ringleader.runtime.groups.factory import PiggybackTransport, ShardTransport
+from ringleader.runtime.groups.factory import PiggybackTransport
 from ringleader.runtime.groups.machine import CommandTable, ReplicaMachine
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
@@ -167,102 +172,21 @@ class ReservedGroup(Protocol):
         a disk, or has not adopted the cluster map yet.
         """
 
+    def hello(self) -> dict[str, Any]:
+        """Return this group's fields of the handshake (HELLO) with peers, as `About` has them."""
+
     def waiting_status(self, own: NodeConfig) -> LocalNodeStatus:
         """Return this group's fields for the status of a node that has not opened its log."""
 
 
 class Service:
-    """A replicated application that a `Runtime` hosts. Subclasses override the hooks they need.
+    """A part of a node that a `Runtime` starts and stops.
 
     Attributes:
         runtime: the node that hosts this service, from `attach` on.
-        name: the name of the service, if it owns the shards: up to 32 lower-case letters. It must
-            equal `ClusterConfig.service`. Only the store has the name "".
-        commands: the table by which the router tells writes from reads. The service that owns the
-            shards must set it. The names in `rejoin.REQUESTS` are taken by the runtime.
-        eager_commit: whether a leader announces each commit at once. Otherwise followers learn of
-            it from the next batch or heartbeat, which saves a message but delays their reads.
-        prefix: the first byte of the data that this service sends with `peers.send_data`, or b"" if
-            it sends none. It must be unique, and must not begin a MessagePack array.
-        poll_period_s: the seconds between two calls of `poll`.
-        polls_lazily: whether an idle node may call `poll` only every `IDLE_POLL_PERIOD_S`.
-        reserved_group: the service's group beside the shards, if any. `open` sets it.
     """
 
     runtime: ServiceContext
-    name = ""
-    commands: CommandTable | None = None
-    eager_commit = False
-    prefix = b""
-    poll_period_s: float = POLL_PERIOD_S
-    polls_lazily: bool = False
-    reserved_group: ReservedGroup | None = None
-
-    # --- groups and their replicas --------------------------------------------------------------
-
-    def owns(self, group: int) -> bool:
-        """Return whether the consensus group with this number belongs to this service.
-
-        Exactly one service owns all shards (`is_shard`). The runtime itself owns the group of the
-        cluster map. A service that owns no group only uses the other hooks.
-        """
-        return False
-
-    def machine(self, group: int) -> ReplicaMachine:
-        """Return the state machine for a replica of one of this service's groups that starts here.
-
-        The machine is normally empty: the runtime restores the newest snapshot into it, and then
-        applies the log. A service that owns a group must override this method.
-        """
-        raise NotImplementedError(f"{type(self).__name__} has no state machine for group {group}")
-
-    def transport(self, group: int) -> Transport:
-        """Return the object through which a new replica sends its consensus messages.
-
-        While a client waits for followers (WAIT), every follower gets its entries at once.
-        """
-        peers, router = self.runtime.peers, self.runtime.router
-        if not is_shard(group):
-            return ShardTransport(peers, group)
-        return PiggybackTransport(
-            peers, group, lambda: None if router.waits.pending else router.local_replicas[group]
-        )
-
-    def prepared_log(self, group: int) -> Recovered | None:
-        """Return the first log that a shard split has prepared for the new shard's replica.
-
-        Return None to have the log read from the disk.
-        """
-        return None
-
-    def splitter(
-        self, replicas: LocalReplicas, reports: Reports, send_report: Callable[[], None]
-    ) -> Splitter | None:
-        """Return the object that splits this node's shards, or None if shards cannot be split.
-
-        Only the owner of the shards is asked, once. With None, the cluster refuses requests to
-        split. The arguments are described at `splitter.MakeSplitter`.
-        """
-        return None
-
-    def replica_started(self, replica: Replica) -> None:
-        """Handle the start of a replica of this service, whose state may not be restored yet."""
-
-    def replica_dropped(self, group: int) -> None:
-        """Forget this node's replica of a group, whose log is deleted next. It may not have run."""
-
-    def use_map(self, map: ClusterMap) -> None:
-        """Follow a newer cluster map. `runtime.config` and the router reflect it already."""
-
-    # --- start and stop -------------------------------------------------------------------------
-
-    def open(self, written: ClusterConfig, name: str, directory: Path) -> None:
-        """Read the service's own records in the data directory, and raise to refuse the start.
-
-        The log is not open yet, and this method must change nothing. `written` holds the settings
-        as they were given, without the cluster map. A node that waits for a refetch or at a new
-        address calls only `open` and `hello`, and later starts with new service objects.
-        """
 
     def attach(self, runtime: ServiceContext) -> None:
         """Bind the service to its runtime, before any replica starts. Overrides call this first."""
@@ -289,7 +213,105 @@ class Service:
         By then the HTTP port has closed, and no more commands are proposed or answered.
         """
 
-    # --- work -----------------------------------------------------------------------------------
+    def status(self) -> LocalNodeStatus:
+        """Return the service's fields of the node's status.
+
+        The counts of invalid input in `refused` are added to those from other sources.
+        """
+        return LocalNodeStatus()
+
+
+class GroupOwner(Service, ABC):
+    """A service that has consensus groups: a `ShardOwner` or a `ReservedGroupOwner`.
+
+    Attributes:
+        eager_commit: whether a leader announces each commit at once. Otherwise followers learn of
+            it from the next batch or heartbeat, which saves a message but delays their reads.
+        may_diverge: whether the machines may set `divergence`, which holds back snapshots.
+    """
+
+    eager_commit = False
+    may_diverge = False
+
+    @abstractmethod
+    def machine(self, group: int) -> ReplicaMachine:
+        """Return the state machine for a replica of one of this service's groups that starts here.
+
+        The machine is normally empty: the runtime restores the newest snapshot into it, and then
+        applies the log.
+        """
+
+    @abstractmethod
+    def transport(self, group: int) -> Transport:
+        """Return the object through which a new replica sends its consensus messages."""
+
+    def replica_started(self, replica: Replica) -> None:
+        """Handle the start of a replica of this service, whose state may not be restored yet."""
+
+    def replica_dropped(self, group: int) -> None:
+        """Forget this node's replica of a group, whose log is deleted next. It may not have run."""
+
+
+class ShardOwner(GroupOwner):
+    """The service that owns all shards. Each node has exactly one.
+
+    Attributes:
+        name: up to 32 lower-case letters, which must equal `ClusterConfig.service`.
+        commands: the table by which the router tells writes from reads. The names in
+            `rejoin.REQUESTS` are taken by the runtime.
+    """
+
+    name = ""
+    commands: CommandTable | None = None
+    may_diverge = True
+
+    def transport(self, group: int) -> Transport:
+        """Return the object through which a new replica sends its consensus messages.
+
+        While a client waits for followers (WAIT), every follower gets its entries at once.
+        """
+        peers, router = self.runtime.peers, self.runtime.router
+        return PiggybackTransport(
+            peers, group, lambda: None if router.waits.pending else router.local_replicas[group]
+        )
+
+    def splitter(
+        self, replicas: LocalReplicas, reports: Reports, send_report: Callable[[], None]
+    ) -> Splitter | None:
+        """Return the object that splits this node's shards, or None to refuse requests to split.
+
+        This is called once. The arguments are described at `splitter.MakeSplitter`.
+        """
+        return None
+
+    def prepared_log(self, group: int) -> Recovered | None:
+        """Return the first log that a split has prepared for a shard, or None to read the disk."""
+        return None
+
+
+class ReservedGroupOwner(GroupOwner):
+    """The service that owns a `ReservedGroup`. Each node has at most one."""
+
+    @abstractmethod
+    def open(self, written: ClusterConfig, name: str, directory: Path) -> ReservedGroup:
+        """Read the group's records in the data directory, and raise to refuse the start.
+
+        The log is not open yet, and this method must change nothing. `written` holds the settings
+        as they were given, without the cluster map. A node that waits for a refetch or at a new
+        address calls nothing else of a service, and later starts with new service objects.
+        """
+
+
+class Worker(Service):
+    """A service with work in each turn, or periodic work. Only overridden methods are called.
+
+    Attributes:
+        poll_period_s: the seconds between two calls of `poll`.
+        polls_lazily: whether an idle node may call `poll` only every `IDLE_POLL_PERIOD_S`.
+    """
+
+    poll_period_s: float = POLL_PERIOD_S
+    polls_lazily: bool = False
 
     def before_turn(self) -> None:
         """Queue commands just before the runtime proposes all queued commands as log entries."""
@@ -307,30 +329,28 @@ class Service:
     def poll(self) -> None:
         """Do periodic work, every `poll_period_s` seconds once the node has started."""
 
-    # --- peers and status -----------------------------------------------------------------------
+
+class ClusterListener(Service):
+    """A service that follows the cluster map and the peers, or exchanges data with them.
+
+    Attributes:
+        prefix: the first byte of the data that this service sends with `peers.send_data`, or b"" if
+            it sends none. It must be unique, and must not begin a MessagePack array.
+    """
+
+    prefix = b""
+
+    def use_map(self, map: ClusterMap) -> None:
+        """Follow a newer cluster map. `runtime.config` and the router reflect it already."""
+
+    def peer_changed(self, is_connected: bool) -> None:
+        """Handle a peer's connection, or its loss together with the data that was queued for it.
+
+        `runtime.peers.abouts()` has the state that each peer reported.
+        """
 
     def receive(self, peer: str, data: bytes) -> None:
         """Handle data that a peer has sent to this service. `data` still begins with `prefix`.
 
         Such data may be lost, and may be malformed: this method must not raise then.
         """
-
-    def hello(self) -> Mapping[str, Any]:
-        """Return the service's fields of the handshake (HELLO) that this node sends to peers.
-
-        `About` must declare each of them.
-        """
-        return {}
-
-    def peer_connected(self) -> None:
-        """Handle a peer's connection. `runtime.peers.abouts()` has the state that it reported."""
-
-    def peer_disconnected(self) -> None:
-        """Handle the loss of a peer's connection. Data that was queued for it is gone."""
-
-    def status(self) -> LocalNodeStatus:
-        """Return the service's fields of the node's status.
-
-        The counts of invalid input in `refused` are added to those from other sources.
-        """
-        return LocalNodeStatus()

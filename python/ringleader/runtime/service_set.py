@@ -10,20 +10,29 @@ from ringleader.errors import MisuseError, SettingError
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir.identity import describe_service
 from ringleader.runtime.groups.claims import FIRST_BYTES
-from ringleader.runtime.membership.map.cluster_map import title
-from ringleader.runtime.service import ReservedGroup, Service
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, title
+from ringleader.runtime.service import (
+    ClusterListener,
+    GroupOwner,
+    ReservedGroup,
+    ReservedGroupOwner,
+    Service,
+    ShardOwner,
+    Worker,
+    is_shard,
+)
 
 _T = TypeVar("_T")
 
 
 class ServiceSet:
-    """Finds the service that owns a group, and asks all services on behalf of the runtime.
+    """Sorts a node's services by the interfaces that they implement.
 
     Args:
         taken_prefixes: the first bytes of the peer data that the runtime itself sends.
 
     Attributes:
-        all: the services, in the order of their registration.
+        all, workers, listeners: the services of each kind, in the order of their registration.
         shard_owner, commands: the service that owns the shards, and its table of commands.
         reserved_group: the group that a service has beside the shards, if any; set by `open`.
 
@@ -34,16 +43,19 @@ class ServiceSet:
 
     def __init__(self, services: Sequence[Service], taken_prefixes: Collection[bytes] = ()) -> None:
         self.all = tuple(services)
-        owners = [service for service in services if service.owns(0)]
+        self.workers = [it for it in services if isinstance(it, Worker)]
+        self.listeners = [it for it in services if isinstance(it, ClusterListener)]
+        owners = [it for it in services if isinstance(it, ShardOwner)]
         if len(owners) != 1:
             raise MisuseError(f"exactly one service must own the shards, but {len(owners)} do")
         (self.shard_owner,) = owners
         if self.shard_owner.commands is None:
             raise MisuseError(f"{type(owners[0]).__name__} owns the shards, but has no `commands`")
         self.commands = self.shard_owner.commands
+        self._reserved = next((it for it in services if isinstance(it, ReservedGroupOwner)), None)
         self.reserved_group: ReservedGroup | None = None
         taken = {*taken_prefixes, *FIRST_BYTES}
-        for service in services:
+        for service in self.listeners:
             if len(service.prefix) > 1 or service.prefix in taken:
                 raise MisuseError(
                     f"the prefix of {type(service).__name__} must be one byte that no other peer "
@@ -60,21 +72,22 @@ class ServiceSet:
                 f"this program runs {describe_service(self.shard_owner.name)}: start the program "
                 "that made the cluster"
             )
-        if config.cell and not any(service.owns(config.cell.number) for service in self.all):
+        if config.cell and self._reserved is None:
             raise SettingError(
                 f"the cluster {config.name!r} has {title(config.cell.number)}, which this program "
                 "does not run: remove [locks] from the cluster file"
             )
 
     def open(self, written: ClusterConfig, name: str, directory: Path) -> None:
-        """Let each service read its records in the data directory. Any of them may raise."""
-        for service in self.all:
-            service.open(written, name, directory)
-            self.reserved_group = service.reserved_group or self.reserved_group
+        """Let the owner of the reserved group read its records in the data directory, or raise."""
+        if self._reserved:
+            self.reserved_group = self._reserved.open(written, name, directory)
 
-    def owner(self, group: int) -> Service | None:
+    def owner(self, group: int) -> GroupOwner | None:
         """Return the service that owns a group, or None for the group of the cluster map."""
-        return next((service for service in self.all if service.owns(group)), None)
+        if is_shard(group):
+            return self.shard_owner
+        return None if group == MAP_GROUP else self._reserved
 
     def is_bootstrapped(self, group: int) -> bool:
         """Return whether a configured group exists yet. Shards exist from the start."""
@@ -83,12 +96,12 @@ class ServiceSet:
 
     def hello(self) -> dict[str, Any]:
         """Return the fields that the services add to this node's handshake (HELLO) with peers."""
-        return {key: value for service in self.all for key, value in service.hello().items()}
+        return self.reserved_group.hello() if self.reserved_group else {}
 
-    def overrides(self, hook: Callable[[Service], _T]) -> list[Callable[[], _T]]:
-        """Return the bound methods of those services that override this hook of `Service`.
+    def overrides(self, hook: Callable[[Worker], _T]) -> list[Callable[[], _T]]:
+        """Return the bound methods of those services that override this hook of `Worker`.
 
         The hot path then calls no empty defaults.
         """
-        methods = (getattr(service, hook.__name__) for service in self.all)
+        methods = (getattr(service, hook.__name__) for service in self.workers)
         return [method for method in methods if getattr(method, "__func__", None) is not hook]

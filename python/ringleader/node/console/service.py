@@ -10,10 +10,10 @@ from ringleader.node.console.site import Console
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.runtime import Runtime
-from ringleader.runtime.service import Service, ServiceContext
+from ringleader.runtime.service import ClusterListener, ServiceContext, Worker
 
 
-class ConsoleService(Service):
+class ConsoleService(Worker, ClusterListener):
     """Serves the web console on the node's HTTP port, and records the node's history for it."""
 
     # The node's timer fires at these times anyway, so the polls cause no further wake-up.
@@ -55,15 +55,8 @@ class ConsoleService(Service):
         """Record the moves, splits and changes of nodes in a newer cluster map."""
         self._recorder.events.use_map(map)
 
-    def peer_connected(self) -> None:
-        """Record that a peer answers."""
-        self._watch()
-
-    def peer_disconnected(self) -> None:
-        """Record that a peer no longer answers."""
-        self._watch()
-
-    def _watch(self) -> None:
+    def peer_changed(self, is_connected: bool) -> None:
+        """Record that a peer answers, or no longer does."""
         if self._host.ready:  # a node that stops closes its connections itself
             self._recorder.events.watch(self._host.peers)
 

@@ -18,7 +18,7 @@ from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas, skip_lease_wait
 from ringleader.runtime.membership.splitter import Reports
 from ringleader.runtime.monitor.health import LocalNodeStatus
-from ringleader.runtime.service import Service, ServiceContext, is_shard
+from ringleader.runtime.service import ClusterListener, ServiceContext, ShardOwner, Worker
 from ringleader.runtime.start import listen
 from ringleader.services.store import views
 from ringleader.services.store.catalog import DatabaseCatalog
@@ -37,7 +37,7 @@ from ringleader.services.store.splitter import StoreSplitter, stable_shards
 _TIMER_SLACK_S = 0.001
 
 
-class StoreService(Service):
+class StoreService(ShardOwner, Worker, ClusterListener):
     """Runs a `Store` in each shard, and serves Redis clients.
 
     The Redis server also asks this object about the node and its cluster, for INFO and CLUSTER.
@@ -51,6 +51,7 @@ class StoreService(Service):
     commands = store_commands
     prefix = pubsub.PREFIX
     polls_lazily = True
+    may_diverge = False  # the store does not compare its replicas
     backups: Backups
 
     def __init__(self) -> None:
@@ -62,10 +63,6 @@ class StoreService(Service):
         self._sandbox = Sandbox(lambda line: self.runtime.logger.info("script log", line=line))
 
     # --- shards ---------------------------------------------------------------------------------
-
-    def owns(self, group: int) -> bool:
-        """Return whether a consensus group belongs to the store, which is so for every shard."""
-        return is_shard(group)
 
     def machine(self, group: int) -> Store:
         """Return an empty store for a shard, or the store that a split has prepared for it."""
@@ -251,18 +248,15 @@ class StoreService(Service):
         """Pass a message that was published on another node to this node's subscribers."""
         self.server.state.pubsub.receive(peer, data)
 
-    def peer_connected(self) -> None:
-        """Close the subscribers, which may have missed messages while the link was broken.
+    def peer_changed(self, is_connected: bool) -> None:
+        """Close the subscribers, which may miss messages while a link is broken.
 
-        The peer may also have reported another host for clients, which redirects must name.
+        A peer that connects may also report another host for clients, which redirects must name.
         """
-        self.server.state.redirects.use(self.runtime.config, self.runtime.peers.client_host)
         self.server.state.pubsub.link_changed()
-        self._announce_messages()
-
-    def peer_disconnected(self) -> None:
-        """Close the subscribers, which may miss messages from now on."""
-        self.server.state.pubsub.link_changed()
+        if is_connected:
+            self.server.state.redirects.use(self.runtime.config, self.runtime.peers.client_host)
+            self._announce_messages()
 
     def _announce_messages(self) -> None:
         """Let the other nodes notice if they have missed the last messages of this node."""

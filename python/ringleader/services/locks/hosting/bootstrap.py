@@ -108,6 +108,11 @@ class CellBootstrap:
         if is_initial_member and may_vote and not self.membership.may_have_voted:
             replicas.hold(CELL_GROUP, 0, initial_members)
 
+    def hello(self) -> dict[str, object]:
+        """Return the lock service's fields for the handshake (HELLO) with other nodes: a digest of
+        the nodes that hold it, and whether it is bootstrapped."""
+        return {"cell": self.membership.id, "has_cell": self.is_bootstrapped}
+
     def waiting_status(self, own: NodeConfig) -> LocalNodeStatus:
         """Return the lock service's status on a node that has not opened its log yet."""
         status = LocksStatus(port=own.locks_port, waiting=NOT_STARTED)

@@ -16,7 +16,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 from ringleader.consensus.driver import Transport
 from ringleader.consensus.message import Message
@@ -30,7 +29,7 @@ from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.monitor.health import LocalNodeStatus, LocksStatus
 from ringleader.runtime.monitor.state import describe_error
-from ringleader.runtime.service import Service, ServiceContext
+from ringleader.runtime.service import ClusterListener, ReservedGroupOwner, ServiceContext, Worker
 from ringleader.runtime.start import listen
 from ringleader.services.locks.cell import Cell
 from ringleader.services.locks.commands import Bounds
@@ -62,7 +61,7 @@ def _config_text(nodes: Sequence[NodeConfig], host_of: Callable[[NodeConfig], st
     ).encode()
 
 
-class LockService(Service):
+class LockService(ReservedGroupOwner, Worker, ClusterListener):
     """Runs this node's replica of the lock service, and serves ZooKeeper clients from it.
 
     In a cluster without a lock service, and on a node that holds no replica, it opens no port.
@@ -98,11 +97,12 @@ class LockService(Service):
 
     # --- start and stop -------------------------------------------------------------------------
 
-    def open(self, written: ClusterConfig, name: str, directory: Path) -> None:
+    def open(self, written: ClusterConfig, name: str, directory: Path) -> CellBootstrap:
         """Read this node's record of the nodes that hold the lock service. Raise IdentityError if
         the cluster file names other nodes."""
-        self.reserved_group = self._bootstrap = CellBootstrap(written, name, directory)
+        self._bootstrap = CellBootstrap(written, name, directory)
         self.lock_membership = self._bootstrap.membership
+        return self._bootstrap
 
     def attach(self, runtime: ServiceContext) -> None:
         """Create the listener for ZooKeeper clients, without opening its port."""
@@ -170,10 +170,6 @@ class LockService(Service):
             )
 
     # --- the replica ----------------------------------------------------------------------------
-
-    def owns(self, group: int) -> bool:
-        """Return whether a group number is the one that is reserved for the lock service."""
-        return group == CELL_GROUP
 
     def machine(self, group: int) -> CellMachine:
         """Return a state machine with no sessions, and only ZooKeeper's built-in znodes."""
@@ -289,17 +285,13 @@ class LockService(Service):
 
     # --- peers ----------------------------------------------------------------------------------
 
-    def hello(self) -> dict[str, Any]:
-        """Return the lock service's fields for the handshake (HELLO) with other nodes: a digest of
-        the nodes that hold it, and whether it is bootstrapped."""
-        return {"cell": self.lock_membership.id, "has_cell": self.lock_membership.is_bootstrapped}
-
-    def peer_connected(self) -> None:
+    def peer_changed(self, is_connected: bool) -> None:
         """Record whether the peers' handshakes rule out that this node has voted in the lock
         service's group with a data directory that it has lost since."""
-        with suppress(OSError, RingleaderError):  # `CellBootstrap.bootstrap` tries again
-            self.lock_membership.observe_peers(self.peers.abouts())
-        self._reconfigure()  # the peer may have reported another host for clients
+        if is_connected:
+            with suppress(OSError, RingleaderError):  # `CellBootstrap.bootstrap` tries again
+                self.lock_membership.observe_peers(self.peers.abouts())
+            self._reconfigure()  # the peer may have reported another host for clients
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send the group's consensus messages, except commit notices to nodes without clients.

@@ -25,7 +25,7 @@ from ringleader.runtime.backup.transfers import SnapshotTransfers
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.routing import Origin
-from ringleader.runtime.service import Service, ServiceContext
+from ringleader.runtime.service import ClusterListener, ServiceContext, Worker
 from ringleader.services.objects.machine import ObjectMachine
 
 PREFIX: Final = b"b"
@@ -107,7 +107,7 @@ class _Waiter(NamedTuple):
             self.send(Begun(self.transfer, *reply))
 
 
-class BackupService(Service):
+class BackupService(Worker, ClusterListener):
     """Serves snapshots of this member's replicas, and asks other members for theirs."""
 
     prefix = PREFIX

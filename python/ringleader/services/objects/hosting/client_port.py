@@ -23,7 +23,7 @@ from ringleader.runtime.groups.routing import Origin
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.net import sockets
 from ringleader.runtime.net.listener import TlsListener, keep_alive
-from ringleader.runtime.service import Service
+from ringleader.runtime.service import Worker
 from ringleader.runtime.start import listen
 from ringleader.services.objects import entries
 from ringleader.services.objects.hosting import frames
@@ -35,7 +35,7 @@ _TEXT_MAX = limits.OBJECT_ERROR_CHARACTERS_MAX
 _GOODBYE_S = 0.005
 
 
-class ClientPort(Service):
+class ClientPort(Worker):
     """Serves the client port of one member. It owns no consensus group.
 
     Args:

@@ -23,7 +23,7 @@ from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.planner.goal import planned_nodes
 from ringleader.runtime.monitor.health import LocalNodeStatus, MethodStatus, ObjectsStatus
-from ringleader.runtime.service import Service, ServiceContext, is_shard
+from ringleader.runtime.service import ClusterListener, ServiceContext, ShardOwner, Worker
 from ringleader.services.objects import entries
 from ringleader.services.objects.hosting import messages, status
 from ringleader.services.objects.hosting.checkpoints import Checkpoints
@@ -39,7 +39,7 @@ PYTHON = f"{platform.python_implementation()} {sys.version_info[0]}.{sys.version
 PROCESSOR = platform.machine()
 
 
-class ObjectService(Service):
+class ObjectService(ShardOwner, Worker, ClusterListener):
     """Hosts the objects of one class in all shards, and carries the calls of its own process.
 
     The handles of the process refer to `calls`, so the same service object is attached again if
@@ -89,10 +89,6 @@ class ObjectService(Service):
         self._platform_warning: str | None = None
 
     # --- replicas -------------------------------------------------------------------------------
-
-    def owns(self, group: int) -> bool:
-        """Return whether the group is a shard, because all shards hold objects."""
-        return is_shard(group)
 
     def machine(self, group: int) -> ObjectMachine:
         """Return an empty machine for the objects of one shard."""
@@ -274,9 +270,10 @@ class ObjectService(Service):
         fingerprint = self.schema.newest.fingerprint
         return MemberInfo(PYTHON, PROCESSOR, fingerprint, self._needs_old_classes, is_starting)
 
-    def peer_connected(self) -> None:
+    def peer_changed(self, is_connected: bool) -> None:
         """Tell a peer that has just connected about this member."""
-        self.members.announce(self._own_info(), at_once=True)
+        if is_connected:
+            self.members.announce(self._own_info(), at_once=True)
 
     def receive(self, peer: str, data: bytes) -> None:
         """Handle a peer's information or checksum, and drop anything else."""
