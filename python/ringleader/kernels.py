@@ -218,8 +218,6 @@ COMPILED = (
     "ringleader.services.store.redis.requests",
     "ringleader.services.store.redis.stats",
     "ringleader.services.store.redis.waiters",
-    "ringleader.services.store.redis.client_state",
-    "ringleader.services.store.redis.reply_queue",
     "ringleader.services.store.redis.session",
     "ringleader.services.store.redis.connection",
     "ringleader.sim.comparison.loop",

@@ -48,7 +48,6 @@ COMMANDS = [
 #: Everything happens in small portions, so that there are several.
 SMALL = {
     "session.CLIENT_OUTPUT_TURN_BYTES": 3000,
-    "reply_queue.CLIENT_OUTPUT_TURN_BYTES": 3000,
     "session.CLIENT_STEP_COMMANDS": 3,
     "requests.CLIENT_STEP_COMMANDS": 3,
     "turn.CLIENTS_UNTIMED_BYTES": 300,

@@ -2,14 +2,52 @@
 cimport cython
 from libc.stdint cimport int64_t
 
-from ringleader.services.store.redis.reply_queue cimport ReplyQueue
 from ringleader.services.store.redis.requests cimport RequestParser
 from ringleader.services.store.redis.stats cimport CommandStats
 from ringleader.services.store.redis.waiters cimport ReplySlot
 
 
 @cython.final
-cdef class RedisSession(ReplyQueue):
+cdef class RedisSession:
+    cdef public object state
+    cdef public object id
+    cdef public object address
+    cdef public object local_address
+    cdef public object origin
+    cdef public object transaction
+    cdef public object subscriber
+    cdef public object watched
+    cdef public object shards
+    cdef public object created_s
+    cdef public object last_s
+    cdef public object last_command
+    cdef public object name
+    cdef public object library
+    cdef public object library_version
+    cdef public int protocol
+    cdef public int database
+    cdef public int watched_database
+    cdef public Py_ssize_t watches_in_flight
+    cdef public bint is_authenticated
+    cdef public bint is_plain
+    cdef public bint replying
+    cdef public bint skips_next
+    cdef public bint evictable
+    cdef public bint touches
+    cdef RequestParser _parser
+    cdef public object wake
+    cdef public bint is_awake
+    cdef public bint blocked_output
+    cdef public int64_t long_reply_bytes
+    cdef public int64_t pushed_bytes
+    cdef list _held
+    cdef object _long_rest
+    cdef object _pending
+    cdef list _out
+    cdef int64_t _out_bytes
+    cdef int64_t _answered_count
+    cdef int64_t _reads_left
+    cdef int64_t _reads_max
     cdef public object blocker
     cdef public bint closing
     cdef public bint is_full
@@ -42,6 +80,17 @@ cdef class RedisSession(ReplyQueue):
     @cython.locals(is_over=bint)
     cdef _begin_waiting(self)
     cdef _drop_input(self)
+    cdef _require_password(self)
+    cpdef bytes take(self)
+    cdef _release_pushed(self)
+    @cython.locals(slot=ReplySlot, count=int64_t, answered=int64_t)
+    cdef _answer(self)
+    @cython.locals(target=int64_t, widest=int64_t, left=int64_t)
+    cdef _adjust_read_limit(self, int64_t answered, int64_t size)
+    cdef _put(self, reply)
+    cdef bint _encode_short(self, reply) except -1
+    @cython.locals(kind=object)
+    cdef bint _encode(self, reply, int protocol) except -1
     cdef _only_shard(self)
     @cython.locals(stats=CommandStats, began_s=double, count=Py_ssize_t, args=list)
     cdef list _answer_gets(self, list commands, dict leases)

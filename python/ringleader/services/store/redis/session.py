@@ -24,35 +24,42 @@ Rules:
 6. Commands begin in steps. After a step or a slow command, the session checks whether its
    slice of the loop's turn is over (`turn.py`). A long reply leaves in pieces (`LongReply`).
 
-Two base classes hold the rest: `ClientState` has the connection's settings, and `ReplyQueue`
-orders and encodes its replies.
-
-The loop of `_run` is the node's hottest code, so the session and its base classes are compiled. Its
-fast path takes commands with one key, the minimum number of arguments, and a name all in upper or
-lower case. The connection must be *plain*: authenticated, outside a transaction, with replies on.
-Everything else takes `_begin`. A pipeline of such writes begins with one call to the router for
-each shard (`_begin_pipeline`). The GETs of many clients share one call for each shard
-(`_answer_gets`).
+The loop of `_run` is the node's hottest code, so this module is compiled. Its fast path takes
+commands with one key, the minimum number of arguments, and a name all in upper or lower case. The
+connection must be *plain*: authenticated, outside a transaction, with replies on. Everything else
+takes `_begin`. A pipeline of such writes begins with one call to the router for each shard
+(`_begin_pipeline`). The GETs of many clients share one call for each shard (`_answer_gets`).
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, TypeAlias
+from collections.abc import Callable, Sequence
+from typing import Final, Protocol, TypeAlias
 
 from ringleader.errors import MisuseError
 from ringleader.limits import (
     BLOCKING_INPUT_BYTES_MAX,
     CLIENT_OUTPUT_TURN_BYTES,
+    CLIENT_READS_BYTES_TARGET,
+    CLIENT_READS_FIRST,
+    CLIENT_READS_MAX,
+    CLIENT_READS_MIN,
     CLIENT_STEP_COMMANDS,
     CLIENT_UNANSWERED_BYTES_MAX,
     SLOWLOG_SECONDS,
 )
-from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
+from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError, encode
 from ringleader.runtime.base.scheduler import Job
+from ringleader.runtime.base.streams import room_after
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.groups.routing import PENDING, LeasedReader, ReplyWaiter, execute_deferred
+from ringleader.runtime.groups.routing import (
+    PENDING,
+    LeasedReader,
+    Origin,
+    ReplyWaiter,
+    execute_deferred,
+)
 from ringleader.services.store.machine.commands import DataCommand, check_sizes, has_arity, keys_of
 from ringleader.services.store.machine.cross_shard import CROSSSLOT
 from ringleader.services.store.redis.blocked import BlockedCommand
@@ -62,8 +69,10 @@ from ringleader.services.store.redis.databases import (
     MapQuery,
     creates_database,
     read_empty,
+    table_of,
     uses_database,
 )
+from ringleader.services.store.redis.disconnects import Disconnect, or_disconnect
 from ringleader.services.store.redis.dispatch import (
     SHORT_WRITES,
     Entry,
@@ -72,7 +81,9 @@ from ringleader.services.store.redis.dispatch import (
     unknown_command,
     wrong_arity,
 )
-from ringleader.services.store.redis.reply_queue import SHORT_BYTES, ReplyQueue
+from ringleader.services.store.redis.long_reply import LongReply
+from ringleader.services.store.redis.pubsub import Subscriber
+from ringleader.services.store.redis.requests import RequestParser
 from ringleader.services.store.redis.state import ServerState
 from ringleader.services.store.redis.waiters import (
     BLOCKED,
@@ -84,6 +95,11 @@ from ringleader.services.store.redis.waiters import (
 #: The result of `CommandRouter.leased_reader` for each shard that a batch of reads has asked for.
 Leases: TypeAlias = dict[int, LeasedReader | None]
 
+#: A string below this size is a short reply, which does not count against the output limit.
+_SHORT_BYTES: Final = 1025
+#: The memory of a pushed message, besides its bytes.
+_PUSH_BYTES: Final = 48
+_HEADS: Final = [b"$%d\r\n" % size for size in range(_SHORT_BYTES)]
 _MANY: Final = frozenset((list, dict))
 #: The "commands" in a browser's HTTP request to this port, in upper case.
 _HTTP: Final = frozenset({b"POST", b"HOST:"})
@@ -91,8 +107,37 @@ _NO_ENTRY: Final[Entry] = (None, -1, None)
 NOAUTH: Final = ReplyError("NOAUTH Authentication required.")
 
 
-class RedisSession(ReplyQueue):
-    """Parses one Redis client's input, begins its commands, and applies backpressure.
+class OpenTransaction(Protocol):
+    """The commands queued since MULTI. `commands.transactions.Transaction` implements this.
+
+    Attributes:
+        failed: True if a command was refused, so that EXEC will be refused too.
+    """
+
+    failed: bool
+
+    @property
+    def command_count(self) -> int:
+        """Return the number of queued commands."""
+
+    @property
+    def held_bytes(self) -> int:
+        """Return the memory that the queued commands use."""
+
+    def queue(
+        self,
+        command: DataCommand | None,
+        local: LocalCommand[RedisSession] | None,
+        args: list[bytes],
+    ) -> Reply:
+        """Add a command to the transaction, and return QUEUED."""
+
+    def execute(self, waiter: ReplyWaiter) -> Reply:
+        """Run the queued commands, and return their replies, PENDING or BLOCKED."""
+
+
+class RedisSession:
+    """Parses one Redis client's input, begins its commands, and encodes their replies in order.
 
     Args:
         state: the state that all connections of the node share.
@@ -100,6 +145,27 @@ class RedisSession(ReplyQueue):
         address, local_address: the two ends of the connection, for CLIENT LIST.
 
     Attributes:
+        id: the number that CLIENT ID returns. It is unique while the node runs.
+        protocol: the version of RESP, 2 or 3.
+        database: the number that SELECT has chosen.
+        shards: the shard of each slot in that database (`databases.py`).
+        origin: the router's record of this connection, which has its READONLY settings.
+        is_authenticated: True if the client has given the password, or needs none.
+        is_plain: True if commands may take the fast path; see `update_is_plain`.
+        transaction: the open MULTI, or None.
+        watched: the watched keys, each with the version that its WATCH returned.
+        watched_database: the database of the watched keys.
+        watches_in_flight: the number of WATCH commands that are not answered yet.
+        subscriber: the connection's subscriptions, or None if it has none.
+        replying: False after CLIENT REPLY OFF.
+        skips_next: True if the next reply is left out, after CLIENT REPLY SKIP.
+        evictable, touches: False after CLIENT NO-EVICT ON, and after CLIENT NO-TOUCH ON.
+        created_s, last_s: when the connection was opened, and when it last received bytes.
+        is_awake: True if a reply that becomes ready need not call `wake`, as when it has been
+            called already.
+        blocked_output: True while the socket's write buffer is full.
+        long_reply_bytes: the memory of the long reply that is partly sent.
+        pushed_bytes: the memory of the pushed messages that `take` has not returned yet.
         taken_count: the number of commands that have arrived.
         blocker: the blocking command whose reply is not sent yet, or None.
         closing: True if nothing more is executed. Close the connection when `is_finished`.
@@ -109,29 +175,65 @@ class RedisSession(ReplyQueue):
     """
 
     __slots__ = (
+        "_answered_count",
         "_backlog",
         "_backlog_bytes",
         "_chunks",
         "_ending",
         "_execute",
+        "_held",
         "_is_blocked",
         "_large",
+        "_long_rest",
+        "_out",
+        "_out_bytes",
+        "_parser",
+        "_pending",
         "_queried_count",
         "_queries",
+        "_reads_left",
+        "_reads_max",
         "_redirects",
         "_spare",
         "_table",
         "_unanswered_bytes",
+        "address",
+        "blocked_output",
         "blocker",
         "closing",
+        "created_s",
+        "database",
+        "evictable",
+        "id",
+        "is_authenticated",
+        "is_awake",
         "is_full",
         "is_on_second_port",
+        "is_plain",
         "is_throttled",
+        "last_command",
+        "last_s",
+        "library",
+        "library_version",
+        "local_address",
+        "long_reply_bytes",
+        "name",
+        "origin",
+        "protocol",
+        "pushed_bytes",
+        "replying",
+        "shards",
+        "skips_next",
+        "state",
+        "subscriber",
         "taken_count",
+        "touches",
+        "transaction",
+        "wake",
+        "watched",
+        "watched_database",
+        "watches_in_flight",
     )
-
-    if TYPE_CHECKING:
-        state: ServerState[RedisSession]
 
     def __init__(
         self,
@@ -140,7 +242,45 @@ class RedisSession(ReplyQueue):
         address: str = "",
         local_address: str = "",
     ) -> None:
-        super().__init__(state, wake, address, local_address)
+        self.state = state
+        self.address = address
+        self.local_address = local_address
+        self.id = state.new_id()
+        self._parser = RequestParser(state.limits)
+        self.origin = Origin(state.lag_max_s)
+        self.protocol = 2
+        self.transaction: OpenTransaction | None = None
+        self.watched: dict[bytes, int] = {}
+        self.watches_in_flight = 0
+        self.subscriber: Subscriber | None = None
+        self.database = self.watched_database = 0
+        self.shards: Sequence[int] = state.router.shard_of_slot
+        self.replying = True
+        self.skips_next = False
+        self.created_s = self.last_s = state.clock_s()
+        self.last_command = b""
+        self.name = b""
+        self.library = b""
+        self.library_version = b""
+        self.evictable = True
+        self.touches = True
+        self._require_password()
+        self.wake = wake
+        self.is_awake = False
+        self.blocked_output = False
+        #: The slots of the commands in flight, oldest first.
+        self._pending: deque[ReplySlot] = deque()
+        #: The encoded replies that `take` will return, and the bytes of the long ones among them.
+        self._out: list[bytes] = []
+        self._out_bytes = self.long_reply_bytes = 0
+        #: The pushed messages that wait for room in the socket, or for the end of a long reply.
+        self._held: list[bytes] = []
+        self.pushed_bytes = 0
+        #: The slot for the rest of the last long reply.
+        self._long_rest: ReplySlot | None = None
+        self._answered_count = 0
+        #: The limit of reads in flight, and how many more may begin now.
+        self._reads_max = self._reads_left = CLIENT_READS_FIRST
         self.is_on_second_port = local_address.endswith(f":{state.second_port}")
         self._redirects = (
             state.redirects.second if self.is_on_second_port else state.redirects.first
@@ -402,6 +542,219 @@ class RedisSession(ReplyQueue):
             self.close()  # the client has gone, so it must not get an element
         self._update_is_full()
 
+    # --- the client's settings -------------------------------------------------------------------
+
+    def authenticated(self) -> None:
+        """Record that the client has given the password, and lift the parser's low limits."""
+        self.is_authenticated = self._parser.trusted = True
+        self.state.unauthenticated.pop(self.id, None)
+        self.update_is_plain()
+
+    def _require_password(self) -> None:
+        """Require the client to authenticate, if there is a password."""
+        self.is_authenticated = self._parser.trusted = not self.state.has_password
+        if not self.is_authenticated:
+            self.state.unauthenticated.setdefault(self.id, self)
+        self.update_is_plain()
+
+    def update_is_plain(self) -> None:
+        """Recompute whether this connection's commands may take the fast path.
+
+        They may if it is authenticated, outside a transaction, not subscribed, has replies on, and
+        its database is open. Call this after changing any of these.
+        """
+        self.is_plain = (
+            self.is_authenticated
+            and self.transaction is None
+            and self.subscriber is None
+            and self.replying
+            and not self.skips_next
+            and self.shards is not NO_SHARDS
+        )
+
+    def select(self, database: int) -> None:
+        """Send later commands to a database, which need not exist yet."""
+        router = self.state.router
+        self.database = database
+        if database:
+            self.shards = table_of(router.shard_of_database.get(database, NO_SHARD))
+        else:
+            self.shards = router.shard_of_slot
+        self.update_is_plain()
+
+    def reset(self) -> None:
+        """Return the connection's settings to those of a new connection, for RESET."""
+        self.transaction = None
+        self.watched = {}
+        self.replying = True
+        self.skips_next = False
+        self.protocol = 2
+        self.origin.readonly = False
+        self.origin.lag_max_s = self.state.lag_max_s
+        self.name = b""
+        self.evictable = self.touches = True
+        self.select(0)
+        self._require_password()
+
+    def enable_replies(self) -> None:
+        """Send replies again, for CLIENT REPLY ON."""
+        self.replying = True
+        self.skips_next = False
+        self.update_is_plain()
+
+    def disable_replies(self) -> Reply:
+        """Send no reply to this command or any later one, for CLIENT REPLY OFF."""
+        self.replying = False
+        self.update_is_plain()
+        return NO_REPLY
+
+    def skip_next(self) -> Reply:
+        """Send no reply to this command or the next one, for CLIENT REPLY SKIP."""
+        self.skips_next = self.replying
+        self.update_is_plain()
+        return NO_REPLY
+
+    # --- replies ---------------------------------------------------------------------------------
+
+    def take(self) -> bytes:
+        """Remove and return the encoded replies, which the caller writes to the socket."""
+        if self.pushed_bytes:
+            self._release_pushed()
+            if not self._held:
+                self.pushed_bytes = 0
+        data = b"".join(self._out)
+        self._out.clear()
+        self._out_bytes = 0
+        return data
+
+    def push(self, data: bytes) -> None:
+        """Queue an encoded pub/sub message, which does not wait for the commands in flight."""
+        self._held.append(data)
+        self.pushed_bytes += len(data) + _PUSH_BYTES
+        self._release_pushed()
+        if not self.is_awake:
+            self.is_awake = True
+            self.wake(self)
+
+    def _release_pushed(self) -> None:
+        """Move the pushed messages to the output, unless that is full or amid a long reply."""
+        if not self.blocked_output and not (self._pending and self._pending[0] is self._long_rest):
+            self._out += self._held
+            self._held.clear()
+
+    @property
+    def has_output(self) -> bool:
+        """Return whether encoded replies are waiting for `take`."""
+        return bool(self._out)
+
+    def _answer(self) -> None:
+        """Encode the ready replies at the front of the queue, up to the output limit."""
+        pending = self._pending
+        if self.pushed_bytes:
+            self._release_pushed()
+        if not pending:
+            return
+        count = len(pending)
+        bytes_before = self._out_bytes
+        while pending and not self.blocked_output:
+            slot = pending[0]
+            reply = slot.reply
+            if reply is PENDING:
+                break
+            pending.popleft()
+            if type(reply) is str and reply == OK:
+                self._out.append(b"+OK\r\n")
+            elif reply is not NO_REPLY and not self._encode(reply, self.protocol):
+                break
+        answered = count - len(pending)
+        if answered:
+            self._answered_count += answered
+            self._adjust_read_limit(answered, self._out_bytes - bytes_before)
+
+    def _adjust_read_limit(self, answered: int, size: int) -> None:
+        """Adjust the limit of reads in flight, after `answered` replies of `size` bytes."""
+        if not size and self._reads_left == CLIENT_READS_MAX:
+            return  # the limit is at its highest, and stays there
+        if self.origin.is_paused and self._pending:
+            return
+        self.origin.is_paused = False
+        target = CLIENT_READS_BYTES_TARGET * answered // (size + 1)
+        widest = min(self._reads_max + answered, target, CLIENT_READS_MAX)
+        self._reads_max = max(widest, CLIENT_READS_MIN)
+        left = self._reads_left + answered if self._pending else self._reads_max
+        self._reads_left = min(left, self._reads_max)
+
+    def _put(self, reply: Reply) -> None:
+        """Queue a reply after those of all commands in flight."""
+        if self._pending:
+            waiter = ReplySlot(self)
+            waiter.reply = reply
+            self._pending.append(waiter)
+        else:
+            self._encode(reply, self.protocol)
+
+    def _encode_short(self, reply: Reply) -> bool:
+        """Append a short string, a null or an integer to the output. Return False, and do nothing,
+        for any other reply."""
+        if type(reply) is bytes:
+            size = len(reply)
+            if size >= _SHORT_BYTES:
+                return False
+            out = self._out
+            out.append(_HEADS[size])
+            out.append(reply)
+            out.append(b"\r\n")
+        elif reply is None or type(reply) is int:
+            encode(reply, self.protocol, self._out)
+        else:
+            return False
+        return True
+
+    def _encode(self, reply: Reply, protocol: int) -> bool:
+        """Append a reply's bytes to the output, and return whether more replies may follow in this
+        iteration of the event loop.
+
+        If the reply is long, its rest goes back to the front of the queue.
+        """
+        out = self._out
+        kind = type(reply)
+        if reply is None or kind is str or kind is int:
+            encode(reply, protocol, out)
+            return True
+        if kind is bytes and self._encode_short(reply):
+            self._out_bytes += len(reply)
+            return self._out_bytes <= CLIENT_OUTPUT_TURN_BYTES
+        if kind is ReplyError and self.database:
+            reply = or_disconnect(reply)
+        if type(reply) is Disconnect:
+            self.state.count_unanswered(self.address, reply.text)
+            self._pending.clear()
+            self.finish()
+            return False
+        start = len(out)
+        if kind is bytes or (kind is not LongReply and room_after(reply) >= 0):
+            encode(reply, protocol, out)
+            size = len(reply) if kind is bytes else sum(map(len, out[start:]))
+            if size <= CLIENT_OUTPUT_TURN_BYTES:
+                self._out_bytes += size
+                is_over = len(out) - start > _SHORT_BYTES and self.state.turn.is_over()
+                return self._out_bytes <= CLIENT_OUTPUT_TURN_BYTES and not is_over
+            del out[start:]
+        self._long_rest = None
+        try:
+            if rest := (reply if kind is LongReply else LongReply(self, reply, protocol)).write_to(
+                out
+            ):
+                self._pending.appendleft(rest)
+                self._long_rest = rest
+                self._reads_left = 0
+        except CommandError:  # RESP cannot take back half a reply
+            self.state.failed_connections += 1
+            self._pending.clear()
+            self.finish()
+        self._out_bytes += sum(map(len, out[start:]))
+        return False
+
     # --- the hot loop ---------------------------------------------------------------------------
 
     def _only_shard(self) -> int | None:
@@ -551,7 +904,7 @@ class RedisSession(ReplyQueue):
                 spare.reply = reply
                 pending.append(spare)
                 spare = ReplySlot(self)
-                if type(reply) is bytes and len(reply) < SHORT_BYTES and not is_slow:
+                if type(reply) is bytes and len(reply) < _SHORT_BYTES and not is_slow:
                     continue
                 self._reads_left -= 1  # it is held like the reply to a forwarded read
             else:
