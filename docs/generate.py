@@ -11,7 +11,7 @@ import argparse
 from collections.abc import Callable
 from pathlib import Path
 
-from generators import api, cli
+from generators import api, cli, settings
 from generators.consensus import compared, keep_compared
 from generators.placement import better_placements, comparison
 from generators.roles import roles, roles_svg
@@ -23,6 +23,8 @@ DOCS = Path(__file__).resolve().parent
 PARTS: dict[str, dict[str, Callable[[], str]]] = {
     "howto/availability.md": {"better": better_placements},
     "reference/algorithms.md": {"comparison": comparison},
+    "reference/cluster-file.md": settings.CLUSTER_FILE,
+    "reference/environment.md": settings.ENVIRONMENT,
     "design/raft.md": {"roles": roles},
     "design/paxos.md": {
         "roles": lambda: roles(paxos),

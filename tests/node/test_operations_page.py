@@ -62,7 +62,7 @@ def test_every_key_is_told(page: str) -> None:
 
 def test_defaults_of_limits_are_right(page: str) -> None:
     page = page.partition("## Locks")[0]
-    rows = dict(re.findall(r"^\| `(\w+)` \| ([^|]+) \|", page, re.MULTILINE))
+    rows = dict(re.findall(r"^\| `limits\.(\w+)` \| ([^|]+) \|", page, re.MULTILINE))
     default = Limits()
     for name in ("clients_max", "client_pending_max", "patience_ms"):
         assert int(rows[name]) == getattr(default, name)

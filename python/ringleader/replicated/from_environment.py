@@ -25,7 +25,7 @@ from ringleader.replicated.settings import (
 )
 from ringleader.runtime import environment_settings
 from ringleader.runtime.base.loop import new_loop
-from ringleader.runtime.config.cluster import ClusterConfig, Tls
+from ringleader.runtime.config.cluster import SETTINGS, ClusterConfig, Tls
 from ringleader.runtime.config.environment import Environment, variable_of
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.environment_node import BaseEnvironmentNode, EnvironmentRunner
@@ -36,14 +36,8 @@ from ringleader.services.objects.schema import Schema
 T = TypeVar("T")
 
 #: The settings that only the store has, and the reason that a member gives for ignoring each.
-_OF_THE_STORE: Final = {
-    **dict.fromkeys(
-        ("password_env", "password_file", "protected_mode"),
-        "clients authenticate with the output of `ringleader token`",
-    ),
-    "locks": "a member has no lock service",
-    "second_port": "a member has one port for clients",
-}
+_OF_THE_STORE: Final = {row.name: row.store_only for row in SETTINGS.values() if row.store_only}
+_OF_THE_STORE["locks"] = "a member has no lock service"
 
 
 def member_of(

@@ -17,10 +17,10 @@ from typing import Any, Final, TypeAlias
 from ringleader import limits
 from ringleader.errors import ClusterFileError, IdentityError, SettingError, nearest
 from ringleader.runtime.config import node_file
-from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig, Tls
+from ringleader.runtime.config.cluster import CONSENSUS, ClusterConfig, NodeConfig, Tls
 from ringleader.runtime.config.cluster_secret import random_bytes
 from ringleader.runtime.config.names import HOST, NAME, NAME_RULE, is_host, is_loopback
-from ringleader.runtime.config.parse import CONSENSUS, parse_config, read_toml
+from ringleader.runtime.config.parse import parse_config, read_toml
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.membership import joining

@@ -14,8 +14,13 @@ from typing import Any, Final
 from ringleader.errors import ClusterFileError
 from ringleader.limits import VOTERS_MAX
 from ringleader.runtime.config import node_file
-from ringleader.runtime.config.cluster import BINDING, ClusterConfig, NodeConfig
-from ringleader.runtime.config.environment import Environment, naming_variables, variable_of
+from ringleader.runtime.config.cluster import BINDING, ClusterConfig, NodeConfig, rows
+from ringleader.runtime.config.environment import (
+    Environment,
+    default_of,
+    naming_variables,
+    variable_of,
+)
 from ringleader.runtime.config.names import is_loopback
 from ringleader.runtime.config.parse import read_toml
 from ringleader.runtime.datadir import identity
@@ -23,19 +28,19 @@ from ringleader.runtime.membership.discovery import BootstrapRecord
 from ringleader.runtime.membership.map.effective import ADDRESS, PLACE
 from ringleader.runtime.peers.secret_files import tls_in
 
-#: The defaults of the keys on which the initial nodes must agree, except `replicas`.
-_CLUSTER: Final = {"name": "ringleader", "consensus": "raft", "shards": 12, "leaders": []}
+#: The keys on which the initial nodes must agree.
+_CLUSTER: Final = tuple(it.key for it in rows("") if it.not_local and it.variable is not None)
 _REPLICAS: Final = 3
-_PORTS: Final = {"port": 6379, "http_port": 26_379}
 #: The timeouts that "auto" derives from the initial nodes, and that then stay as they are.
-_TIMEOUTS: Final = ("tick_ms", "heartbeat_ms", "election_ms")
+_TIMEOUTS: Final = tuple(row.name for row in rows("timing") if row.is_auto)
 #: The fields of a node's address that may change at a restart: all but those that peers dial.
 _CHANGEABLE: Final = tuple(key for key in ADDRESS if key not in ("host", "peer_port"))
 
 
 def proposal(env: Environment, backup: str = "") -> BootstrapRecord:
     """Return the cluster that this node would create. It knows only the addresses of its peers."""
-    defaults = _CLUSTER | {"replicas": min(_REPLICAS, len(env.peers))} | env.defaults
+    defaults = {key: default_of(key) for key in _CLUSTER}
+    defaults |= {"leaders": [], "replicas": min(_REPLICAS, len(env.peers))} | env.defaults
     own = {key: value for key, value in _own(env).items() if key not in _binding(env)}
     return BootstrapRecord(
         {key: env.settings.get(key, default) for key, default in defaults.items()},
@@ -167,7 +172,7 @@ def place(env: Environment) -> dict[str, Any]:
 
 def _own(env: Environment) -> dict[str, Any]:
     """Return the node's `[[nodes]]` table, with the default ports."""
-    return _PORTS | env.node
+    return {key: default_of(f"nodes.{key}") for key in ("port", "http_port")} | env.node
 
 
 def _binding(env: Environment) -> dict[str, Any]:
@@ -177,7 +182,7 @@ def _binding(env: Environment) -> dict[str, Any]:
 
 def _local(env: Environment) -> dict[str, Any]:
     """Return the settings that each node has for itself."""
-    given = {key: it for key, it in env.settings.items() if key not in (*_CLUSTER, "replicas")}
+    given = {key: it for key, it in env.settings.items() if key not in _CLUSTER}
     locks = given.pop("locks", {})
     return given | {"locks": locks} if env.has_locks else given
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import ast
 import copy
+import subprocess
+import sys
 from dataclasses import fields
 from pathlib import Path
 from typing import Any
@@ -12,7 +14,8 @@ import pytest
 
 import ringleader
 from ringleader.runtime.config.cluster import (
-    BIND_PORTS,
+    PORTS,
+    SETTINGS,
     ClusterConfig,
     Limits,
     Locks,
@@ -20,7 +23,6 @@ from ringleader.runtime.config.cluster import (
     Tls,
 )
 from ringleader.runtime.config.parse import parse_config
-from ringleader.runtime.config.tables import TomlTable
 
 SOURCE = Path(ringleader.__file__).parent
 CONFIG = [SOURCE / "runtime" / "config" / name for name in ("cluster.py", "parse.py")]
@@ -67,7 +69,7 @@ VALUES: dict[str, Any] = {
     "nodes.second_port": 7995,
     "nodes.weight": 2.0,
     "nodes.bind": "0.0.0.0",
-    **{f"nodes.{key}": 7994 for key in BIND_PORTS},
+    **{f"nodes.bind_{key}": 7994 for key in PORTS},
     "nodes.client_host": "outside",
     **{f"limits.{each.name}": each.default + 2**18 for each in fields(Limits)},  # type: ignore[operator]
     "limits.command_args_max": 2**19,
@@ -79,7 +81,7 @@ VALUES: dict[str, Any] = {
     "locks.super_file": "secret",
 }
 #: Tables that are read elsewhere than at the top: their keys count, not they.
-TABLES = {"nodes", "timing", "tls", "limits", "locks", "log", "round_trips", "wan"}
+TABLES = {"nodes", "round_trips", "wan"}
 
 
 @pytest.fixture(autouse=True)
@@ -101,18 +103,8 @@ def parsed(folder: Path, key: str | None = None) -> ClusterConfig:
     return parse_config(given, path=str(folder / "cluster.toml"))
 
 
-def test_all_keys_are_tried_here(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    known: set[str] = set()
-    done = TomlTable.done
-
-    def spying(table: TomlTable) -> None:
-        where = table.key("").partition("[")[0]
-        known.update(f"{where}.{name}".lstrip(".") for name in table._known)
-        done(table)
-
-    monkeypatch.setattr(TomlTable, "done", spying)
-    parsed(tmp_path)
-    assert known - TABLES == VALUES.keys()
+def test_all_keys_are_tried_here() -> None:
+    assert SETTINGS.keys() - TABLES == VALUES.keys()
 
 
 @pytest.mark.parametrize("key", VALUES)
@@ -148,6 +140,12 @@ def test_somebody_reads_each_setting() -> None:
     settings = {each.name for kind in kinds for each in fields(kind)}
     assert len(settings) > 40
     assert not settings - used
+
+
+def test_a_new_setting_needs_one_row() -> None:
+    program = Path(__file__).with_name("new_setting.py")
+    done = subprocess.run([sys.executable, program], capture_output=True, encoding="utf-8")
+    assert (done.stdout, done.stderr) == ("all readers know the new rows\n", "")
 
 
 def read_in(tree: ast.AST, kind: type[ast.Attribute] | type[ast.Name]) -> set[str]:

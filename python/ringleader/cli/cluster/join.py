@@ -9,16 +9,22 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from ringleader.cli.cluster.flags import setting_flags
 from ringleader.cli.cluster.serve import TransientStartError, serve
 from ringleader.cli.progress import working
 from ringleader.errors import RefusedError, SettingError, UnreachableError
+from ringleader.runtime.config import names
+from ringleader.runtime.config.cluster import (
+    BINDING,
+    PORT_RANGE,
+    PORTS,
+    ClusterConfig,
+    NodeConfig,
+    Tls,
+)
 
 if TYPE_CHECKING:
-    from ringleader.runtime.config.cluster import Tls
     from ringleader.runtime.membership.joining import JoinClient, JoinTerms
-
-_PORT = click.IntRange(1, 65_535)
-_FILE = click.Path(exists=True, dir_okay=False)
 
 
 def _address(context: click.Context, parameter: click.Parameter, text: str) -> tuple[str, int]:
@@ -26,7 +32,7 @@ def _address(context: click.Context, parameter: click.Parameter, text: str) -> t
     host, _, port = text.rpartition(":")
     if not host.strip("[]") or not port.isdecimal():
         raise click.BadParameter("write HOST:PEER_PORT, as `ringleader cluster add` prints it")
-    return host.strip("[]"), _PORT.convert(int(port), parameter, context)
+    return host.strip("[]"), click.IntRange(*PORT_RANGE).convert(int(port), parameter, context)
 
 
 @click.command()
@@ -45,73 +51,7 @@ def _address(context: click.Context, parameter: click.Parameter, text: str) -> t
     metavar="DIR",
     help="Data directory of the new node. It must be empty or not exist yet.",
 )
-@click.option(
-    "--host",
-    default="",
-    help="Host name or address at which others reach this node.  [default: the one that the node "
-    "at ADDRESS sees]",
-)
-@click.option("--bind", default="", help="Address to listen on.  [default: --host]")
-@click.option("--port", type=_PORT, metavar="PORT", help="Port for Redis clients.")
-@click.option("--peer-port", type=_PORT, metavar="PORT", help="Port for other nodes.")
-@click.option(
-    "--http-port",
-    type=_PORT,
-    metavar="PORT",
-    help="Port for the console, metrics and health checks.",
-)
-@click.option(
-    "--locks-port",
-    type=_PORT,
-    metavar="PORT",
-    help="Port for ZooKeeper clients of the lock service.",
-)
-@click.option(
-    "--second-port",
-    type=_PORT,
-    metavar="PORT",
-    help="Second port for Redis clients, through which running Redis Cluster clients find new "
-    "nodes.",
-)
-@click.option(
-    "--client-host",
-    default="",
-    help="Host name or address that the cluster gives to clients.  [default: --host]",
-)
-@click.option(
-    "--bind-port", type=_PORT, metavar="PORT", help="Port to listen on.  [default: --port]"
-)
-@click.option(
-    "--bind-peer-port",
-    type=_PORT,
-    metavar="PORT",
-    help="Port to listen on.  [default: --peer-port]",
-)
-@click.option(
-    "--bind-http-port",
-    type=_PORT,
-    metavar="PORT",
-    help="Port to listen on.  [default: --http-port]",
-)
-@click.option(
-    "--bind-locks-port",
-    type=_PORT,
-    metavar="PORT",
-    help="Port to listen on.  [default: --locks-port]",
-)
-@click.option(
-    "--bind-second-port",
-    type=_PORT,
-    metavar="PORT",
-    help="Port to listen on.  [default: --second-port]",
-)
-@click.option("--cert", type=_FILE, help="This node's certificate, if the cluster uses TLS.")
-@click.option("--key", type=_FILE, help="The private key of --cert.")
-@click.option(
-    "--ca",
-    type=_FILE,
-    help="The certificate authority's certificate. Give it only if nodes use TLS among themselves.",
-)
+@setting_flags("join")
 @click.option(
     "--no-serve", is_flag=True, help="Join and write the data directory, then exit without serving."
 )
@@ -120,15 +60,9 @@ def join(
     address: tuple[str, int],
     secret: str,
     directory: str,
-    host: str,
-    bind: str,
-    client_host: str,
-    cert: str | None,
-    key: str | None,
-    ca: str | None,
     no_serve: bool,
     until_eof: bool,
-    **ports: int | None,
+    **flags: Any,
 ) -> None:
     """Join a running cluster as a new node, and run that node.
 
@@ -136,15 +70,16 @@ def join(
     ADDRESS is the host and peer port of any running node.
 
     The new node copies that node's port numbers, settings and passwords, over an encrypted
-    connection. If you give --port, the other ports shift by the same amount. The settings go to
-    DIR/node.toml, and the clients' password to DIR/password.
+    connection. If you give --port, the other ports shift by the same amount. Without --host, the
+    node takes the address that the node at ADDRESS sees. Give --ca only if the nodes use TLS among
+    themselves. The settings go to DIR/node.toml, and the clients' password to DIR/password.
 
     After an interruption, repeat the command. To start the node again later, run `ringleader serve
     --dir DIR`. The exit codes are those of `serve`.
     """
+    host, cert, key, ca = (flags[name] for name in ("host", "cert", "key", "ca"))
     if bool(cert) != bool(key) or (ca and not cert):
         raise click.UsageError("TLS needs both --cert and --key.")
-    from ringleader.runtime.config.cluster import BINDING, Tls
     from ringleader.runtime.membership import standalone
     from ringleader.runtime.peers.secret import key_of
 
@@ -154,9 +89,8 @@ def join(
     else:
         # Links stay links: a renewal may point them elsewhere.
         cert, key, ca = (os.path.abspath(each) if each else "" for each in (cert, key, ca))
-        options = {"bind": bind, "client_host": client_host, **ports}
-        binding = {name: options[name] for name in BINDING if options[name]}
-        given = {kind: port for kind, port in ports.items() if port and kind not in BINDING}
+        binding = {name: flags[name] for name in BINDING if flags.get(name)}
+        given = {kind: flags[kind] for kind in PORTS if flags[kind]}
         try:
             _join(address, shared, folder, host, binding, given, Tls(cert, key, ca, peers=bool(ca)))
         except UnreachableError as error:
@@ -199,8 +133,6 @@ def _join(
     """Check the new node's ports and certificates, join the cluster, and write the
     data directory.
     """
-    from ringleader.runtime.config import names
-    from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
     from ringleader.runtime.membership import joining, standalone
     from ringleader.runtime.membership.map.cluster_map import decode
     from ringleader.runtime.monitor import certificates

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
+from ringleader.cli.cluster.flags import flagged, setting_flags
 from ringleader.cli.cluster.secret_file import SECRET_VARIABLE, read_secrets, secret_file_option
 from ringleader.errors import (
     OutcomeUnknown,
@@ -35,7 +36,6 @@ _F = TypeVar("_F", bound=Callable[..., Any])
 _LOG: Final = logging.getLogger("ringleader.replicated")
 #: The pause between two attempts of --upgrade.
 _UPGRADE_RETRY_S: Final = 1.0
-_PORT: Final = click.IntRange(1, 65_535)
 
 #: The options that only a member of a class has. The first one selects that mode.
 _OPTIONS: Final = (
@@ -55,15 +55,7 @@ _OPTIONS: Final = (
         help="A member and its address for peers. Repeat it for each member, or use commas.",
     ),
     secret_file_option,
-    click.option("--port", type=_PORT, metavar="PORT", help="Port for the clients of `connect`."),
-    click.option("--http-port", type=_PORT, metavar="PORT", help="Port for health and metrics."),
-    click.option("--bind", metavar="HOST", help="Address to listen on, if not that of --member."),
-    click.option("--shards", type=int, metavar="N", help="Consensus groups that hold the objects."),
-    click.option("--replicas", type=int, metavar="N", help="Members that hold each shard."),
-    click.option("--consensus", type=click.Choice(["raft", "paxos"]), help="Consensus algorithm."),
-    click.option("--tls-ca", metavar="FILE", help="Your own authority, in place of a secret."),
-    click.option("--tls-cert", metavar="FILE", help="This member's certificate of --tls-ca."),
-    click.option("--tls-key", metavar="FILE", help="Private key of --tls-cert."),
+    setting_flags("serve"),
     click.option("--client-ca", metavar="FILE", help="Separate authority of the clients."),
     click.option("--join", is_flag=True, help="Join the cluster of the other --member."),
     click.option("--replaces", metavar="NAME", help="With --join, the member to take over from."),
@@ -71,9 +63,6 @@ _OPTIONS: Final = (
         "--refetch-label",
         metavar="LABEL",
         help="Discard this member's data and fetch it from the others, once for each label.",
-    ),
-    click.option(
-        "--restore", metavar="FILE", help="Backup of objects with which an empty --dir begins."
     ),
     click.option(
         "--upgrade", is_flag=True, help="Convert the objects once all members have this class."
@@ -87,14 +76,6 @@ _FLAGS: Final = {
     "secret": "--secret-file",
     "tls": "--tls-cert",
     "refetch": "--refetch-label",
-}
-#: The variable that each option overrides, if the environment configures the member.
-_VARIABLES: Final = {
-    "port": "RINGLEADER_CLIENT_PORT",
-    **{
-        key: f"RINGLEADER_{key.upper()}"
-        for key in ("http_port", "bind", "shards", "replicas", "consensus", "restore")
-    },
 }
 _ARGUMENT: Final = re.compile(
     r"^(me|members|directory|secret|client_ca|bind|port|http_port|join|replaces|shards|replicas"
@@ -268,12 +249,11 @@ def _environment(
             f"With {environment.PEERS}, a new member joins by itself: leave out --join and "
             "--replaces. To replace a member, run `ringleader cluster replace` first."
         )
-    flags = {
-        it: str(arguments[key]) for key, it in _VARIABLES.items() if arguments[key] is not None
-    }
-    if tls is not None:
-        flags |= {f"RINGLEADER_TLS_{it.upper()}": getattr(tls, it) for it in ("ca", "cert", "key")}
-        flags["RINGLEADER_TLS_PEERS"] = "true"
+    values = arguments | {f"tls_{key}": it for key, it in (vars(tls) if tls else {}).items()}
+    flags = {"RINGLEADER_TLS_PEERS": "true"} if tls else {}
+    for key, row in flagged("serve").items():
+        if values.get(key) is not None:
+            flags[environment.variable_of(row.key)] = str(values[key])
     name, directory = arguments["me"], arguments["directory"]
     return environment.read(
         os.environ | flags, name=name, directory=directory, secret_file=secret_file

@@ -1,21 +1,36 @@
-"""Holds the settings of a cluster, and warns of doubtful ones. `parse.py` reads them from TOML."""
+"""The table of settings, and the validated settings of a cluster with warnings of doubtful ones.
+
+Each field that is a `setting` is one row of the table. It declares a key of the cluster file with
+its type, default, valid values and help, and its variable and flags. The readers of the cluster
+file, `node.toml`, the environment and the command line follow the rows, and so does the manual.
+"""
 
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import MISSING, dataclass, field, fields, replace
 from functools import cached_property
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
+from ringleader import limits
 from ringleader.errors import ClusterFileError, nearest
-from ringleader.limits import CELL_GROUP
+from ringleader.limits import CELL_GROUP, SHARDS_MAX
 from ringleader.placement import Node
 from ringleader.runtime.config.layout import Layout, ShardLayout
-from ringleader.runtime.config.names import is_loopback
-from ringleader.runtime.config.tables import listed
+from ringleader.runtime.config.names import (
+    DC,
+    DC_RULE,
+    HOST,
+    NAME,
+    NAME_RULE,
+    WEIGHT_MAX,
+    is_loopback,
+)
+from ringleader.runtime.config.tables import Setting, listed, rows_of, setting
 from ringleader.runtime.config.timing import (
     ELECTION_MS,
     ELECTION_ROUND_TRIPS,
@@ -29,141 +44,138 @@ from ringleader.runtime.config.timing import (
 )
 from ringleader.runtime.datadir.identity import Identity, service_of
 
+CLIENT_PORT = 6379
 LOCKS_PORT = 2181
 CELL_REPLICAS = 5
-#: The settings for the ports on which a node listens, where they differ from the advertised ones.
-BIND_PORTS = (
-    "bind_port",
-    "bind_peer_port",
-    "bind_http_port",
-    "bind_locks_port",
-    "bind_second_port",
-)
-#: The settings of a node that the cluster map does not hold, so that `node.toml` has them.
-BINDING = ("bind", *BIND_PORTS, "client_host")
+CONSENSUS = ("raft", "paxos")
+PORT_RANGE = (1, 65_535)
+_NAME = (NAME, NAME_RULE)
+_HOST = (HOST, "use a host name or address, without a port")
+_TOKENS = "clients authenticate with the output of `ringleader token`"
 
 
+def _bind_port(kind: str) -> Any:
+    """Return the setting for the port to listen on, where it differs from the advertised `kind`."""
+    text = f"The port to listen on, if it differs from the advertised `{kind}`."
+    flag = "--bind-" + kind.replace("_", "-")
+    return setting(0, PORT_RANGE, text, shown=f"`{kind}`", variable=None, join=flag, is_own=True)
+
+
+# fmt: off
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """The `[limits]` settings, which bound what clients and peers can make a node do.
+    """The `[limits]` settings, which bound what clients and peers can make a node do."""
 
-    Attributes:
-        clients_max: client connections. Further ones get an error and are closed.
-        clients_bytes_max: memory held for all clients together. Above it, the clients that hold
-            most are not read from, or are closed.
-        client_output_bytes_max: size of one reply. A larger one is replaced by an error.
-        client_idle_s_max: seconds without a command before a client is closed; 0: no limit.
-        client_pending_max: unanswered commands of one connection. At the limit, the node stops
-            reading from it.
-        command_bytes_max: size of one command with all its arguments.
-        command_args_max: arguments of one command.
-        value_bytes_max: size of one value or other argument.
-        patience_ms: how long a node tries to execute a command.
-        uncommitted_bytes_max: uncommitted commands of one shard. Further ones are refused.
-        peer_queue_bytes_max: bytes queued for a slow peer. Above it, messages to it are dropped.
-        memory_bytes_max: data of all shards. Above it, writes that add data are refused; 0: no
-            limit.
-    """
-
-    clients_max: int = 10_000
-    clients_bytes_max: int = 2**30
-    client_output_bytes_max: int = 64 * 2**20
-    client_idle_s_max: int = 0
-    client_pending_max: int = 1_000
-    command_bytes_max: int = 64 * 2**20
-    command_args_max: int = 2**20
-    value_bytes_max: int = 16 * 2**20
-    patience_ms: int = 5_000
-    uncommitted_bytes_max: int = 256 * 2**20
-    peer_queue_bytes_max: int = 256 * 2**20
-    memory_bytes_max: int = 0
+    clients_max: int = setting(10_000, (1, 10**6), "The number of client connections to a node.")
+    clients_bytes_max: int = setting(2**30, (2**20, 2**50),
+        "The memory for the unfinished commands and unread replies of all clients. Above it, the "
+        "node stops reading from clients that use more than their share. If waiting data takes "
+        "more than half of it, the node closes the clients with the most, and those with "
+        "`CLIENT NO-EVICT` last.")
+    client_output_bytes_max: int = setting(64 * 2**20, (2**16, 2**40),
+        "The size of one reply that is not streamed. A reply that is more than 1 MiB larger is "
+        "replaced by `-ERR` or `-UNCERTAIN`.")
+    client_idle_s_max: int = setting(0, (0, 10**9),
+        "The seconds of silence after which a client is closed. 0 means never.")
+    client_pending_max: int = setting(1_000, (1, 10**7), "The unanswered commands of one "
+        "connection. Above it, the node stops reading from that connection.")
+    command_bytes_max: int = setting(64 * 2**20, (2**10, limits.COMMAND_BYTES_MAX),
+        "The size of one command.")
+    command_args_max: int = setting(2**20, (16, limits.COMMAND_ARGS_MAX),
+        "The number of arguments of one command.")
+    value_bytes_max: int = setting(16 * 2**20, (1, limits.STORE_VALUE_BYTES_MAX),
+        "The size of one value or other argument.")
+    patience_ms: int = setting(5_000, (100, 10**6),
+        "How long a command waits for a leader, and then again for a majority.")
+    uncommitted_bytes_max: int = setting(256 * 2**20, (2**20, 2**40), "The size of the commands "
+        "that one shard has in progress. Further commands get `-TRYAGAIN`.")
+    peer_queue_bytes_max: int = setting(256 * 2**20, (2**20, 2**40),
+        "The data that waits to be sent to a slow peer.")
+    memory_bytes_max: int = setting(0, (0, 2**50),
+        "All data of a node. Near it, the node's shards [refuse new data](commands.md#memory), and "
+        "[no replica moves to the node](moves.md#memory-and-disk-space). 0 means no limit, of "
+        "which `ringleader status` warns.")
 
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """The TLS settings of a cluster.
+    """The `[tls]` settings. The paths are absolute once they are validated."""
 
-    Attributes:
-        cert, key: this node's certificate chain and private key, as PEM files.
-        ca: the trusted authority's certificate; required for `peers`.
-        clients: the node's port accepts only TLS.
-        peers: nodes use TLS between each other, and both sides need a certificate of `ca`.
-    """
-
-    cert: str = ""
-    key: str = ""
-    ca: str = ""
-    clients: bool = False
-    peers: bool = False
+    cert: str = setting("", (), "The PEM file with this node's certificate, if TLS is used.",
+        is_file=True, join="--cert", serve="--tls-cert")
+    key: str = setting("", (), "The PEM file with the private key of that certificate.",
+        is_file=True, join="--key", serve="--tls-key")
+    ca: str = setting("", (),
+        "The PEM file with the authority's certificate, for TLS among the nodes. Commands that "
+        "send the password, such as `bench` and `up`, first check the node's certificate against "
+        "it.", is_file=True, join="--ca", serve="--tls-ca")
+    clients: bool = setting(False, (), "Whether clients must use TLS.")
+    peers: bool = setting(False, (), "Whether nodes must use TLS among themselves.")
 
 
 @dataclass(frozen=True, slots=True)
 class Locks:
-    """The `[locks]` settings, which configure the ZooKeeper-compatible lock service.
+    """The `[locks]` settings, which configure the ZooKeeper-compatible lock service."""
 
-    Attributes:
-        replicas: the number of nodes that hold the service; 0 means five, or fewer in a small
-            cluster.
-        cache_ms: how long a caching client that does not answer can delay a write.
-        words: "few", or "all" to also answer the four-letter commands that show sessions and paths.
-        super_file: the file with the password of the user "super", whom no ACL restricts.
-        timeout_ms_min, timeout_ms_max: a session's timeout is brought into this range.
-        znodes_max, bytes_max, sessions_max: limits for the whole service. Paths and ACLs count as
-            bytes, too.
-        ephemerals_max, watches_max: limits for one session. All its ephemeral znodes are deleted in
-            one iteration of the event loop.
-        clients_max: the limit of connections to one node.
-    """
-
-    replicas: int = 0
-    cache_ms: int = 3_000
-    words: str = "few"
-    super_file: str = ""
-    timeout_ms_min: int = 2_000
-    timeout_ms_max: int = 60_000
-    znodes_max: int = 250_000
-    bytes_max: int = 2**27
-    sessions_max: int = 20_000
-    ephemerals_max: int = 2_000
-    watches_max: int = 100_000
-    clients_max: int = 8_000
+    replicas: int = setting(0, (1, limits.VOTERS_MAX), "The number of replicas, which must be odd. "
+        "Change it later with `cluster set lock-replicas`.", shown=f"up to {CELL_REPLICAS}",
+        not_local="use `ringleader cluster set lock-replicas`")
+    cache_ms: int = setting(3_000, (500, 60_000),
+        "The longest time for which a client with a cache delays writes after it has died.")
+    words: str = setting("few", ("few", "all"),
+        'The four-letter commands that are answered. `"all"` adds `cons`, `dump` and `wchs`.')
+    super_file: str = setting("", (),
+        "The file with the passwords of the user `super`, to whom no ACL applies.", is_file=True)
+    timeout_ms_min: int = setting(2_000, (500, 10**9), "The shortest timeout of a session.")
+    timeout_ms_max: int = setting(60_000, (500, 10**9), "The longest timeout of a session.")
+    znodes_max: int = setting(250_000, (1, 10**7), "The number of znodes.")
+    bytes_max: int = setting(2**27, (2**10, 2**31), "The size of all data, paths and ACLs.")
+    sessions_max: int = setting(20_000, (1, 10**6), "The number of sessions.")
+    ephemerals_max: int = setting(2_000, (1, 10**7), "The ephemeral znodes of one session.")
+    watches_max: int = setting(100_000, (1, 10**7), "The watches of one session.")
+    clients_max: int = setting(8_000, (1, 10**6), "The number of connections to one node.")
 
 
 @dataclass(frozen=True, slots=True)
 class NodeConfig:
-    """The name, location, addresses and weight of one node of the cluster.
+    """One `[[nodes]]` table. With another service than the store, a port of 0 is not opened."""
 
-    Attributes:
-        host: the address at which clients and other nodes reach it.
-        bind: the address to listen on; "": `host`.
-        port, peer_port, http_port: the ports for clients, for other nodes, for metrics and health.
-            With another service than the store, each may be 0, and is then not opened.
-        locks_port: the port for ZooKeeper clients, if the node holds the lock service.
-        second_port: the port for Redis Cluster clients, on which KEYS and SCAN return no keys; 0:
-            none.
-        weight: its share of the shards relative to other nodes; 0: none.
-        bind_port, bind_peer_port, bind_http_port, bind_locks_port, bind_second_port: the ports to
-            listen on; 0: the advertised port, which is the setting without "bind_".
-        client_host: the host that is advertised to clients; "": `host`.
-    """
-
-    name: str
-    dc: str
-    zone: str
-    host: str
-    port: int
-    peer_port: int
-    http_port: int
-    weight: float = 1.0
-    bind: str = ""
-    locks_port: int = LOCKS_PORT
-    second_port: int = 0
-    bind_port: int = 0
-    bind_peer_port: int = 0
-    bind_http_port: int = 0
-    bind_locks_port: int = 0
-    bind_second_port: int = 0
-    client_host: str = ""
+    name: str = setting(MISSING, _NAME, "The node's name.", needed="name the node",
+        variable="NODE", env_shown="the first label of the machine's host name")
+    dc: str = setting(MISSING, (DC, DC_RULE), "The node's datacenter.")
+    zone: str = setting(MISSING, _NAME, "The node's zone.")
+    host: str = setting(MISSING, _HOST, "The host name or address at which others reach the node.",
+        needed="set the address at which others reach the node", join="--host",
+        env_shown="its host in `PEERS`, or else its name in the peers' domain")
+    port: int = setting(MISSING, PORT_RANGE, "The port for Redis clients, or for the clients of a "
+        "replicated class.", shown=str(CLIENT_PORT), variable="CLIENT_PORT",
+        env_default=CLIENT_PORT, join="--port", serve="--port")
+    peer_port: int = setting(MISSING, PORT_RANGE, "The port for other nodes.",
+        shown="`port` + 10000", env_default=16_379, join="--peer-port")
+    http_port: int = setting(MISSING, PORT_RANGE, "The port for the console, metrics and health "
+        "checks.", shown="`port` + 20000", env_default=26_379, join="--http-port",
+        serve="--http-port")
+    weight: float = setting(1.0, (0, WEIGHT_MAX),
+        "The node's relative share of the replicas. A node of weight 0 gets none.")
+    bind: str = setting("", (HOST, "use the address to listen on"),
+        'The address to listen on, if it is not the one at which others reach the node. `"::"` '
+        "means all IPv4 and IPv6 addresses. If the address is a DNS name, the node waits until "
+        "that name resolves to its machine. Meanwhile, the node answers the probes on all of the "
+        "machine's addresses.",
+        shown="`host`", env_default="::", join="--bind", serve="--bind", is_own=True)
+    locks_port: int = setting(LOCKS_PORT, PORT_RANGE,
+        "The port for ZooKeeper clients of the lock service.", join="--locks-port")
+    second_port: int = setting(0, PORT_RANGE, "A second port, which [cluster clients]"
+        "(commands.md#cluster-clients) need to list each key once, and to find new nodes.",
+        shown="none", join="--second-port", store_only="a member has one port for clients")
+    bind_port: int = _bind_port("port")
+    bind_peer_port: int = _bind_port("peer_port")
+    bind_http_port: int = _bind_port("http_port")
+    bind_locks_port: int = _bind_port("locks_port")
+    bind_second_port: int = _bind_port("second_port")
+    client_host: str = setting("", _HOST, "The host that the cluster gives to clients, as in "
+        "`CLUSTER SLOTS` and `MOVED`.", shown="`host`", variable="ADVERTISED_CLIENT_HOST",
+        env_shown="`HOST`", join="--client-host", is_own=True)
 
     @property
     def listen(self) -> str:
@@ -174,10 +186,8 @@ class NodeConfig:
         """Return the port to listen on for an advertised one, such as "http_port"; 0: none."""
         advertised: int = getattr(self, kind)
         bound = {
-            "port": self.bind_port,
-            "peer_port": self.bind_peer_port,
-            "http_port": self.bind_http_port,
-            "locks_port": self.bind_locks_port,
+            "port": self.bind_port, "peer_port": self.bind_peer_port,
+            "http_port": self.bind_http_port, "locks_port": self.bind_locks_port,
             "second_port": self.bind_second_port,
         }
         return advertised and (bound[kind] or advertised)
@@ -218,22 +228,11 @@ class ClusterConfig:
 
     Attributes:
         name: the cluster's name, with that of its service (`identity.qualified_name`).
-        consensus: "raft" or "paxos".
-        shards: number of shards.
-        replicas: replicas of each shard: in total, or by datacenter.
-        leaders: preferred datacenters for leaders, best first.
         nodes: in the order of the file.
-        tick_ms, heartbeat_ms, election_ms: in milliseconds, with "auto" replaced by its value.
-        readonly_bound_ms: maximum age of READONLY reads, unless a connection sets its own.
-        settle_ms: how long a preferred node must be up to date before it takes over leadership, so
-            that an unstable node does not move leaders back and forth.
-        wan: simulated round trips in ms between datacenters, for tests on one machine.
-        round_trips: expected round trips in ms between datacenters.
+        tick_ms, heartbeat_ms, election_ms: with "auto" replaced by its value.
         password: the password of clients; "": none.
         second_password: is accepted too, so that a rotation refuses nobody; "": none.
         locks: None without a lock service.
-        protected_mode: without a password, a new cluster serves only clients on the node's own
-            machine.
         data_dir: an absolute path.
         auto: the names of the timing settings that were given as "auto".
         named_limits: the keys of the `[limits]` table, even those that have their default.
@@ -249,34 +248,63 @@ class ClusterConfig:
             certificate of the cluster may then join without an operator's invitation.
     """
 
-    name: str
-    shards: int
-    replicas: int | Mapping[str, int]
-    nodes: tuple[NodeConfig, ...]
-    consensus: str = "raft"
-    leaders: tuple[str, ...] = ()
-    tick_ms: int = TICK_MS
-    heartbeat_ms: int = HEARTBEAT_MS
-    election_ms: int = ELECTION_MS
-    readonly_bound_ms: int = 5_000
-    settle_ms: int = 2_000
-    wan: Mapping[frozenset[str], float] = field(default_factory=lambda: MappingProxyType({}))
-    round_trips: Mapping[frozenset[str], float] = field(
-        default_factory=lambda: MappingProxyType({})
-    )
+    name: str = setting(MISSING, _NAME, "The name of the cluster.", variable="CLUSTER",
+        needed='name the cluster, such as name = "orders"', env_default="ringleader",
+        not_local="it never changes")
+    consensus: str = setting("raft", CONSENSUS, "The consensus algorithm.", serve="--consensus",
+        not_local="it never changes")
+    shards: int = setting(MISSING, (1, SHARDS_MAX), "The number of shards with which the cluster "
+        "begins. Leave it unchanged after a [split](../howto/grow.md#split-shards).",
+        needed="set it, for example to 12; shards can be split later, but not merged",
+        env_default=12, serve="--shards", not_local="use `ringleader cluster split`")
+    replicas: int | Mapping[str, int] = setting(MISSING, (),
+        "The replicas of each shard. A number spreads them over datacenters, and then over zones. "
+        "A table such as `{ eu = 2, us = 1 }` gives a number for each datacenter.",
+        needed="set it, for example to 3 or { eu = 2, us = 2, ap = 1 }",
+        env_shown="3, or the number of peers if that is less", serve="--replicas",
+        not_local="use `ringleader cluster set replicas`")
+    leaders: tuple[str, ...] = setting((), (), "The datacenters that should have the leaders, the "
+        "most preferred first. With none, leaders may be anywhere.",
+        not_local="use `ringleader cluster set leaders`")
+    nodes: tuple[NodeConfig, ...] = setting(MISSING, (), "A `[[nodes]]` table for each node.",
+        needed="add a [[nodes]] table for each node", variable=None,
+        not_local="use `ringleader cluster set NODE`")
+    data_dir: str = setting("data", (), "Each node keeps its data in `data_dir/NAME`. All paths "
+        "are relative to the cluster file.", variable=None, not_local="use --dir")
+    password_file: str = setting("", (), "The file with the password of clients and [peers]"
+        "(../operations.md#peers). A second line may hold a second password. Byte order marks and "
+        "line ends are ignored, also in what clients send.", is_file=True, store_only=_TOKENS)
+    password_env: str = setting(
+        "", (re.compile(r"[A-Za-z_][A-Za-z0-9_]*"), "use the name of an environment variable"),
+        "The environment variable with that password.", variable=None, store_only=_TOKENS)
+    protected_mode: bool = setting(True, (), "Whether a cluster [without a password]"
+        "(../operations.md#password) refuses clients on other machines.", store_only=_TOKENS)
+    tick_ms: int = setting(TICK_MS, (1, 1_000), "The resolution of the next two timers.",
+        key="timing.tick_ms", is_auto=True)
+    heartbeat_ms: int = setting(HEARTBEAT_MS, (1, 60_000),
+        "The interval between a leader's heartbeats.", key="timing.heartbeat_ms", is_auto=True)
+    election_ms: int = setting(ELECTION_MS, (2, 300_000), "A replica starts an election when it "
+        "has heard no leader for between one and two times this long.",
+        key="timing.election_ms", is_auto=True)
+    readonly_bound_ms: int = setting(5_000, (1, 10**9), "The greatest age of the data that a "
+        "`READONLY` read returns.", key="timing.readonly_bound_ms")
+    settle_ms: int = setting(2_000, (0, 10**9), "A preferred node takes over a leadership after it "
+        "has been up to date for this long.", key="timing.settle_ms")
+    round_trips: Mapping[frozenset[str], float] = setting(MappingProxyType({}), (),
+        "The expected round trips between datacenters in milliseconds, such as `eu.us = 80`.")
+    wan: Mapping[frozenset[str], float] = setting(MappingProxyType({}), (), "Round trips in the "
+        "same form, which the nodes simulate. Use this for tests on one machine.")
+    log_level: str = setting("info", ("debug", "info", "warning", "error"),
+        "The lowest level that is logged.", key="log.level")
+    log_format: str = setting("auto", ("auto", "json", "console"),
+        '`"json"` writes JSON lines, and `"console"` writes text for a terminal.', key="log.format")
     limits: Limits = field(default_factory=Limits)
     tls: Tls = field(default_factory=Tls)
+    locks: Locks | None = None
     password: str = field(default="", repr=False)
     second_password: str = field(default="", repr=False)
-    locks: Locks | None = None
     super_password: str = field(default="", repr=False)
     second_super_password: str = field(default="", repr=False)
-    password_file: str = ""
-    password_env: str = ""
-    protected_mode: bool = True
-    data_dir: str = "data"
-    log_level: str = "info"
-    log_format: str = "auto"
     auto: frozenset[str] = frozenset()
     named_limits: frozenset[str] = field(default=frozenset(), compare=False)
     path: str = "cluster.toml"
@@ -578,6 +606,46 @@ class ClusterConfig:
                 "replica of each shard"
             )
         return found
+
+
+#: The rows of the cluster file, by their dotted keys. The keys of a node begin with "nodes.".
+SETTINGS = {row.key: row for row in (
+    *rows_of(ClusterConfig), *rows_of(NodeConfig, "nodes."), *rows_of(Tls, "tls."),
+    *rows_of(Limits, "limits."), *rows_of(Locks, "locks."),
+)}
+#: The settings of a node that the cluster map does not hold, so that `node.toml` has them.
+BINDING = tuple(row.name for row in SETTINGS.values() if row.is_own)
+#: The ports that a node advertises. It may listen on others.
+PORTS = tuple(key.removeprefix("bind_") for key in BINDING if key.startswith("bind_"))
+#: The rows of the variables that are no key of the cluster file.
+VARIABLES = (
+    Setting(MISSING, (), "The *initial nodes*, which create the cluster, separated by commas. Each "
+        "is `HOST`, `HOST:PEER_PORT` or `NAME=HOST:PEER_PORT`. The name defaults to the host's "
+        "first label.", key="start.peers", variable="PEERS", shown="required"),
+    Setting(MISSING, (), "The node's data directory.", key="start.dir", variable="DIR",
+        shown="required"),
+    Setting(MISSING, (), "The output of `ringleader secret`, the same on all nodes. See "
+        "[Security](#security).", key="start.secret", variable="SECRET", shown="required"),
+    Setting("", (), "A file with that secret.", key="start.secret_file", variable="SECRET_FILE"),
+    Setting("", (), "The clients' password.", key="start.password", variable="PASSWORD"),
+    Setting(True, (), "Whether the cluster gets a [lock service](../howto/locks.md).", kind="bool",
+        key="start.locks", variable="LOCKS"),
+    Setting("", (), "The class to replicate instead of the store, as `--class` takes it.",
+        key="start.class", variable="CLASS"),
+    Setting("", (), "A [backup](#restore-a-backup) with which a new cluster begins, if its "
+        "directories are empty.", key="start.restore", variable="RESTORE", serve="--restore",
+        is_file=True),
+    *(Setting(0, PORT_RANGE, "The [port that others use](../howto/addresses.md#advertise-other-"
+        "ports).", kind="int", key=f"advertised.{kind}", shown="the port to listen on",
+        variable="ADVERTISED_" + (SETTINGS[f"nodes.{kind}"].variable or kind.upper()))
+      for kind in PORTS),
+)
+# fmt: on
+
+
+def rows(table: str) -> list[Setting]:
+    """Return the rows of one table of the cluster file, such as "tls", or "" for the top level."""
+    return [row for row in SETTINGS.values() if row.table == table]
 
 
 def _others_may_read(path: Path) -> bool:

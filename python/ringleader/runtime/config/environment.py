@@ -1,8 +1,7 @@
 """Reads a node's settings from environment variables, as containers are configured.
 
-The variables are translated into the keys of a cluster file, and `parse.py` validates those. The
-key `table.key` is the variable RINGLEADER_TABLE_KEY, and any other key is RINGLEADER_KEY. An empty
-variable counts as unset. No message repeats a secret or a password.
+The table in `cluster.py` translates the variables into the keys of a cluster file, and `parse.py`
+validates those. An empty variable counts as unset. No message repeats a secret or a password.
 """
 
 from __future__ import annotations
@@ -11,80 +10,24 @@ import contextlib
 import os
 import re
 import socket
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field, fields
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from ringleader import limits
 from ringleader.errors import ClusterFileError, SettingError, nearest
-from ringleader.runtime.config.cluster import (
-    BIND_PORTS,
-    LOCKS_PORT,
-    ClusterConfig,
-    Limits,
-    Locks,
-    NodeConfig,
-    Tls,
-)
+from ringleader.runtime.config.cluster import CLIENT_PORT, SETTINGS, VARIABLES, ClusterConfig, rows
 from ringleader.runtime.config.cluster_secret import read_secret_file, split_secrets
 from ringleader.runtime.config.names import HOST, NAME, NAME_RULE, is_host, is_name
 from ringleader.runtime.config.parse import HTTP_PORT_OFFSET, parse_config
+from ringleader.runtime.config.tables import AUTO, Setting
 
 PREFIX: Final = "RINGLEADER_"
 PEERS: Final = "RINGLEADER_PEERS"
-PEER_PORT: Final = 16_379
-ALL_ADDRESSES: Final = "::"
-
-#: The keys of a cluster file that have a variable, each with an example of its type.
-_TOP_KEYS: Final[dict[str, object]] = {
-    "name": "",
-    "shards": 0,
-    "replicas": {},
-    "consensus": "",
-    "leaders": [],
-    "protected_mode": True,
-    "password_file": "",
-    "round_trips": {},
-    "wan": {},
-}
-_TABLES: Final[dict[str, dict[str, object]]] = {
-    **{
-        table: {each.name: each.default for each in fields(kind)}
-        for table, kind in (("limits", Limits), ("locks", Locks), ("tls", Tls))
-    },
-    "log": {"level": "", "format": ""},
-    "timing": dict.fromkeys(
-        ("tick_ms", "heartbeat_ms", "election_ms", "settle_ms", "readonly_bound_ms"), 0
-    ),
-}
-_NODE_KEYS: Final[dict[str, object]] = {
-    each.name: "" if each.type == "str" else 0
-    for each in fields(NodeConfig)
-    if each.name not in BIND_PORTS
-}
-#: The ports that may be advertised under another number, each with its default for listening.
-_LISTENING: Final = {
-    "port": 6379,
-    "peer_port": PEER_PORT,
-    "http_port": 26_379,
-    "locks_port": LOCKS_PORT,
-    "second_port": 0,
-}
-#: The keys whose variables do not follow the general rule.
-_RENAMED: Final = {
-    "name": "CLUSTER",
-    "password_env": "PASSWORD",
-    "nodes": "PEERS",
-    "nodes.name": "NODE",
-    "nodes.port": "CLIENT_PORT",
-    "nodes.bind_port": "CLIENT_PORT",
-    **{f"nodes.{key}": key.removeprefix("bind_").upper() for key in BIND_PORTS[1:]},
-    "nodes.client_host": "ADVERTISED_CLIENT_HOST",
-    "advertised.port": "ADVERTISED_CLIENT_PORT",
-}
-#: The variables that are no key of a cluster file.
-_OTHERS: Final = ("PEERS", "SECRET", "SECRET_FILE", "PASSWORD", "DIR", "CLASS", "LOCKS", "RESTORE")
+_ROWS: Final = SETTINGS | {row.key: row for row in VARIABLES}
+#: The variables that messages name for the keys that have none of their own.
+_INSTEAD: Final = {"password_env": "start.password", "nodes": "start.peers"}
 #: The variables of other parts of ringleader.
 _FOREIGN: Final = re.compile(r"PURE|SIMD|CACHE|TOKEN|SEQUENCER|SOAK|SEED|(LOCK|TEST|BENCH)_.*")
 #: Kubernetes and Docker's links define such variables for a service whose name begins like ours.
@@ -122,7 +65,6 @@ class Environment:
         settings: the other keys of a decoded cluster file, as far as they are set.
         secrets: the cluster's secret, or two during a rotation, or none.
         has_locks: whether the node should host the lock service.
-        target: the class of `serve --class`, or "".
         backup: the file from which a new cluster is restored, or "".
         warnings: one for each unknown variable.
         service: the service that owns the shards, or "" for the store.
@@ -136,7 +78,6 @@ class Environment:
     settings: dict[str, Any]
     secrets: tuple[str, ...] = field(repr=False)
     has_locks: bool
-    target: str
     backup: str
     warnings: tuple[str, ...]
     service: str = ""
@@ -156,8 +97,14 @@ class Environment:
 
 def variable_of(key: str) -> str:
     """Return the variable for a key of a cluster file. A node's keys begin with "nodes."."""
-    plain = key.removeprefix("nodes.").replace(".", "_").upper()
-    return PREFIX + _RENAMED.get(key, plain)
+    key = _INSTEAD.get(key) or key.replace("nodes.bind_", "nodes.")
+    declared = _ROWS[key].variable if key in _ROWS else ""
+    return PREFIX + (declared or key.removeprefix("nodes.").replace(".", "_").upper())
+
+
+def default_of(key: str) -> Any:
+    """Return the value that a key of a cluster file has if its variable is not set."""
+    return SETTINGS[key].env_default or SETTINGS[key].default
 
 
 @contextlib.contextmanager
@@ -169,7 +116,7 @@ def naming_variables(path: str, node: str) -> Iterator[None]:
         if of_node := re.fullmatch(r"nodes\[(.*)\]\.(\w+)", key):
             key = f"nodes.{of_node[2]}"
             text += "" if of_node[1] == node else f" (on {of_node[1]})"
-        elif key.partition(".")[0] not in _TABLES:
+        elif not rows(key.partition(".")[0]):
             key = key.partition(".")[0]
         return f"{variable_of(key)}: {text}" if text else key
 
@@ -203,23 +150,18 @@ def read(
         for key, value in environ.items()
         if key.startswith(PREFIX) and value.strip() and not _is_for_others(key, value)
     }
-    known = {PREFIX + each for each in _OTHERS}
-
-    def table(keys: Mapping[str, object], where: str = "") -> dict[str, Any]:
-        variables = {key: variable_of(where + key) for key in keys}
-        known.update(variables.values())
-        return {k: _typed(it, given[it], keys[k]) for k, it in variables.items() if it in given}
-
-    node, settings = table(_NODE_KEYS, "nodes."), table(_TOP_KEYS)
-    _advertise(node, table(_LISTENING, "advertised."))
-    for title, keys in _TABLES.items():
-        if found := table(keys, f"{title}."):
-            settings[title] = found
-    if "RINGLEADER_PASSWORD" in given:
+    known = {variable_of(key): row for key, row in _ROWS.items() if row.variable is not None}
+    tables: dict[str, dict[str, Any]] = {}
+    for variable, row in known.items():
+        if variable in given:
+            tables.setdefault(row.table, {})[row.name] = _typed(variable, given[variable], row)
+    node, start = tables.pop("nodes", {}), tables.pop("start", {})
+    _advertise(node, tables.pop("advertised", {}))
+    settings = tables.pop("", {}) | tables
+    if "password" in start:
         _refuse_both(given, "RINGLEADER_PASSWORD")
         settings["password_env"] = "RINGLEADER_PASSWORD"
-    _make_paths_absolute(settings)
-    default_port = node.get("peer_port", PEER_PORT)
+    default_port = node.get("peer_port", default_of("nodes.peer_port"))
     if not isinstance(default_port, int) or not 0 < default_port < 2**16:
         raise _error("RINGLEADER_PEER_PORT", "must be a whole number between 1 and 65535")
     peers = _peers(given.get(PEERS, ""), default_port)
@@ -227,7 +169,7 @@ def read(
     if not NAME.fullmatch(node["name"]):
         raise _error("--node" if name else "RINGLEADER_NODE", f"use {NAME_RULE}")
     _complete_address(node, peers)
-    folder = directory or given.get("RINGLEADER_DIR")
+    folder = directory or start.get("dir")
     if not folder:
         raise _error("RINGLEADER_DIR", "is not set: name the node's data directory, such as /data")
     return Environment(
@@ -237,8 +179,7 @@ def read(
         node=node,
         settings=settings,
         secrets=_secrets(given, secret_file),
-        has_locks=_typed("RINGLEADER_LOCKS", given.get("RINGLEADER_LOCKS", "true"), True),
-        target=given.get("RINGLEADER_CLASS", ""),
+        has_locks=start.get("locks", True),
         backup=given.get("RINGLEADER_RESTORE", ""),
         warnings=tuple(_unknown(key, known) for key in sorted(given.keys() - known)),
     )
@@ -255,7 +196,7 @@ def _is_for_others(variable: str, value: str) -> bool:
     return bool(is_link or _INJECTED_NAME.fullmatch(name) or _FOREIGN.fullmatch(name))
 
 
-def _unknown(variable: str, known: set[str]) -> str:
+def _unknown(variable: str, known: Iterable[str]) -> str:
     """Return the warning about an unknown variable."""
     near = nearest(variable.removeprefix(PREFIX), (each.removeprefix(PREFIX) for each in known))
     return f"{variable}: unknown variable, which is ignored" + near.replace("'", f"'{PREFIX}", 1)
@@ -267,19 +208,19 @@ def _refuse_both(given: Mapping[str, str], variable: str) -> None:
         raise _error(variable, f"cannot be combined with {variable}_FILE: unset one of them")
 
 
-def _typed(variable: str, text: str, example: object) -> Any:
-    """Convert a variable's text to the type of `example`."""
-    if isinstance(example, bool):
+def _typed(variable: str, text: str, row: Setting) -> Any:
+    """Convert a variable's text to the type of its setting."""
+    if row.kind == "bool":
         if text.lower() not in _FLAGS:
             raise _error(variable, "must be true or false")
         return _FLAGS[text.lower()]
-    if isinstance(example, str):
-        return text
-    if isinstance(example, list | tuple):
+    if row.kind == "str":
+        return os.path.abspath(text) if row.is_file else text  # links stay links
+    if row.kind.startswith("tuple"):
         return [each.strip() for each in text.split(",")]
-    if isinstance(example, dict) and "=" in text:
+    if "Mapping" in row.kind and "=" in text:
         return _pairs(variable, text)
-    return text if text == "auto" and "_TIMING_" in variable else _number(variable, text)
+    return text if text == AUTO and row.is_auto else _number(variable, text)
 
 
 def _number(variable: str, text: str) -> int | float:
@@ -304,15 +245,6 @@ def _pairs(variable: str, text: str) -> dict[str, Any]:
             raise _error(variable, f"{first!r} is listed twice")
         inner[second or first] = _number(variable, value)
     return table
-
-
-def _make_paths_absolute(settings: dict[str, Any]) -> None:
-    """Resolve the names of files against the working directory. Links stay links."""
-    tls, locks = settings.get("tls", {}), settings.get("locks", {})
-    files = (settings, "password_file"), (locks, "super_file")
-    for table, key in (*files, (tls, "cert"), (tls, "key"), (tls, "ca")):
-        if key in table:
-            table[key] = os.path.abspath(table[key])
 
 
 def _peers(text: str, default_port: int) -> tuple[Peer, ...]:
@@ -344,20 +276,20 @@ def _peers(text: str, default_port: int) -> tuple[Peer, ...]:
 
 def _advertise(node: dict[str, Any], advertised: Mapping[str, Any]) -> None:
     """Put advertised ports into a node's table, and keep the ports on which it listens."""
-    if "port" in advertised and isinstance(port := node.get("port", _LISTENING["port"]), int):
+    if "port" in advertised and isinstance(port := node.get("port", CLIENT_PORT), int):
         node.setdefault("http_port", port + HTTP_PORT_OFFSET)  # not that of the advertised port
     for kind, port in advertised.items():
         if not isinstance(port, int) or not 0 < port < 2**16:
             variable = variable_of(f"advertised.{kind}")
             raise _error(variable, "must be a whole number between 1 and 65535")
-        node[f"bind_{kind}"] = node.get(kind, _LISTENING[kind] or port)
+        node[f"bind_{kind}"] = node.get(kind, default_of(f"nodes.{kind}") or port)
         node[kind] = port
 
 
 def _complete_address(node: dict[str, Any], peers: tuple[Peer, ...]) -> None:
     """Add `host`, `peer_port` and `bind` to a node's table, where their variables are not set."""
     name = node["name"]
-    node.setdefault("bind", ALL_ADDRESSES)
+    node.setdefault("bind", default_of("nodes.bind"))
     if own := next((peer for peer in peers if peer.name == name), None):
         for key, value in (("host", own.host), ("peer_port", own.port)):
             if node.setdefault(key, value) != value:
@@ -366,7 +298,7 @@ def _complete_address(node: dict[str, Any], peers: tuple[Peer, ...]) -> None:
                     f"is {node[key]}, but {PEERS} has {value} for {name}: make them equal",
                 )
         return
-    node.setdefault("peer_port", PEER_PORT)
+    node.setdefault("peer_port", default_of("nodes.peer_port"))
     if "host" not in node:
         domains = {peer.host.partition(".")[2] for peer in peers}
         if len(domains) > 1 or not all(is_name(peer.host) for peer in peers):

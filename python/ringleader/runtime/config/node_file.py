@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from ringleader.runtime.config.cluster import BINDING, ClusterConfig
+from ringleader.runtime.config.cluster import BINDING, SETTINGS, ClusterConfig
 from ringleader.runtime.config.parse import parse_config, settings_lines
 from ringleader.runtime.config.tables import ConfigErrors, toml
 from ringleader.storage import durable
@@ -22,15 +22,6 @@ _HEAD = (
     "# This node's settings for `ringleader serve --dir`. The keys are a cluster file's.",
     "# `serve --config` overwrites this file. [timing] must be the same on all nodes.",
 )
-_NOT_HERE = {
-    "name": "it never changes",
-    "consensus": "it never changes",
-    "data_dir": "use --dir",
-    "shards": "use `ringleader cluster split`",
-    "replicas": "use `ringleader cluster set replicas`",
-    "leaders": "use `ringleader cluster set leaders`",
-    "nodes": "use `ringleader cluster set NODE`",
-}
 
 
 def text(config: ClusterConfig, binding: Mapping[str, Any] | None = None) -> str:
@@ -90,11 +81,10 @@ def parse(
         ClusterFileError: the settings are invalid. The message lists all errors.
     """
     errors = ConfigErrors(str(path))
-    for key, advice in _NOT_HERE.items():
-        if key in given:
-            errors.add(key, f"not allowed here: {advice}")
-    if isinstance(given.get("locks"), Mapping) and "replicas" in given["locks"]:
-        errors.add("locks.replicas", "not allowed here: use `ringleader cluster set lock-replicas`")
+    for row in SETTINGS.values():
+        table = given.get(row.table) if row.table else given
+        if row.not_local and isinstance(table, Mapping) and row.name in table:
+            errors.add(row.key, f"not allowed here: {row.not_local}")
     errors.raise_if_any()
     node = {"name": identity["node"], "host": "localhost", "peer_port": 1}
     service, _, name = identity["cluster"].rpartition("/")

@@ -1,40 +1,15 @@
 """Reads and writes the cluster file: one TOML file that all nodes of a cluster share.
 
-    name = "orders"                     # the cluster's name
-    consensus = "raft"                  # or "paxos"
-    shards = 24
-    replicas = { eu = 2, us = 2, ap = 1 }    # or a number: spread evenly over the datacenters
-    leaders = ["eu", "us"]              # preferred datacenters for leaders, best first
-    data_dir = "data"                   # a node's data is in data_dir/NAME
-    password_file = "password"          # or password_env = "NAME"
-    protected_mode = true               # without a password, serve only clients on this machine
-
-    [timing]                            # each "auto" (the default) or milliseconds
-    [round_trips]                       # expected ms between datacenters: eu.us = 80
-    [wan]                               # the same, simulated by the transport
-    [tls]                               # cert, key, ca; clients, peers
-    [limits]                            # see `Limits`
-    [locks]                             # the lock service; see `Locks`
-    [log]                               # level, format
-
-    [[nodes]]
-    name = "eu-1"
-    dc = "eu"
-    zone = "eu-a"
-    host = "10.0.1.1"
-    port = 6379
-
-The whole file is checked before anything starts: unknown keys, types, ranges, contradictions and
-missing files. Paths are relative to the file.
+The table in `cluster.py` has its keys. The whole file is checked before anything starts: unknown
+keys, types, ranges, contradictions and missing files. Paths are relative to the file.
 """
 
 from __future__ import annotations
 
 import os
-import re
 import tomllib
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import fields
+from dataclasses import replace
 from itertools import combinations
 from pathlib import Path
 from types import MappingProxyType
@@ -44,28 +19,27 @@ from ringleader import limits
 from ringleader._internal.text import decoded
 from ringleader.errors import ClusterFileError, RingleaderError, nearest
 from ringleader.runtime.config.cluster import (
-    BIND_PORTS,
-    LOCKS_PORT,
+    CLIENT_PORT,
+    PORTS,
     ClusterConfig,
     Limits,
     Locks,
     NodeConfig,
     Tls,
+    rows,
 )
 from ringleader.runtime.config.layout import Layout
-from ringleader.runtime.config.names import (
-    DC,
-    DC_RULE,
-    HOST,
-    NAME,
-    NAME_RULE,
-    WEIGHT_MAX,
-    is_host,
-    is_reachable_host,
-)
+from ringleader.runtime.config.names import is_host, is_reachable_host
 from ringleader.runtime.config.password import plain_text
-from ringleader.runtime.config.slots import SLOTS
-from ringleader.runtime.config.tables import ConfigErrors, TomlTable, kind_of, listed, toml
+from ringleader.runtime.config.tables import (
+    AUTO,
+    ConfigErrors,
+    Setting,
+    TomlTable,
+    kind_of,
+    listed,
+    toml,
+)
 from ringleader.runtime.config.timing import (
     FAR_ELECTION_MS,
     TICK_MS,
@@ -79,46 +53,15 @@ from ringleader.runtime.config.timing import (
 )
 from ringleader.runtime.datadir.identity import qualified_name
 
-CONSENSUS = ("raft", "paxos")
-LOG_LEVELS = ("debug", "info", "warning", "error")
-LOG_FORMATS = ("auto", "json", "console")
-AUTO = "auto"
-
 #: Default ports: `port` plus these.
 PEER_PORT_OFFSET = 10_000
 HTTP_PORT_OFFSET = 20_000
 
-_ENV = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
-
 #: Commands that wait for a leader are retried at each tick, so their timeout needs several ticks.
 _TIMEOUT_TICKS_MIN = 5
-#: Lowest and highest value of each limit.
-_LIMIT_RANGES: dict[str, tuple[int, int]] = {
-    "clients_max": (1, 10**6),
-    "clients_bytes_max": (2**20, 2**50),
-    "client_output_bytes_max": (2**16, 2**40),
-    "client_idle_s_max": (0, 10**9),
-    "client_pending_max": (1, 10**7),
-    "command_bytes_max": (2**10, limits.COMMAND_BYTES_MAX),
-    "command_args_max": (16, limits.COMMAND_ARGS_MAX),
-    "value_bytes_max": (1, limits.STORE_VALUE_BYTES_MAX),
-    "patience_ms": (100, 10**6),
-    "uncommitted_bytes_max": (2**20, 2**40),
-    "peer_queue_bytes_max": (2**20, 2**40),
-    "memory_bytes_max": (0, 2**50),
-}
-_LOCKS_RANGES: dict[str, tuple[int, int]] = {
-    "replicas": (1, limits.VOTERS_MAX),
-    "cache_ms": (500, 60_000),
-    "timeout_ms_min": (500, 10**9),
-    "timeout_ms_max": (500, 10**9),
-    "znodes_max": (1, 10**7),
-    "bytes_max": (2**10, 2**31),
-    "sessions_max": (1, 10**6),
-    "ephemerals_max": (1, 10**7),
-    "watches_max": (1, 10**7),
-    "clients_max": (1, 10**6),
-}
+_TABLES = ("timing", "tls", "limits", "log", "locks")
+#: The tables that give a time for each pair of datacenters.
+_PAIRS = ("round_trips", "wan")
 
 
 def load_config(path: str | os.PathLike[str], *, secrets: bool = True) -> ClusterConfig:
@@ -178,154 +121,99 @@ def parse_config(
     Raises:
         ClusterFileError: the content describes no usable cluster. The message lists all errors.
     """
-    errors = ConfigErrors(path)
-    made = _parsed(given, errors, path, secrets, is_local, service)
-    errors.raise_if_any()
-    assert made is not None
-    return made
-
-
-def to_toml(config: ClusterConfig) -> str:
-    """Return the text of a cluster file with these settings. Passwords are never written."""
-    lines = [
-        f"name = {toml(config.name)}",
-        f"consensus = {toml(config.consensus)}",
-        f"shards = {config.shards}",
-        f"replicas = {toml(config.replicas)}",
-        f"leaders = {toml(list(config.leaders))}",
-        f"data_dir = {toml(config.data_dir)}",
-    ]
-    lines += settings_lines(config)
-    for node in config.nodes:
-        lines += ["", "[[nodes]]"]
-        lines += [
-            f"{each.name} = {toml(getattr(node, each.name))}"
-            for each in fields(node)
-            if getattr(node, each.name) != each.default
-        ]
-    return "\n".join(lines) + "\n"
-
-
-def settings_lines(config: ClusterConfig) -> list[str]:
-    """Return the TOML lines for all settings that do not concern nodes and shards."""
-    lines = []
-    for key in ("password_file", "password_env"):
-        if value := getattr(config, key):
-            lines.append(f"{key} = {toml(value)}")
-    if not config.protected_mode:
-        lines.append("protected_mode = false")
-    lines += ["", "[timing]"]
-    for key in ("tick_ms", "heartbeat_ms", "election_ms"):
-        lines.append(f"{key} = {toml(AUTO if key in config.auto else getattr(config, key))}")
-    lines += [f"{key} = {getattr(config, key)}" for key in ("readonly_bound_ms", "settle_ms")]
-    for title, pairs in (("round_trips", config.round_trips), ("wan", config.wan)):
-        if pairs:
-            lines += ["", f"[{title}]"]
-            lines += [
-                f"{'.'.join(sorted(pair))} = {toml(pairs[pair])}"
-                for pair in sorted(pairs, key=sorted)
-            ]
-    if explicit := config.explicit_limits:
-        lines += ["", "[limits]", *(f"{key} = {toml(value)}" for key, value in explicit.items())]
-    for title, table in (("tls", config.tls), ("locks", config.locks)):
-        if table is not None and table != Tls():
-            lines += ["", f"[{title}]"]
-            lines += [
-                f"{each.name} = {toml(getattr(table, each.name))}"
-                for each in fields(table)
-                if getattr(table, each.name) != each.default
-            ]
-    lines += ["", "[log]", f"level = {toml(config.log_level)}"]
-    lines.append(f"format = {toml(config.log_format)}")
-    return lines
-
-
-# --- reading ------------------------------------------------------------------------------------
-
-
-def _parsed(
-    given: Mapping[str, Any],
-    errors: ConfigErrors,
-    path: str,
-    secrets: bool,
-    is_local: bool,
-    service: str,
-) -> ClusterConfig | None:
-    """Validate a cluster file's decoded TOML into settings, and add each problem to `errors`.
-
-    Return None if the shards cannot be placed on the nodes.
-    """
-    folder = Path(path).absolute().parent
+    errors, folder = ConfigErrors(path), Path(path).absolute().parent
     top = TomlTable(given, "", errors)
-    name = top.text(
-        "name", "", needed='name the cluster, such as name = "orders"', pattern=NAME, of=NAME_RULE
-    )
-    consensus = top.text("consensus", "raft", among=CONSENSUS)
-    shards = top.number(
-        "shards", 1, 1, min(limits.SHARDS_MAX, SLOTS),
-        needed="set it, for example to 12; shards can be split later, but not merged",
-    )  # fmt: skip
-    tables = top.take("nodes", needed="add a [[nodes]] table for each node")
-    nodes = _nodes(tables, errors, is_store=not service)
+    values = top.read_all(rows(""))
+    nodes = _nodes(values["nodes"], errors, is_store=not service)
     if not is_local:  # the node of a `node.toml` has placeholders for its advertised ports
         _check_distinct(nodes, errors, has_locks="locks" in given)
     dcs = [] if is_local else list(dict.fromkeys(node.dc for node in nodes))
-    replicas = _replicas(top, dcs)
-    leaders = _leaders(top, dcs)
-    data_dir = str(folder / top.text("data_dir", "data"))
-    password_file = top.text("password_file")
-    password_env = top.text(
-        "password_env", pattern=_ENV, of="use the name of an environment variable"
-    )
-    protected_mode = top.flag("protected_mode", True)
+    replicas = _replicas(top, values["replicas"], dcs)
+    leaders = _leaders(top, values["leaders"], dcs)
     if "password" in given:
         top.take("password")
         top.error("password", "not allowed here: use password_file or password_env")
-    timing = TomlTable(top.take("timing", {}), "timing", errors)
-    round_trips = _pairs(top.take("round_trips", {}), "round_trips", dcs, errors)
-    wan = _pairs(top.take("wan", {}), "wan", dcs, errors)
-    if wan and round_trips:
+    values |= {key: _pairs(values[key], key, dcs, errors) for key in _PAIRS}
+    if values["wan"] and values["round_trips"]:
         errors.add("wan", "cannot be combined with [round_trips]: remove one of them")
-    tls = _tls(TomlTable(top.take("tls", {}), "tls", errors), folder, secrets)
-    limits_table = TomlTable(top.take("limits", {}), "limits", errors)
-    named_limits = frozenset(
-        key for key in _LIMIT_RANGES if limits_table.peek(key, None) is not None
-    )
-    bounds = _limits(limits_table)
-    log = TomlTable(top.take("log", {}), "log", errors)
-    log_level = log.text("level", "info", among=LOG_LEVELS)
-    log_format = log.text("format", "auto", among=LOG_FORMATS)
-    log.done()
-    password, second = _passwords(top, folder, password_file, password_env) if secrets else ("", "")
-    locks_table = TomlTable(top.take("locks", {}), "locks", errors)
-    locks = _locks(locks_table, nodes) if "locks" in given else None
-    supers = ("", "")
+    tables = {title: TomlTable(top.take(title, {}), title, errors) for title in _TABLES}
+    found = {title: table.read_all(rows(title)) for title, table in tables.items()}
+    for table in tables.values():
+        table.done()
+    tls = _tls(tables["tls"], found["tls"], folder, secrets)
+    bounds = _limits(tables["limits"], Limits(**found["limits"]))
+    locks = _locks(tables["locks"], Locks(**found["locks"]), nodes) if "locks" in given else None
+    if secrets:
+        both = _passwords(top, folder, values["password_file"], values["password_env"])
+        values["password"], values["second_password"] = both
     if secrets and locks and locks.super_file:
-        supers = _passwords_in(locks_table, "super_file", folder / locks.super_file)
-    times, auto = _timing(timing)
+        both = _passwords_in(tables["locks"], "super_file", folder / locks.super_file)
+        values["super_password"], values["second_super_password"] = both
     top.done()
-    layout = _layout(nodes, shards, replicas, leaders, errors)
-    if layout is None:
-        return None
-    tick, heartbeat, election = _settled(times, nodes, layout, round_trips or wan, errors)
+    errors.raise_if_any()
+    try:
+        layout = Layout.of_nodes([it.placed for it in nodes], values["shards"], replicas, leaders)
+    except RingleaderError as error:
+        raise ClusterFileError(f"{path}: replicas: {error}") from None
+    times = {key: value for key, value in found["timing"].items() if value != AUTO}
+    between = values["round_trips"] or values["wan"]
+    tick, heartbeat, election = _settled(times, nodes, layout, between, errors)
     if bounds.patience_ms < _TIMEOUT_TICKS_MIN * tick:
         errors.add(
             "limits.patience_ms",
             f"{bounds.patience_ms} ms is less than {_TIMEOUT_TICKS_MIN} ticks of {tick} ms: "
             "raise it, or lower timing.tick_ms",
         )
-    return ClusterConfig(
-        name=qualified_name(service, name), consensus=consensus, shards=shards,
-        replicas=replicas, leaders=leaders,
-        nodes=nodes, tick_ms=tick, heartbeat_ms=heartbeat, election_ms=election,
-        readonly_bound_ms=times["readonly_bound_ms"], settle_ms=times["settle_ms"],
-        wan=wan, round_trips=round_trips,
-        limits=bounds, tls=tls, password=password, password_file=password_file,
-        password_env=password_env, protected_mode=protected_mode, data_dir=data_dir,
-        log_level=log_level, log_format=log_format, auto=auto, path=path,
-        locks=locks, second_password=second, is_local=is_local, named_limits=named_limits,
-        super_password=supers[0], second_super_password=supers[1],
+    errors.raise_if_any()
+    return replace(
+        ClusterConfig(**values, **times, **found["log"]),
+        name=qualified_name(service, values["name"]), data_dir=str(folder / values["data_dir"]),
+        nodes=nodes, replicas=replicas, leaders=leaders, limits=bounds, tls=tls, locks=locks,
+        tick_ms=tick, heartbeat_ms=heartbeat, election_ms=election, path=path, is_local=is_local,
+        auto=frozenset(found["timing"].keys() - times.keys()),
+        named_limits=frozenset(given.get("limits", ())),
     )  # fmt: skip
+
+
+def to_toml(config: ClusterConfig) -> str:
+    """Return the text of a cluster file with these settings. Passwords are never written."""
+    shared = [it.name for it in rows("") if it.not_local and it.name != "nodes"]
+    lines = [f"{key} = {toml(getattr(config, key))}" for key in shared] + settings_lines(config)
+    for node in config.nodes:
+        lines += ["", "[[nodes]]", *_lines(_changed(node, rows("nodes")))]
+    return "\n".join(lines) + "\n"
+
+
+def settings_lines(config: ClusterConfig) -> list[str]:
+    """Return the TOML lines for all settings that do not concern nodes and shards."""
+    timing = {it.name: getattr(config, it.attribute) for it in rows("timing")}
+    tables: dict[str, Mapping[str, Any]] = {"timing": timing | dict.fromkeys(config.auto, AUTO)}
+    for title in _PAIRS:
+        pairs = sorted((sorted(pair), ms) for pair, ms in getattr(config, title).items())
+        tables[title] = {".".join(pair): ms for pair, ms in pairs}
+    tables["limits"] = config.explicit_limits
+    tables["tls"] = _changed(config.tls, rows("tls"))
+    tables["locks"] = _changed(config.locks or Locks(), rows("locks"))
+    tables["log"] = {it.name: getattr(config, it.attribute) for it in rows("log")}
+    own = [it for it in rows("") if not it.not_local and it.name not in _PAIRS]
+    lines = _lines(_changed(config, own))
+    for title, values in tables.items():
+        if values or (title == "locks" and config.locks):
+            lines += ["", f"[{title}]", *_lines(values)]
+    return lines
+
+
+def _changed(owner: object, settings: Iterable[Setting]) -> dict[str, Any]:
+    """Return those of an object's settings that do not have their default, by key."""
+    values = ((row, getattr(owner, row.attribute)) for row in settings)
+    return {row.name: value for row, value in values if value != row.default}
+
+
+def _lines(values: Mapping[str, Any]) -> list[str]:
+    return [f"{key} = {toml(value)}" for key, value in values.items()]
+
+
+# --- the checks that involve several settings ---------------------------------------------------
 
 
 def _nodes(given: Any, errors: ConfigErrors, *, is_store: bool) -> tuple[NodeConfig, ...]:
@@ -340,49 +228,26 @@ def _nodes(given: Any, errors: ConfigErrors, *, is_store: bool) -> tuple[NodeCon
         return ()
     nodes = []
     for number, each in enumerate(given):
-        called = each.get("name") if isinstance(each, Mapping) else None
+        keys = each if isinstance(each, Mapping) else {}
+        called = keys.get("name")
         where = f"nodes[{called if isinstance(called, str) and called else number}]"
         table = TomlTable(each, where, errors)
+        values = table.read_all(rows("nodes"))
         if is_store:
-            port = table.number("port", 6379, 1, 65_535)
-            peer_port = table.number("peer_port", port + PEER_PORT_OFFSET, 1, 65_535)
-            http_port = table.number("http_port", port + HTTP_PORT_OFFSET, 1, 65_535)
-        else:
-            port = table.number("port", 0, 1, 65_535)
-            peer_port = table.number("peer_port", 0, 1, 65_535, needed="set the port for peers")
-            http_port = table.number("http_port", 0, 1, 65_535)
-        for key, value in (("peer_port", peer_port), ("http_port", http_port)):
-            if value > 65_535:
-                table.error(key, f"set it: its default, {value}, is not a valid port")
-        bind_ports: dict[str, Any] = {key: table.number(key, 0, 1, 65_535) for key in BIND_PORTS}
-        nodes.append(
-            NodeConfig(
-                name=table.text("name", "", needed="name the node", pattern=NAME, of=NAME_RULE),
-                dc=table.text("dc", "", pattern=DC, of=DC_RULE),
-                zone=table.text("zone", "", pattern=NAME, of=NAME_RULE),
-                host=table.text(
-                    "host", "", needed="set the address at which others reach the node",
-                    pattern=HOST, of="use a host name or address, without a port",
-                ),
-                port=port,
-                peer_port=peer_port,
-                http_port=http_port,
-                locks_port=table.number("locks_port", LOCKS_PORT, 1, 65_535),
-                second_port=table.number("second_port", 0, 1, 65_535),
-                weight=table.real("weight", 1.0, 0.0, WEIGHT_MAX),
-                bind=table.text("bind", "", pattern=HOST, of="use the address to listen on"),
-                client_host=table.text(
-                    "client_host", "", pattern=HOST, of="use a host name or address, without a port"
-                ),
-                **bind_ports,
-            )
-        )  # fmt: skip
-        if (host := nodes[-1].client_host) and not is_reachable_host(host):
+            port = values["port"] = values["port"] or CLIENT_PORT
+            for key, offset in (("peer_port", PEER_PORT_OFFSET), ("http_port", HTTP_PORT_OFFSET)):
+                values[key] = values[key] or port + offset
+                if values[key] > 65_535:
+                    table.error(key, f"set it: its default, {values[key]}, is not a valid port")
+        elif "peer_port" not in keys:
+            table.error("peer_port", "is missing: set the port for peers")
+        if (host := values["client_host"]) and not is_reachable_host(host):
             table.error("client_host", f"no client can reach {host!r}: give a host, without a port")
         for key in ("host", "bind"):
-            if not is_host(host := getattr(nodes[-1], key)):
+            if not is_host(host := values[key]):
                 table.error(key, f"invalid host name {host!r}: 1 to 63 characters between dots")
         table.done()
+        nodes.append(NodeConfig(**values))
     return tuple(nodes)
 
 
@@ -400,9 +265,8 @@ def _check_distinct(nodes: Iterable[NodeConfig], errors: ConfigErrors, *, has_lo
                 "some file systems would give both the same directory",
             )  # fmt: skip
         names.add(node.name)
-        optional = ["locks_port"] * has_locks + ["second_port"] * bool(node.second_port)
         listening: dict[int, str] = {}
-        for kind in ("port", "peer_port", "http_port", *optional):
+        for kind in (it for it in PORTS if has_locks or it != "locks_port"):
             port = node.listen_port(kind)
             first = listening.setdefault(port, kind)
             if port and getattr(node, first) != getattr(node, kind):
@@ -419,9 +283,8 @@ def _check_distinct(nodes: Iterable[NodeConfig], errors: ConfigErrors, *, has_lo
                 )
 
 
-def _replicas(top: TomlTable, dcs: list[str]) -> int | Mapping[str, int]:
+def _replicas(top: TomlTable, value: Any, dcs: list[str]) -> int | Mapping[str, int]:
     """Read `replicas`, which is one number or a number for each datacenter."""
-    value = top.take("replicas", needed="set it, for example to 3 or { eu = 2, us = 2, ap = 1 }")
     if value is None:
         return 1
     if isinstance(value, Mapping):
@@ -431,7 +294,7 @@ def _replicas(top: TomlTable, dcs: list[str]) -> int | Mapping[str, int]:
         table = TomlTable(value, "replicas", top.errors)
         counts = {}
         for dc in list(value):
-            counts[dc] = table.number(dc, 1, 1, limits.VOTERS_MAX)
+            counts[dc] = table.number(dc, "int", 1, limits.VOTERS_MAX)
             if dcs and dc not in dcs:
                 top.error(f"replicas.{dc}", f"unknown datacenter{nearest(dc, dcs)}: {_there(dcs)}")
         if sum(counts.values()) > limits.VOTERS_MAX:
@@ -446,10 +309,9 @@ def _replicas(top: TomlTable, dcs: list[str]) -> int | Mapping[str, int]:
     return value
 
 
-def _leaders(top: TomlTable, dcs: list[str]) -> tuple[str, ...]:
+def _leaders(top: TomlTable, value: Any, dcs: list[str]) -> tuple[str, ...]:
     """Read `leaders`, the list of the datacenters that are preferred for leaders."""
-    value = top.take("leaders", [])
-    if not isinstance(value, list) or not all(isinstance(dc, str) for dc in value):
+    if not isinstance(value, list | tuple) or not all(isinstance(dc, str) for dc in value):
         top.error("leaders", 'must be a list of datacenters, such as ["eu", "us"]')
         return ()
     for at, dc in enumerate(value):
@@ -470,7 +332,7 @@ def _pairs(
         inner = TomlTable(table.take(one), f"{where}.{one}", errors)
         others = given[one]
         for other in list(others) if isinstance(others, Mapping) else []:
-            value = inner.real(other, 0.0, 0.0, 60_000.0)
+            value = float(inner.number(other, "float", 0, 60_000))
             key = f"{where}.{one}.{other}"
             unknown = [dc for dc in (one, other) if dcs and dc not in dcs]
             pair = frozenset((one, other))
@@ -490,12 +352,10 @@ def _pairs(
     return MappingProxyType(pairs)
 
 
-def _tls(table: TomlTable, folder: Path, secrets: bool) -> Tls:
-    """Read the `[tls]` table. If `secrets` is set, check that its files are readable."""
-    files = {key: table.text(key) for key in ("cert", "key", "ca")}
-    clients = table.flag("clients", False)
-    peers = table.flag("peers", False)
-    table.done()
+def _tls(table: TomlTable, values: dict[str, Any], folder: Path, secrets: bool) -> Tls:
+    """Check the `[tls]` table. If `secrets` is set, check that its files are readable."""
+    files = {row.name: values[row.name] for row in rows("tls") if row.is_file}
+    clients, peers = values["clients"], values["peers"]
     for key, value in files.items():
         if value:
             files[key] = str(folder / value)
@@ -507,7 +367,7 @@ def _tls(table: TomlTable, folder: Path, secrets: bool) -> Tls:
             table.error(key, "is missing: nodes check each other's certificates against it")
     if any(files.values()) and not (clients or peers):
         table.error("", "set clients or peers to true, or remove the files")
-    return Tls(**files, clients=clients, peers=peers)
+    return Tls(**values | files)
 
 
 def _check_readable(table: TomlTable, key: str, path: str) -> bytes:
@@ -520,16 +380,8 @@ def _check_readable(table: TomlTable, key: str, path: str) -> bytes:
         return b""
 
 
-def _limits(table: TomlTable) -> Limits:
-    """Read the `[limits]` table, and check that its limits fit together."""
-    default = Limits()
-    made = Limits(
-        **{
-            key: table.number(key, getattr(default, key), low, high)
-            for key, (low, high) in _LIMIT_RANGES.items()
-        }
-    )
-    table.done()
+def _limits(table: TomlTable, made: Limits) -> Limits:
+    """Check that the limits fit together, and return them."""
     needed = made.value_bytes_max + limits.STORE_KEY_BYTES_MAX
     if needed > made.command_bytes_max:
         table.error(
@@ -546,18 +398,8 @@ def _limits(table: TomlTable) -> Limits:
     return made
 
 
-def _locks(table: TomlTable, nodes: tuple[NodeConfig, ...]) -> Locks:
-    """Read the `[locks]` table, and check it against the number of nodes."""
-    default = Locks()
-    made = Locks(
-        words=table.text("words", default.words, among=("few", "all")),
-        super_file=table.text("super_file"),
-        **{
-            key: table.number(key, getattr(default, key), low, high)
-            for key, (low, high) in _LOCKS_RANGES.items()
-        },
-    )
-    table.done()
+def _locks(table: TomlTable, made: Locks, nodes: tuple[NodeConfig, ...]) -> Locks:
+    """Check the settings of the lock service against the number of nodes, and return them."""
     count = sum(node.weight > 0 for node in nodes)
     if made.replicas and (made.replicas % 2 == 0 or made.replicas > count):
         table.error("replicas", f"must be odd, and at most {count}: the nodes that have a weight")
@@ -610,46 +452,6 @@ def _checked_passwords(top: TomlTable, key: str, given: str) -> tuple[str, str]:
     if "\0" in given:
         top.error(key, "the password contains a NUL character")
     return both
-
-
-def _layout(
-    nodes: tuple[NodeConfig, ...],
-    shards: int,
-    replicas: int | Mapping[str, int],
-    leaders: tuple[str, ...],
-    errors: ConfigErrors,
-) -> Layout | None:
-    """Place the shards on the nodes. Return None if that fails, or if there are errors already."""
-    if errors:
-        return None
-    try:
-        return Layout.of_nodes([node.placed for node in nodes], shards, replicas, leaders)
-    except RingleaderError as error:
-        errors.add("replicas", str(error))
-        return None
-
-
-# --- timing -------------------------------------------------------------------------------------
-
-
-def _timing(table: TomlTable) -> tuple[dict[str, int], frozenset[str]]:
-    """Read the `[timing]` table. Return the times that it sets, and the keys that are "auto"."""
-    times = {}
-    auto = set()
-    for key, low, high in (
-        ("tick_ms", 1, 1_000),
-        ("heartbeat_ms", 1, 60_000),
-        ("election_ms", 2, 300_000),
-    ):
-        if table.peek(key, AUTO) == AUTO:
-            table.take(key)
-            auto.add(key)
-        else:
-            times[key] = table.number(key, low, low, high, unit="ms")
-    times["settle_ms"] = table.number("settle_ms", 2_000, 0, 10**9, unit="ms")
-    times["readonly_bound_ms"] = table.number("readonly_bound_ms", 5_000, 1, 10**9, unit="ms")
-    table.done()
-    return times, frozenset(auto)
 
 
 def _settled(

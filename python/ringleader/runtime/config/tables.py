@@ -1,16 +1,87 @@
-"""Reads TOML tables strictly, and collects all errors, each with its key and the remedy."""
+"""Defines a row of the table of settings, and reads TOML strictly by such rows."""
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
+from dataclasses import MISSING, dataclass, field, fields, replace
 from typing import Any
 
 from ringleader import limits
 from ringleader.errors import ClusterFileError, nearest
 
+AUTO = "auto"
 _BARE = re.compile(r"[A-Za-z0-9_-]+")
+#: The TOML values that each simple type takes, and how an error names them.
+_KINDS: dict[str, tuple[tuple[type, ...], str]] = {
+    "str": ((str,), "a string in quotes"),
+    "int": ((int,), "a whole number"),
+    "float": ((float, int), "a number"),
+    "bool": ((bool,), "true or false"),
+}
+
+
+@dataclass(frozen=True)
+class Setting:
+    """One row of the table of settings in `cluster.py`."""
+
+    #: MISSING means that the dataclass has no default, and that the file's is 0 or "".
+    default: Any
+    #: The lowest and highest number, the valid words, or a pattern with the advice on a mismatch.
+    allowed: tuple[Any, ...]
+    #: Markdown for the reference. A flag shows the first sentence.
+    help: str
+    #: The field's name and annotation, and the dotted key of the file. `rows_of` fills these in.
+    attribute: str = ""
+    kind: str = "str"
+    key: str = ""
+    #: The advice if the key is missing, which makes it required.
+    needed: str = ""
+    #: The default in words, where its value does not explain it.
+    shown: str = ""
+    #: The variable without RINGLEADER_; by default the key in capitals. None means no variable.
+    variable: str | None = ""
+    #: The default in the environment, where it differs: as a value, or in words.
+    env_default: Any = None
+    env_shown: str = ""
+    #: The flags of `ringleader join` and of `ringleader serve --class`.
+    join: str = ""
+    serve: str = ""
+    #: Why `node.toml` refuses the key, and why a member of a class ignores its variable.
+    not_local: str = ""
+    store_only: str = ""
+    #: Whether this is a node's key that `node.toml` holds, because the cluster map does not.
+    is_own: bool = False
+    is_file: bool = False
+    is_auto: bool = False
+
+    @property
+    def table(self) -> str:
+        """The name of the setting's TOML table, or "" for the top level."""
+        return self.key.rpartition(".")[0]
+
+    @property
+    def name(self) -> str:
+        """The key within its table."""
+        return self.key.rpartition(".")[2]
+
+
+def setting(default: Any, allowed: tuple[Any, ...], help: str, **more: Any) -> Any:
+    """Return a field of a dataclass that is a setting. The arguments are those of `Setting`."""
+    metadata = {"row": Setting(default, allowed, help, **more)}
+    if isinstance(default, Mapping):
+        return field(default_factory=lambda: default, metadata=metadata)
+    return field(default=default, metadata=metadata)
+
+
+def rows_of(owner: type, prefix: str = "") -> list[Setting]:
+    """Return the settings among the fields of a dataclass, whose keys begin with `prefix`."""
+    return [
+        replace(row, attribute=it.name, kind=str(it.type), key=row.key or prefix + it.name)
+        for it in fields(owner)
+        if (row := it.metadata.get("row"))
+    ]
 
 
 class ConfigErrors:
@@ -61,10 +132,6 @@ class TomlTable:
         """Record an error about one key of this table, or about the table if `name` is empty."""
         self.errors.add(self.key(name), text)
 
-    def peek(self, name: str, default: Any = None) -> Any:
-        """Return a key's value unchecked, and do not mark the key as read."""
-        return self._left.get(name, default)
-
     def take(self, name: str, default: Any = None, *, needed: str = "") -> Any:
         """Return a key's value unchecked, and mark the key as read.
 
@@ -77,77 +144,30 @@ class TomlTable:
             self.error(name, f"is missing: {needed}")
         return default
 
-    def text(
-        self,
-        name: str,
-        default: str = "",
-        *,
-        needed: str = "",
-        pattern: re.Pattern[str] | None = None,
-        of: str = "",
-        among: Collection[str] = (),
-    ) -> str:
-        """Read and validate a string setting.
+    def read(self, row: Setting) -> Any:
+        """Read and validate one setting. A value that is no simple type is left to the caller."""
+        name, is_there = row.name, row.name in self._left
+        default = AUTO if row.is_auto else row.default
+        if default is MISSING:
+            default = _KINDS[row.kind][0][0]() if row.kind in _KINDS else None
+        value = self.take(name, default, needed=row.needed)
+        if not is_there or row.kind not in _KINDS or (row.is_auto and value == AUTO):
+            return value
+        if fault := _fault(row, value, is_default=value == default and not row.needed):
+            self.error(name, fault)
+            return default
+        return float(value) if row.kind == "float" else value
 
-        Args:
-            needed: makes the key mandatory, and is the advice if it is missing.
-            pattern: must match the whole value.
-            of: the advice if `pattern` does not match.
-            among: the allowed values.
-        """
-        there = name in self._left
-        value = self.take(name, default, needed=needed)
-        if not there:
-            return default
-        if not isinstance(value, str):
-            self.error(name, f"must be a string in quotes, not {kind_of(value)}")
-            return default
-        if among and value not in among:
-            self.error(name, f"{value!r} is not one of {listed(among)}{nearest(value, among)}")
-            return default
-        left_out = value == default and not needed  # an explicit default is always valid
-        if pattern is not None and not left_out and not pattern.fullmatch(value):
-            self.error(name, f"invalid value {value!r}: {of}")
-            return default
-        if "\0" in value:
-            self.error(name, "contains a NUL character")
-            return default
-        return value
+    def read_all(self, rows: Iterable[Setting]) -> dict[str, Any]:
+        """Read these settings, and return their values by attribute."""
+        return {row.attribute: self.read(row) for row in rows}
 
-    def number(
-        self, name: str, default: int, low: int, high: int, *, unit: str = "", needed: str = ""
-    ) -> int:
-        """Read an integer setting between `low` and `high`. With `needed`, the key is mandatory."""
-        there = name in self._left
-        value = self.take(name, default, needed=needed)
-        if not there:
-            return default
-        if isinstance(value, bool) or not isinstance(value, int):
-            self.error(name, f"must be a whole number, not {kind_of(value)}")
-            return default
-        if not low <= value <= high:
-            self.error(name, f"{value} is not between {low} and {high}{unit and f' {unit}'}")
-            return default
-        return value
-
-    def real(self, name: str, default: float, low: float, high: float) -> float:
-        """Read a numeric setting between `low` and `high`, and return it as a float."""
-        value = self.take(name, default)
-        if isinstance(value, bool) or not isinstance(value, int | float):
-            self.error(name, f"must be a number, not {kind_of(value)}")
-            return default
-        if not low <= value <= high:  # rejects NaN, too
-            self.error(name, f"{value} is not between {low:g} and {high:g}")
-            return default
-        return float(value)
-
-    def flag(self, name: str, default: bool) -> bool:
-        """Read a setting that must be true or false."""
-        value = self.take(name, default)
-        if not isinstance(value, bool):
-            self.error(name, f"must be true or false, not {kind_of(value)}")
-            return default
-        return value
+    def number(self, name: str, kind: str, low: float, high: float) -> Any:
+        """Read a number whose key the user has chosen, such as the name of a datacenter."""
+        value = self.take(name)
+        if fault := _fault(Setting(low, (low, high), "", kind=kind), value):
+            self.error(name, fault)
+        return low if fault else value
 
     def done(self) -> None:
         """Report each key of the table that was not read as an unknown key."""
@@ -155,6 +175,24 @@ class TomlTable:
             near = nearest(name, self._known)
             known = "" if near else f"; the keys are {listed(self._known)}"
             self.error(name, f"unknown key{near}{known}")
+
+
+def _fault(row: Setting, value: Any, *, is_default: bool = False) -> str:
+    """Return why a value is invalid for a setting, or "". A default fits every pattern."""
+    (types, wanted), allowed = _KINDS[row.kind], row.allowed
+    if not isinstance(value, types) or isinstance(value, bool) != (row.kind == "bool"):
+        return f"must be {wanted}, not {kind_of(value)}"
+    if not isinstance(value, str):
+        if not allowed or allowed[0] <= value <= allowed[1]:  # NaN is outside, too
+            return ""
+        low, high = (f"{it:g}" if row.kind == "float" else it for it in allowed)
+        return f"{value} is not between {low} and {high}" + " ms" * (row.table == "timing")
+    if allowed and isinstance(allowed[0], re.Pattern):
+        if not is_default and not allowed[0].fullmatch(value):
+            return f"invalid value {value!r}: {allowed[1]}"
+    elif allowed and value not in allowed:
+        return f"{value!r} is not one of {listed(allowed)}{nearest(value, allowed)}"
+    return "contains a NUL character" if "\0" in value else ""
 
 
 def kind_of(value: object) -> str:
@@ -179,7 +217,7 @@ def toml(value: Any) -> str:
     if isinstance(value, Mapping):
         pairs = (f"{toml_key(key)} = {toml(each)}" for key, each in value.items())
         return "{ " + ", ".join(pairs) + " }"
-    if isinstance(value, list):
+    if isinstance(value, list | tuple):
         return "[" + ", ".join(toml(each) for each in value) + "]"
     return repr(value)
 
