@@ -41,30 +41,48 @@ RL_INLINE uint64_t behind_of(const rl_ring *ring) {
     return 0 - ((uint64_t)1 << (64 - ring->start_bits));
 }
 
-RL_INLINE uint32_t owner_of(const rl_multiprobe *multi, uint64_t hash) {
-    const rl_ring *ring = &multi->ring;
-    const uint32_t shift = 64 - ring->start_bits;
-    const uint64_t behind = behind_of(ring);
-    closest best = {UINT64_MAX, UINT64_MAX};
-    for (uint32_t i = 0; i < multi->probes; i++) {
-        uint64_t probe = rl_placer_rehash(hash, i);
-        uint64_t token = multi->firsts[probe >> shift];
-        uint64_t distance = token - probe;
-        if (RL_UNLIKELY(distance > behind)) {
-            token = ring->tokens[point_after(ring, probe)];
-            distance = token - probe;
-        }
-        if (is_closer(distance, token, best)) {
-            best.distance = distance;
-            best.token = token;
-        }
-    }
-    return ring->owners[rl_ring_find(ring, best.token)];
-}
-
+/* No branch depends on the keys. Probes behind the first point of their bucket go to a list, and
+ * are settled after all others of a batch. Until then, they seem farther than they are. */
 static void owners_scalar(const rl_multiprobe *multi, const uint64_t *hashes, size_t count,
                           uint32_t *out) {
-    for (size_t i = 0; i < count; i++) out[i] = owner_of(multi, hashes[i]);
+    enum { BATCH = 64, ASIDE_MAX = 2 * RL_PROBES_MAX };
+    const rl_ring *ring = &multi->ring;
+    const uint64_t *firsts = multi->firsts, behind = behind_of(ring);
+    const uint32_t shift = 64 - ring->start_bits, probes = multi->probes;
+    uint64_t aside[ASIDE_MAX];
+    uint8_t aside_keys[ASIDE_MAX];
+    closest best[BATCH];
+    for (size_t size; count > 0; count -= size, hashes += size, out += size) {
+        size_t aside_count = 0;
+        for (size = 0; size < count && size < BATCH && aside_count + probes <= ASIDE_MAX; size++) {
+            const uint64_t hash = hashes[size];
+            uint64_t least = UINT64_MAX, nearest = UINT64_MAX;
+            for (uint32_t i = 0; i < probes; i++) {
+                const uint64_t probe = rl_placer_rehash(hash, i), token = firsts[probe >> shift];
+                const uint64_t distance = token - probe;
+                aside[aside_count] = probe;
+                aside_keys[aside_count] = (uint8_t)size;
+                aside_count += distance > behind;
+                if (RL_UNLIKELY(distance == least)) {
+                    if (token < nearest) nearest = token;
+                    continue;
+                }
+                nearest = distance < least ? token : nearest;
+                least = distance < least ? distance : least;
+            }
+            best[size].distance = least;
+            best[size].token = nearest;
+        }
+        for (size_t a = 0; a < aside_count; a++) {
+            const uint64_t token = ring->tokens[point_after(ring, aside[a])];
+            closest *own = best + aside_keys[a];
+            if (RL_UNLIKELY(is_closer(token - aside[a], token, *own))) {
+                own->distance = token - aside[a];
+                own->token = token;
+            }
+        }
+        for (size_t i = 0; i < size; i++) out[i] = ring->owners[rl_ring_find(ring, best[i].token)];
+    }
 }
 
 #if RL_X86_64

@@ -84,7 +84,7 @@ static uint32_t pick_even(const uint64_t *salts, uint32_t lo, uint32_t hi, uint6
     return at;
 }
 
-static uint32_t pick_weighted(const rl_rendezvous *state, uint32_t lo, uint32_t hi,
+static uint32_t pick_by_times(const rl_rendezvous *state, uint32_t lo, uint32_t hi,
                               uint64_t hash) {
     uint64_t best_draw = rl_mix(hash, state->salts[lo]);
     double best = rl_rendezvous_exponential(best_draw) / state->weights[lo];
@@ -101,6 +101,32 @@ static uint32_t pick_weighted(const rl_rendezvous *state, uint32_t lo, uint32_t 
         }
     }
     return at;
+}
+
+/* The entry of the least bound wins if its time is before the second least bound, as it is for
+ * nearly every hash. Bounds are not negative, so they are ordered like their bits, and integers are
+ * compared without a branch. The last bits hold the entry's place, and are cut off again. */
+static uint32_t pick_weighted(const rl_rendezvous *state, uint32_t lo, uint32_t hi,
+                              uint64_t hash) {
+    const uint64_t places = UINT32_MAX;
+    uint64_t least = UINT64_MAX, second = UINT64_MAX;
+    if (hi - lo == 1) return lo;
+    for (size_t j = lo; j < hi; j++) {
+        const double half = (double)(int64_t)(rl_mix(hash, state->salts[j]) >> 1) * state->bounds[j];
+        uint64_t mark;
+        memcpy(&mark, &half, sizeof mark);
+        mark = (mark & ~places) | j;
+        const uint64_t larger = mark > least ? mark : least;
+        second = larger < second ? larger : second;
+        least = mark < least ? mark : least;
+    }
+    const uint32_t at = (uint32_t)least;
+    const double time =
+        rl_rendezvous_exponential(rl_mix(hash, state->salts[at])) / state->weights[at];
+    double next;
+    second &= ~places;
+    memcpy(&next, &second, sizeof next);
+    return time < next + next ? at : pick_by_times(state, lo, hi, hash);
 }
 
 #if RL_X86_64
