@@ -16,7 +16,6 @@ from csrc.continuum cimport (
 )
 from csrc.hash cimport rl_span
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
-from csrc.tablecell cimport rl_cell_take
 
 from ringleader import limits
 from ringleader.errors import LimitError
@@ -249,32 +248,18 @@ cdef class Continuum:
         return (<object>point.high << 64) | <object>point.low
 
 
-@cython.no_gc_clear
-cdef class NodeLookup:
+class NodeLookup:
     """A base class whose `get_node` runs without a Python frame.
 
-    `_state` is a tuple that begins with a `Continuum`, or with another object that has `node_of`.
-    One thread may replace it while others read it.
+    The attribute `_ringleader_state` is a tuple that begins with a `Continuum`, or with another
+    object that has `node_of`. One thread may replace it while others read it.
     """
-
-    cdef list _cell
-
-    def __cinit__(self):
-        self._cell = [(Continuum(False),)]
-
-    @property
-    def _state(self):
-        return rl_cell_take(self._cell)
-
-    @_state.setter
-    def _state(self, state):
-        if not isinstance(state, tuple) or len(<tuple>state) == 0:
-            raise TypeError("the state must be a tuple that begins with the points")
-        self._cell[0] = state
 
     def get_node(self, key):
         """Return the name of the node that `key` belongs to, or None if the ring is empty."""
-        state = rl_cell_take(self._cell)
+        state = self._ringleader_state
+        if not isinstance(state, tuple) or len(<tuple>state) == 0:
+            raise TypeError("the state must be a tuple that begins with the points")
         points = (<tuple>state)[0]
         if type(points) is Continuum:
             return (<Continuum>points)._node_of(key)

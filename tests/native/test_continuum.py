@@ -79,6 +79,10 @@ def test_a_key_goes_to_the_first_point_strictly_above_it(kernel: ModuleType) -> 
 
 def test_bad_arguments_are_refused(kernel: ModuleType) -> None:
     ring = kernel.Continuum(True).with_points([("a", bytes(4))])
+
+    def lookup_in(state: object) -> Any:
+        return type("Ring", (kernel.NodeLookup,), {"_ringleader_state": state})()
+
     for error, function, *arguments in (
         (ValueError, kernel.numbered_points, b"a", -1, 0),
         (ValueError, kernel.numbered_points, b"a", 1, 5),
@@ -93,9 +97,9 @@ def test_bad_arguments_are_refused(kernel: ModuleType) -> None:
         (UnicodeEncodeError, ring.node_of, "\ud800"),
         (IndexError, ring.node_at, 1),
         (IndexError, ring.point_at, -1),
-        (TypeError, setattr, kernel.NodeLookup(), "_state", ()),
-        (TypeError, setattr, kernel.NodeLookup(), "_state", [ring]),
+        (TypeError, lookup_in(()).get_node, "k"),
+        (TypeError, lookup_in([ring]).get_node, "k"),
     ):
         with pytest.raises(error):
             function(*arguments)
-    assert kernel.NodeLookup().get_node("k") is None
+    assert lookup_in((kernel.Continuum(False),)).get_node("k") is None

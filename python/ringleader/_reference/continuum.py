@@ -112,20 +112,13 @@ class Continuum:
 
 
 class NodeLookup:
-    """A base class with `get_node`. `_state` is a tuple that begins with the points."""
+    """A base class with `get_node`. `_ringleader_state` is a tuple that begins with the points."""
 
-    _cell: tuple[Any, ...] = (Continuum(False),)
-
-    @property
-    def _state(self) -> Any:
-        return self._cell
-
-    @_state.setter
-    def _state(self, state: Any) -> None:
-        if not isinstance(state, tuple) or not state:
-            raise TypeError("the state must be a tuple that begins with the points")
-        self._cell = state
+    _ringleader_state: Any
 
     def get_node(self, key: object) -> Any:
         """Return the name of the node that `key` belongs to, or None if the ring is empty."""
-        return self._cell[0].node_of(key)
+        state = self._ringleader_state
+        if not isinstance(state, tuple) or not state:
+            raise TypeError("the state must be a tuple that begins with the points")
+        return state[0].node_of(key)

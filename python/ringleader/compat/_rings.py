@@ -82,18 +82,36 @@ def load_state(
     return State(continuum.Continuum(is_ketama).with_points(groups), nodes, counts)
 
 
+class ChangeLock(forks.Lock):
+    """A lock that is pickled and copied as a new one, so that a ring's `__dict__` can be too."""
+
+    __slots__ = ()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return ChangeLock, ()
+
+
+#: What pickles of release 0.3.0 have in place of the names with our prefix.
+_OLD_NAMES = ("_state", "_is_ketama", "_hash_fn", "_replicas", "_is_compiled", "_is_md5")
+
+
 class DropIn:
-    """The base class of the three rings: it pickles them, and checks their subclasses."""
+    """The base class of the three rings: it pickles them, and checks their subclasses.
+
+    A user's subclass may use any name that the original class does not. So all other private names
+    begin with `_ringleader_`. Python's own mangling would not do, as subclasses are often named
+    `HashRing` too.
+    """
 
     #: The library's private methods that decide where keys go. A drop-in has none of them.
-    _never_called: ClassVar[tuple[str, ...]] = ()
+    _ringleader_never_called: ClassVar[tuple[str, ...]] = ()
 
-    _state: State
-    _changing: forks.Lock
+    _ringleader_state: State
+    _ringleader_changing: ChangeLock
 
     def __init_subclass__(cls, **arguments: Any) -> None:
         super().__init_subclass__(**arguments)
-        for name in cls._never_called:
+        for name in cls._ringleader_never_called:
             if hasattr(cls, name):
                 raise TypeError(
                     f"{cls.__name__} overrides the private method {name}, which ringleader's "
@@ -103,12 +121,13 @@ class DropIn:
     def __reduce__(self) -> tuple[Any, ...]:
         return vars(copyreg)["__newobj__"], (type(self),), self.__getstate__()
 
-    def __getstate__(self) -> dict[str, Any]:
-        # The reference kernel keeps the state in `_cell`.
-        kept = {name: it for name, it in vars(self).items() if name not in {"_changing", "_cell"}}
-        return kept | {"_state": self._state}
-
-    def __setstate__(self, attributes: dict[str, Any]) -> None:
-        self._changing = forks.Lock()
-        for name, value in attributes.items():
+    def __setstate__(self, state: Any) -> None:
+        attributes, slots = state if isinstance(state, tuple) else (state, {})
+        if "_ringleader_state" not in attributes:
+            attributes = {
+                f"_ringleader{name}" if name in _OLD_NAMES else name: value
+                for name, value in attributes.items()
+            }
+        vars(self).update(attributes, _ringleader_changing=ChangeLock())
+        for name, value in slots.items():
             setattr(self, name, value)

@@ -40,12 +40,12 @@ class HashRing(DropIn):
         LimitError: the ring would have more points than `ringleader.limits` allows.
     """
 
-    _never_called = ("_generate_circle", "_hash_digest", "_hash_val")
+    _ringleader_never_called = ("_generate_circle", "_hash_digest", "_hash_val")
 
     def __init__(self, nodes: Collection[Any], weights: Mapping[Any, float] | None = None) -> None:
         # A subclass may find the positions of keys in its own way.
         own = type(self).gen_key, type(self).get_node_pos
-        self._is_compiled = own == (HashRing.gen_key, HashRing.get_node_pos)
+        self._ringleader_is_compiled = own == (HashRing.gen_key, HashRing.get_node_pos)
         self.nodes = nodes
         self.weights = weights or {}
         total = sum(self.weights.get(node, 1) for node in nodes)
@@ -54,30 +54,32 @@ class HashRing(DropIn):
             for node in nodes
         ]
         check_total(WORDS * sum(max(digests, 0) for _, _, digests in labels))
-        self._state = State(continuum.Continuum(True).with_points(numbered(labels, WORDS)), {}, {})
+        self._ringleader_state = State(
+            continuum.Continuum(True).with_points(numbered(labels, WORDS)), {}, {}
+        )
 
     @property
     def ring(self) -> dict[int, Any]:
         """The node of each point. Writing to this dictionary moves no key."""
-        return self._state.nodes_by_point
+        return self._ringleader_state.nodes_by_point
 
     @property
     def _sorted_keys(self) -> list[int]:
-        return self._state.sorted_points
+        return self._ringleader_state.sorted_points
 
     def get_node(self, string_key: str) -> Any:
         """Return the node that the key belongs to, or None if the ring is empty."""
-        if type(string_key) is str and self._is_compiled:
-            return self._state.points.node_of(string_key)
+        if type(string_key) is str and self._ringleader_is_compiled:
+            return self._ringleader_state.points.node_of(string_key)
         position = self.get_node_pos(string_key)
-        return None if position is None else self._state.points.node_at(position)
+        return None if position is None else self._ringleader_state.points.node_at(position)
 
     def get_node_pos(self, string_key: str) -> int | None:
         """Return the index of the key's point among all points, or None if the ring is empty."""
-        points = self._state.points
+        points = self._ringleader_state.points
         if not points:
             return None
-        if type(string_key) is str and self._is_compiled:
+        if type(string_key) is str and self._ringleader_is_compiled:
             return int(points.position_of(string_key))
         return bisect_right(self._sorted_keys, self.gen_key(string_key)) % len(points)
 
@@ -92,7 +94,7 @@ class HashRing(DropIn):
             yield None, None
             return
         seen: set[str] = set()
-        for node in self._state.walk(position):
+        for node in self._ringleader_state.walk(position):
             if (label := str(node)) not in seen:
                 seen.add(label)
                 if node:

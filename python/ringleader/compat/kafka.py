@@ -10,11 +10,13 @@ Kafka's Java client do by default.
 
 from __future__ import annotations
 
+import copyreg
+
 from ringleader import kernels
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any
+    from typing import Any, Self
 
 __all__ = ["Partitioner", "murmur2", "partitioner"]
 
@@ -30,13 +32,22 @@ class Partitioner:
 
     __call__ = staticmethod(partitioner)
 
-    def __init__(self) -> None:
+    def __new__(cls, *arguments: Any, **options: Any) -> Self:
         # Version 3 requires an instance of its own abstract class, which version 2 does not have.
+        # Neither unpickling nor every subclass calls `__init__`.
         try:
             from kafka.partitioner import Partitioner as Abstract
         except ImportError:
-            return
-        Abstract.register(Partitioner)
+            pass
+        else:
+            Abstract.register(Partitioner)
+        return super().__new__(cls)
+
+    def __init__(self) -> None:
+        """It takes no arguments, although `__new__` accepts those of any subclass."""
+
+    def __reduce__(self) -> tuple[Any, ...]:  # the protocols 0 and 1 would not call `__new__`
+        return vars(copyreg)["__newobj__"], (type(self),), self.__getstate__()
 
     def partition(
         self,

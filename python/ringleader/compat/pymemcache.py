@@ -6,11 +6,13 @@ Pass the class, not an instance: `HashClient(servers, hasher=Hasher)`. In Django
 
 from __future__ import annotations
 
+from functools import partial
+
 from ringleader import kernels
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
     from typing import Any
 
 __all__ = ["Hasher"]
@@ -24,31 +26,57 @@ class Hasher:
         '10.0.0.1:11211'
 
     Like pymemcache, it formats the key as text and hashes the low 8 bits of each character. So
-    `b"k"` is hashed as the text `b'k'`, and may have another node than `"k"`. It has no
-    `hash_function`: with a function of your own, keep `RendezvousHash`.
+    `b"k"` is hashed as the text `b'k'`, and may have another node than `"k"`. With a
+    `hash_function` of your own, lookups run in Python.
 
     Threads may look keys up while another thread adds or removes nodes. A lookup takes O(nodes).
 
     Args:
         nodes: the first nodes. `HashClient` passes none, and adds each server as "host:port".
         seed: the seed of MurmurHash3, of which the low 32 bits count.
+        hash_function: a function of a text and the seed, in place of MurmurHash3.
 
     Attributes:
         nodes: the list of nodes, in the order in which they were added.
     """
 
-    def __init__(self, nodes: Iterable[Any] | None = None, seed: int = 0) -> None:
+    # A user's subclass may use any name that `RendezvousHash` does not, so ours have a prefix.
+    _ringleader_seed = 0
+    _ringleader_function: Callable[[str], Any] | None = None
+    #: A copy of the nodes, and the table of that copy.
+    _ringleader_table: tuple[list[Any] | None, Any] = (None, None)
+
+    def __init__(
+        self,
+        nodes: Iterable[Any] | None = None,
+        seed: int = 0,
+        hash_function: Callable[[str, int], Any] | None = None,
+    ) -> None:
         if not isinstance(nodes, list):
             nodes = [] if nodes is None else list(nodes)
         self.nodes: list[Any] = nodes
-        self.seed = seed
-        self._hash_seed = seed & 0xFFFFFFFF  # As in pymemcache, assigning to `seed` moves no key.
-        self._table = self._build()
+        self.seed = seed  # As in pymemcache, assigning to it moves no key.
+        if hash_function is None:
+            self._ringleader_seed = seed & 0xFFFFFFFF
+        else:
+            self._ringleader_function = partial(_seeded, hash_function, seed)
 
-    def _build(self) -> tuple[list[Any], kernels.clients.Servers]:
-        """Return a copy of the nodes, and the table of that copy."""
-        nodes = list(self.nodes)
-        return nodes, kernels.clients.Servers(tuple(nodes), self._hash_seed)
+    @property
+    def hash_function(self) -> Callable[[str], Any]:
+        """The function that scores the text "<node>-<key>". You can assign another one."""
+        return self._ringleader_function or partial(_murmur3, self._ringleader_seed)
+
+    @hash_function.setter
+    def hash_function(self, function: Callable[[str], Any]) -> None:
+        self._ringleader_function = function
+
+    def __setstate__(self, state: Any) -> None:
+        attributes, slots = state if isinstance(state, tuple) else (state, {})
+        vars(self).update(attributes)
+        if not {"_ringleader_seed", "_ringleader_function"} & attributes.keys():
+            self._ringleader_seed = attributes.get("_hash_seed", 0)  # a pickle of release 0.3.0
+        for name, value in slots.items():
+            setattr(self, name, value)
 
     def add_node(self, node: Any) -> None:
         """Add a node, unless it is there already. Keys move only to this node."""
@@ -68,9 +96,31 @@ class Hasher:
 
     def get_node(self, key: object) -> Any:
         """Return the node of a key, or None if there are no nodes."""
+        if (score := self._ringleader_function) is not None:
+            return _highest(self.nodes, key, score)
         # Servers come one by one, so the first lookup after a change builds the table. Comparing
         # the lists needs no lock, and also notices a program that edits `nodes` itself.
-        nodes, servers = self._table
+        nodes, servers = self._ringleader_table
         if nodes != self.nodes:
-            _, servers = self._table = self._build()
+            nodes = list(self.nodes)
+            servers = kernels.clients.Servers(tuple(nodes), self._ringleader_seed)
+            self._ringleader_table = nodes, servers
         return servers.owner(key)
+
+
+def _seeded(function: Callable[[str, int], Any], seed: int, text: str) -> Any:
+    return function(text, seed)
+
+
+def _murmur3(seed: int, text: str) -> int:
+    return kernels.hashing.murmur3_x86_32(bytes(ord(letter) & 255 for letter in text), seed)
+
+
+def _highest(nodes: Iterable[Any], key: object, score: Callable[[str], Any]) -> Any:
+    """The node of the highest score. As in pymemcache, a score below -1 never wins."""
+    best, winner = -1, None
+    for node in tuple(nodes):
+        own = score(f"{node}-{key}")
+        if own >= best:
+            best, winner = own, node if own > best else max(str(node), str(winner))
+    return winner

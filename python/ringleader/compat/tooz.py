@@ -11,8 +11,7 @@ import hashlib
 import sys
 from functools import cache
 
-from ringleader import forks
-from ringleader.compat._rings import DropIn, State, check_total
+from ringleader.compat._rings import ChangeLock, DropIn, State, check_total
 from ringleader.errors import RingleaderError
 from ringleader.kernels import continuum
 
@@ -75,7 +74,7 @@ class HashRing(DropIn):
     DEFAULT_PARTITION_NUMBER = 32
     DEFAULT_HASH_FUNCTION = "md5"
 
-    _never_called = ("_hash2int", "_get_partition", "_get_node")
+    _ringleader_never_called = ("_hash2int", "_get_partition", "_get_node")
 
     def __init__(
         self,
@@ -90,28 +89,28 @@ class HashRing(DropIn):
             )
         self._partition_number = partitions
         self._hash_function = hash_function
-        self._is_md5 = hash_function == "md5"
-        self._changing = forks.Lock()
-        self._state = State(continuum.Continuum(False), {}, {})
+        self._ringleader_is_md5 = hash_function == "md5"
+        self._ringleader_changing = ChangeLock()
+        self._ringleader_state = State(continuum.Continuum(False), {}, {})
         # As in tooz, the order of the set decides who gets the points that two nodes share.
         self.add_nodes(set(nodes))
 
     @property
     def nodes(self) -> dict[Any, int]:
         """The weight of each node. The dictionary does not follow later changes."""
-        return self._state.nodes
+        return self._ringleader_state.nodes
 
     def __len__(self) -> int:
         """Return the number of points."""
-        return len(self._state.points)
+        return len(self._ringleader_state.points)
 
-    def _hash(self, data: bytes) -> Any:
-        return hashlib.new(self._hash_function, data, usedforsecurity=not self._is_md5)
+    def _ringleader_hash(self, data: bytes) -> Any:
+        return hashlib.new(self._hash_function, data, usedforsecurity=not self._ringleader_is_md5)
 
-    def _points(self, node: Any, weight: int) -> bytes:
+    def _ringleader_points(self, node: Any, weight: int) -> bytes:
         """The digests of the node's name, repeated twice, three times and so on."""
         name = node if isinstance(node, bytes) else node.encode("utf-8")
-        running = self._hash(name)
+        running = self._ringleader_hash(name)
         digests = []
         for _ in range(self._partition_number * weight):
             running.update(name)
@@ -132,10 +131,10 @@ class HashRing(DropIn):
         if not added:
             return
         check_total(len(added) * range(self._partition_number * weight).stop)
-        groups = [(node, self._points(node, weight)) for node in added]
-        with self._changing:
-            points, weights, _ = self._state
-            self._state = State(
+        groups = [(node, self._ringleader_points(node, weight)) for node in added]
+        with self._ringleader_changing:
+            points, weights, _ = self._ringleader_state
+            self._ringleader_state = State(
                 points.with_points(groups), weights | dict.fromkeys(added, weight), {}
             )
 
@@ -145,12 +144,14 @@ class HashRing(DropIn):
         Raises:
             UnknownNode: the ring has no such node.
         """
-        with self._changing:
-            weights = dict(self._state.nodes)
+        with self._ringleader_changing:
+            weights = dict(self._ringleader_state.nodes)
             if node not in weights:
                 raise _unknown_node(node)
-            going = self._points(node, weights.pop(node))
-            self._state = State(self._state.points.without_points(going), weights, {})
+            going = self._ringleader_points(node, weights.pop(node))
+            self._ringleader_state = State(
+                self._ringleader_state.points.without_points(going), weights, {}
+            )
 
     def get_nodes(
         self, data: bytes, ignore_nodes: Iterable[Any] | None = None, replicas: int = 1
@@ -168,12 +169,12 @@ class HashRing(DropIn):
             TypeError: `data` is not bytes.
             IndexError: there are nodes, but none has a point.
         """
-        state = self._state
-        if replicas == 1 and not ignore_nodes and type(data) is bytes and self._is_md5:
+        state = self._ringleader_state
+        if replicas == 1 and not ignore_nodes and type(data) is bytes and self._ringleader_is_md5:
             node = state.points.node_of_bytes(data)
             if node is not None and state.nodes:
                 return {node}
-        position = state.points.position_above(self._hash(data).digest()[:POINT_BYTES])
+        position = state.points.position_above(self._ringleader_hash(data).digest()[:POINT_BYTES])
         ignored = set(ignore_nodes or ())
         wanted = min(replicas, len(state.nodes) - sum(node in state.nodes for node in ignored))
         found: set[Any] = set()

@@ -5,8 +5,7 @@ from __future__ import annotations
 import struct
 from collections import Counter
 
-from ringleader import forks
-from ringleader.compat._rings import DropIn, State, check_total, numbered
+from ringleader.compat._rings import ChangeLock, DropIn, State, check_total, numbered
 from ringleader.compat.uhashring.custom import CustomPoints
 from ringleader.kernels import continuum
 
@@ -70,7 +69,7 @@ class HashRing(DropIn, continuum.NodeLookup):
         LimitError: the ring would have more points than `ringleader.limits` allows.
     """
 
-    _never_called = ("_configure_nodes", "_get", "_get_pos")
+    _ringleader_never_called = ("_configure_nodes", "_get", "_get_pos")
 
     def __init__(
         self,
@@ -82,36 +81,38 @@ class HashRing(DropIn, continuum.NodeLookup):
         replicas: int = DIGEST_WORDS,
         **ignored: Any,
     ) -> None:
-        self._is_ketama = hash_fn == "ketama"
-        if hash_fn and not self._is_ketama and not callable(hash_fn):
+        self._ringleader_is_ketama = hash_fn == "ketama"
+        if hash_fn and not self._ringleader_is_ketama and not callable(hash_fn):
             raise TypeError(f'hash_fn must be a function or "ketama", not {hash_fn!r}')
         if weight_fn and not callable(weight_fn):
             raise TypeError(f"weight_fn must be a function, not {weight_fn!r}")
         if vnodes is None:
-            vnodes = KETAMA_VNODES if self._is_ketama else VNODES
-        self._hash_fn = hash_fn if hash_fn and callable(hash_fn) else None
+            vnodes = KETAMA_VNODES if self._ringleader_is_ketama else VNODES
+        self._ringleader_hash_fn = hash_fn if hash_fn and callable(hash_fn) else None
         self._default_vnodes = vnodes
         self._weight_fn = weight_fn
-        self._replicas = replicas
-        self._changing = forks.Lock()
-        self._state = self._empty()
+        self._ringleader_replicas = replicas
+        self._ringleader_changing = ChangeLock()
+        self._ringleader_state = self._ringleader_empty()
         if isinstance(nodes, str):
             nodes = [nodes]
         if isinstance(nodes, list):
-            self._rebuild({name: self._settings(name, {}) for name in nodes})
+            self._ringleader_rebuild({name: self._ringleader_settings(name, {}) for name in nodes})
         elif isinstance(nodes, dict):
-            self._rebuild({name: self._settings(name, nodes[name]) for name in nodes})
+            self._ringleader_rebuild(
+                {name: self._ringleader_settings(name, nodes[name]) for name in nodes}
+            )
         else:
             raise ValueError(f"nodes must be a name, a list or a dict, not {type(nodes).__name__}")
 
     # --- changes --------------------------------------------------------------------------------
 
-    def _empty(self) -> State:
-        if self._hash_fn:
-            return State(CustomPoints(self._hash_fn, {}), {}, Counter())
-        return State(continuum.Continuum(self._is_ketama), {}, Counter())
+    def _ringleader_empty(self) -> State:
+        if self._ringleader_hash_fn:
+            return State(CustomPoints(self._ringleader_hash_fn, {}), {}, Counter())
+        return State(continuum.Continuum(self._ringleader_is_ketama), {}, Counter())
 
-    def _settings(self, name: Any, given: int | Settings) -> Settings:
+    def _ringleader_settings(self, name: Any, given: int | Settings) -> Settings:
         """Complete what the caller has given for a node. Unknown settings are ignored."""
         if isinstance(given, int):
             given = {"weight": given}
@@ -127,20 +128,20 @@ class HashRing(DropIn, continuum.NodeLookup):
             settings["weight"] = self._weight_fn(**settings)
         return settings
 
-    def _rebuild(self, nodes: dict[Any, Settings]) -> None:
+    def _ringleader_rebuild(self, nodes: dict[Any, Settings]) -> None:
         """Publish the ring that has these nodes, whatever it had before."""
-        if self._is_ketama:
-            self._state = self._ketama(nodes)
+        if self._ringleader_is_ketama:
+            self._ringleader_state = self._ringleader_ketama(nodes)
         else:
-            self._state = self._extended(self._empty(), nodes)
+            self._ringleader_state = self._ringleader_extended(self._ringleader_empty(), nodes)
 
-    def _ketama(self, nodes: dict[Any, Settings]) -> State:
+    def _ringleader_ketama(self, nodes: dict[Any, Settings]) -> State:
         total = sum(settings["weight"] for settings in nodes.values())
         digests = {
             name: _count(settings["vnodes"] * len(nodes) * settings["weight"] // total)
             for name, settings in nodes.items()
         }
-        words = _count(self._replicas) if any(digests.values()) else 0
+        words = _count(self._ringleader_replicas) if any(digests.values()) else 0
         if words > DIGEST_WORDS:
             raise IndexError(f"replicas={words}, but a digest has only {DIGEST_WORDS} words")
         counts = Counter({name: count * words for name, count in digests.items() if count * words})
@@ -148,7 +149,7 @@ class HashRing(DropIn, continuum.NodeLookup):
         labels = ((name, f"{name}", digests[name]) for name in counts)
         return State(continuum.Continuum(True).with_points(numbered(labels, words)), nodes, counts)
 
-    def _extended(self, state: State, added: dict[Any, Settings]) -> State:
+    def _ringleader_extended(self, state: State, added: dict[Any, Settings]) -> State:
         """Give points to nodes that have none in `state`. The ring is not ketama."""
         counts = Counter(state.counts)
         labels = []
@@ -158,16 +159,16 @@ class HashRing(DropIn, continuum.NodeLookup):
                 labels.append((name, f"{name}", count))
         check_total(counts.total())
         groups: Any = numbered(labels)
-        if hash_fn := self._hash_fn:
+        if hash_fn := self._ringleader_hash_fn:
             groups = (
                 (name, [hash_fn(f"{label}-{number}") for number in range(count)])
                 for name, label, count in labels
             )
         return State(state.points.with_points(groups), state.nodes | added, counts)
 
-    def _without_points(self, name: Any, nodes: dict[Any, Settings]) -> State:
+    def _ringleader_without_points(self, name: Any, nodes: dict[Any, Settings]) -> State:
         """Take a node's points away. One that it had taken from another node is not returned."""
-        points, _, counts = self._state
+        points, _, counts = self._ringleader_state
         if name in counts:
             points, counts = points.without_node(name), Counter(counts)
             del counts[name]
@@ -181,9 +182,9 @@ class HashRing(DropIn, continuum.NodeLookup):
             conf: a whole weight, or a dictionary of settings as for the class.
         """
         hash(nodename)  # uhashring refuses such a name before it looks at the settings.
-        new = self._settings(nodename, conf)
-        with self._changing:
-            state = self._state
+        new = self._ringleader_settings(nodename, conf)
+        with self._ringleader_changing:
+            state = self._ringleader_state
             old = state.nodes.get(nodename)
             nodes = state.nodes | {nodename: new}
             # uhashring computes points again only for a new weight, or if one of these settings
@@ -193,11 +194,13 @@ class HashRing(DropIn, continuum.NodeLookup):
                 (key, stated[key]) for key in stated.keys() & {"nodename", "vnodes", "weight"}
             ]
             if old and all(old[key] == it for key, it in [*compared, ("weight", new["weight"])]):
-                self._state = State(state.points, nodes, state.counts)
-            elif self._is_ketama:
-                self._rebuild(nodes)
+                self._ringleader_state = State(state.points, nodes, state.counts)
+            elif self._ringleader_is_ketama:
+                self._ringleader_rebuild(nodes)
             else:
-                self._state = self._extended(self._without_points(nodename, nodes), {nodename: new})
+                self._ringleader_state = self._ringleader_extended(
+                    self._ringleader_without_points(nodename, nodes), {nodename: new}
+                )
 
     def remove_node(self, nodename: Any) -> None:
         """Remove a node. `del ring[nodename]` does the same.
@@ -205,63 +208,65 @@ class HashRing(DropIn, continuum.NodeLookup):
         Raises:
             KeyError: the ring has no such node.
         """
-        with self._changing:
-            nodes = dict(self._state.nodes)
+        with self._ringleader_changing:
+            nodes = dict(self._ringleader_state.nodes)
             if nodename not in nodes:
                 raise KeyError(f"node '{nodename}' not found, available nodes: {nodes.keys()}")
             del nodes[nodename]
-            if self._is_ketama:
-                self._rebuild(nodes)
+            if self._ringleader_is_ketama:
+                self._ringleader_rebuild(nodes)
             else:
-                self._state = self._without_points(nodename, nodes)
+                self._ringleader_state = self._ringleader_without_points(nodename, nodes)
 
     __setitem__ = add_node
     __delitem__ = remove_node
 
     def regenerate(self) -> None:
         """Build the ring again from the settings in `nodes`, and ask `weight_fn` again."""
-        with self._changing:
-            nodes = self._state.nodes
-            self._rebuild({name: self._settings(name, nodes[name]) for name in nodes})
+        with self._ringleader_changing:
+            nodes = self._ringleader_state.nodes
+            self._ringleader_rebuild(
+                {name: self._ringleader_settings(name, nodes[name]) for name in nodes}
+            )
 
     # --- lookups; `get_node` is inherited from the kernel ---------------------------------------
 
     def get(self, key: object) -> Settings | None:
         """Return the settings of the key's node."""
-        state = self._state
+        state = self._ringleader_state
         return state.nodes[state.points.node_of(key)] if state.points else None
 
-    def _setting(self, key: object, name: str) -> Any:
-        state = self._state
+    def _ringleader_setting(self, key: object, name: str) -> Any:
+        state = self._ringleader_state
         return state.nodes[state.points.node_of(key)][name] if state.points else None
 
     def get_node_instance(self, key: object) -> Any:
         """Return the `instance` of the key's node. `ring[key]` does the same."""
-        state = self._state
+        state = self._ringleader_state
         return state.nodes[state.points.node_of(key)]["instance"] if state.points else None
 
     __getitem__ = get_node_instance
 
     def get_node_hostname(self, key: object) -> Any:
         """Return the `hostname` of the key's node."""
-        return self._setting(key, "hostname")
+        return self._ringleader_setting(key, "hostname")
 
     def get_node_port(self, key: object) -> Any:
         """Return the `port` of the key's node."""
-        return self._setting(key, "port")
+        return self._ringleader_setting(key, "port")
 
     def get_node_weight(self, key: object) -> Any:
         """Return the `weight` of the key's node."""
-        return self._setting(key, "weight")
+        return self._ringleader_setting(key, "weight")
 
     def get_node_pos(self, key: object) -> int | None:
         """Return the index of the key's point in `get_points()`."""
-        points = self._state.points
+        points = self._ringleader_state.points
         return int(points.position_of(key)) if points else None
 
     def get_server(self, key: object) -> tuple[Any, Any] | None:
         """Return the key's point and the name of its node."""
-        points = self._state.points
+        points = self._ringleader_state.points
         if not points:
             return None
         position = points.position_of(key)
@@ -274,7 +279,9 @@ class HashRing(DropIn, continuum.NodeLookup):
     @property
     def hashi(self) -> Callable[..., Any]:
         """The hash function. With ketama, its argument `replica` chooses a word of the digest."""
-        return self._hash_fn or (_ketama_hash if self._is_ketama else _default_hash)
+        return self._ringleader_hash_fn or (
+            _ketama_hash if self._ringleader_is_ketama else _default_hash
+        )
 
     def range(
         self, key: object, size: int | None = None, unique: bool = True
@@ -286,7 +293,7 @@ class HashRing(DropIn, continuum.NodeLookup):
             size: how many to yield at most. None and 0 mean no limit.
             unique: whether to yield a node only for its first point.
         """
-        state = self._state
+        state = self._ringleader_state
         if unique and not size:
             size = len(state.nodes)
         seen = set()
@@ -303,7 +310,9 @@ class HashRing(DropIn, continuum.NodeLookup):
     def iterate_nodes(self, key: object, distinct: bool = True) -> Iterator[Any]:
         """Yield the `nodename` of each node that `range` yields. An empty ring yields None."""
         is_empty = True
-        if self._state.points:  # Another thread may still empty the ring before `range` reads it.
+        if (
+            self._ringleader_state.points
+        ):  # Another thread may still empty the ring before `range` reads it.
             for settings in self.range(key, unique=distinct):
                 is_empty = False
                 yield settings["nodename"]
@@ -314,7 +323,7 @@ class HashRing(DropIn, continuum.NodeLookup):
 
     def get_nodes(self) -> KeysView[Any]:
         """Return the names of all nodes."""
-        return self._state.nodes.keys()
+        return self._ringleader_state.nodes.keys()
 
     def get_instances(self) -> list[Any]:
         """Return the `instance` of each node that has one."""
@@ -322,7 +331,7 @@ class HashRing(DropIn, continuum.NodeLookup):
 
     def get_points(self) -> list[tuple[Any, Any]]:
         """Return each point and the name of its node, in ascending order."""
-        return list(self._state.pairs())
+        return list(self._ringleader_state.pairs())
 
     def print_continuum(self) -> None:
         """Print the points in the format of libketama."""
@@ -333,32 +342,44 @@ class HashRing(DropIn, continuum.NodeLookup):
     @property
     def nodes(self) -> dict[Any, Settings]:
         """The settings of each node. After you edit a weight here, call `regenerate`."""
-        return self._state.nodes
+        return self._ringleader_state.nodes
 
     @property
     def distribution(self) -> Counter[Any]:
         """How many points each node was given."""
-        return Counter(self._state.counts)
+        return Counter(self._ringleader_state.counts)
 
     @property
     def ring(self) -> dict[Any, Any]:
         """The name of the node of each point. Writing to this dictionary moves no key."""
-        return self._state.nodes_by_point
+        return self._ringleader_state.nodes_by_point
 
     @property
     def size(self) -> int:
         """The number of distinct points."""
-        return len(self.ring if self._is_ketama else self._state.points)
+        return len(self.ring if self._ringleader_is_ketama else self._ringleader_state.points)
 
     @property
-    def runtime(self) -> HashRing:
-        """The ring itself, which has the views that uhashring keeps in a second object."""
-        return self
+    def runtime(self) -> Any:
+        """The views of the ring that uhashring keeps in a second object."""
+        return _Runtime(self)
 
     @property
     def _keys(self) -> list[Any]:
-        return self._state.sorted_points
+        return self._ringleader_state.sorted_points
 
     conf = _nodes = nodes
     continuum = _ring = ring
-    _distribution = distribution
+
+
+class _Runtime:
+    """A ring under the names of uhashring's second object."""
+
+    def __init__(self, ring: HashRing) -> None:
+        self._of = ring
+
+    def __getattr__(self, name: str) -> Any:
+        ring = object.__getattribute__(self, "_of")
+        if name == "_distribution":
+            return ring.distribution
+        return getattr(ring, "_ringleader_replicas" if name == "_replicas" else name)
