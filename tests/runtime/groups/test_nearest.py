@@ -54,7 +54,7 @@ def test_older_nodes_get_no_new_request() -> None:
 
 
 def test_the_leader_answers_for_a_stale_replica(group: NodeGroup) -> None:
-    group["b"].shards[0].fresh_s -= 10
+    group["b"].shards[0].stale.fresh_s -= 10
     got = group["c"].ask("GET", "k")
     group.settle()
     assert got == []

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from ringleader.runtime.base.deadline import Deadline
-from ringleader.runtime.groups.member import GroupMember
 from ringleader.runtime.groups.proposer import Proposer
+from ringleader.runtime.groups.replica import Replica
 
 
 class Shard:
@@ -99,4 +99,4 @@ def test_only_followers_that_do_not_succeed_the_leader_may_lag(
         progress={name: SimpleNamespace(held=lambda at=at: at) for name, at in held.items()},
     )
     stand_in: Any = SimpleNamespace(core=core)
-    assert GroupMember(0, stand_in, stand_in, stand_in).followers_not_needed() == expected
+    assert Replica.followers_not_needed(stand_in) == expected

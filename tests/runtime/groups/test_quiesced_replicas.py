@@ -69,7 +69,7 @@ def test_a_leader_reads_at_once_unless_it_was_stopped(group: Group) -> None:
 def test_a_follower_serves_readonly(group: Group) -> None:
     replica, answer = group["b"].shards[0], Answer()
     assert replica.is_quiesced
-    replica.read_stale([b"GET", b"k"], answer, 0.5)
+    replica.stale.read([b"GET", b"k"], answer, 0.5)
     assert not replica.is_quiesced
     group.settle()
     assert answer.got == [b"v"]
@@ -81,7 +81,7 @@ def with_reader(group: Group) -> Replica:
         node.router.relay.level.active = 5
     group["a"].ask("SET", "k", "v")
     replica = group["b"].shards[0]
-    replica.read_stale([b"GET", b"k"], Answer(), 5.0)
+    replica.stale.read([b"GET", b"k"], Answer(), 5.0)
     group.tick(200)
     return replica
 
@@ -90,10 +90,10 @@ def test_rare_readers_neither_wait_nor_wake_the_shard(group: Group) -> None:
     replica = with_reader(group)
     for tick in range(1300):
         if tick % 600 == 0:
-            assert replica.read_stale([b"GET", b"k"], Answer(), 5.0) == b"v"
+            assert replica.stale.read([b"GET", b"k"], Answer(), 5.0) == b"v"
         group.tick()
         assert group.count == 3
-    replica.stale_read_s -= READONLY_READERS_S
+    replica.stale.read_s -= READONLY_READERS_S
     count = group.request_count
     group.tick(200)
     assert group.request_count == count
@@ -114,7 +114,7 @@ def test_a_follower_that_lags_is_not_refreshed(group: Group) -> None:
     group["a"].ask("SET", "k", "new")
     group.tick(510)
     assert replica.leader == "a"
-    assert replica.read_stale([b"GET", b"k"], Answer(), 5.0) is PENDING
+    assert replica.stale.read([b"GET", b"k"], Answer(), 5.0) is PENDING
 
 
 def test_a_lease_follows_the_shortest_timeout(group: Group) -> None:
@@ -133,7 +133,7 @@ def test_a_lease_follows_the_shortest_timeout(group: Group) -> None:
 def test_a_leader_that_is_cut_off_serves_readonly(group: Group, ticks: int, reply: object) -> None:
     group.cut("a")
     group.tick(ticks)
-    assert group["a"].shards[0].read_stale([b"GET", b"k"], Answer(), 0.5) == reply
+    assert group["a"].shards[0].stale.read([b"GET", b"k"], Answer(), 0.5) == reply
 
 
 def test_keys_expire(group: Group) -> None:

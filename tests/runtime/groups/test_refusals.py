@@ -8,7 +8,7 @@ import pytest
 
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.replies import ReplyError
-from ringleader.runtime.groups import pending, reads, replica, router, stale_reads
+from ringleader.runtime.groups import pending, reads, replica, router
 from ringleader.runtime.groups.refusals import RefusalKind, refusal_kind
 
 TIMEOUT = router.Router.timeout_error(
@@ -27,7 +27,7 @@ STALE = reads.stale_error("shard 0", SimpleNamespace(failed=None, restoring=Fals
         (router.FULL, RefusalKind.NO_SPACE),
         (router.REMOVED, RefusalKind.REMOVED),
         (pending.UNCERTAIN, RefusalKind.UNKNOWN),
-        (stale_reads.REPLY_LOST, RefusalKind.UNKNOWN),
+        (replica.REPLY_LOST, RefusalKind.UNKNOWN),
         (ReplyError("NEWER an error of a later release"), RefusalKind.UNKNOWN),
     ],
 )

@@ -51,7 +51,7 @@ def test_all_is_answered_while_links_break_for_good(consensus: str, seed: int) -
 
 def test_a_stale_read_ends_though_every_probe_is_lost(consensus: str) -> None:
     group = NodeGroup(consensus=consensus)
-    group["b"].shards[0]._probe = lambda now_s: None  # type: ignore[method-assign]
+    group["b"].shards[0].stale.probe = lambda now_s: None  # type: ignore[method-assign]
     read = group["b"].ask("GET", "k", origin=reader())
     run(group, 1.1 * group["b"].router.timeout_s)
     assert read[0].text.startswith("STALE")
@@ -82,7 +82,7 @@ def test_a_stale_read_does_not_see_half_of_a_batch(
     replica.enqueue(b"MSET k 1 l 1".split(), Answer())
     with pytest.raises(MemoryError):
         group.settle()
-    assert replica.read_stale(b"MGET k l".split(), answer, 3600.0) is PENDING
+    assert replica.stale.read(b"MGET k l".split(), answer, 3600.0) is PENDING
     replica.time_out_commands(5.0)
     assert answer.got == [ReplyError("STALE shard 0 has failed on this node")]
 

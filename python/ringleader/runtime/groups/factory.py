@@ -28,7 +28,7 @@ from ringleader.limits import (
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.groups.machine import ReplicaMachine
-from ringleader.runtime.groups.member import GroupMember
+from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.peers.peers import Peers
 
 #: The messages with which a leader sends entries and its commit index.
@@ -61,9 +61,7 @@ class PiggybackTransport(ShardTransport):
         replica: returns the group's replica on this node. With None, no entry waits.
     """
 
-    def __init__(
-        self, peers: Peers, number: int, replica: Callable[[], GroupMember | None]
-    ) -> None:
+    def __init__(self, peers: Peers, number: int, replica: Callable[[], Replica | None]) -> None:
         super().__init__(peers, number)
         self._replica = replica
         #: The followers that were last found not to be needed, and when that was.

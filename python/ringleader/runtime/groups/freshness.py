@@ -36,7 +36,7 @@ _BUDGET_MS: Final = 2_000
 
 @final
 class Refresher:
-    """Renews `Replica.fresh_s` of a node's followers that have recent READONLY readers."""
+    """Renews `StaleReads.fresh_s` of a node's followers that have recent READONLY readers."""
 
     def __init__(self, leaders: LeaderCache) -> None:
         self._leaders = leaders
@@ -51,12 +51,13 @@ class Refresher:
         self._due_s = now_s + READONLY_REFRESH_PERIOD_S
         leaders, since_s = self._leaders, now_s - READONLY_READERS_S
         awaited, self._awaited = self._awaited, {}
-        wanted = [it for it in leaders.local_replicas if it and it.stale_read_s > since_s]
+        wanted = [it for it in leaders.local_replicas if it and it.stale.read_s > since_s]
         by_leader: dict[str, list[Replica]] = {}
-        for replica in sorted(wanted, key=lambda it: it.fresh_s):
+        for replica in sorted(wanted, key=lambda it: it.stale.fresh_s):
             if replica in awaited:
                 self._learn(replica, *awaited[replica])
-            is_due = now_s - replica.fresh_s > min(replica.stale_lag_s / 4, READONLY_REFRESH_AGE_S)
+            stale = replica.stale
+            is_due = now_s - stale.fresh_s > min(stale.lag_s / 4, READONLY_REFRESH_AGE_S)
             if is_due and not replica.leads and (leader := replica.leader) is not None:
                 by_leader.setdefault(str(leader), []).append(replica)
         for name, replicas in by_leader.items():
@@ -83,7 +84,7 @@ class Refresher:
         An earlier index is kept, because a replica that lags reaches that one first.
         """
         if replica.applied_index >= index:
-            replica.fresh_s = max(replica.fresh_s, asked_s)
+            replica.stale.fresh_s = max(replica.stale.fresh_s, asked_s)
         else:
             self._awaited.setdefault(replica, (index, asked_s))
 

@@ -16,7 +16,7 @@ from ringleader.errors import MisuseError
 if TYPE_CHECKING:
     from ringleader.consensus.log import Entries
     from ringleader.consensus.ready import SnapshotSource
-    from ringleader.runtime.groups.locks import LockRules
+    from ringleader.runtime.groups.holds import Holds
 
 #: The `last_batch` of a machine in which no chain of batches has begun.
 NO_BATCH: Final = bytes(16)
@@ -111,8 +111,8 @@ class ReplicaMachine(ABC):
         extra_commands: how many more commands of clients the last entry has executed than its batch
             lists, because they shared a request. Only metrics use it.
         last_batch: the id of the last linked batch that took effect (`chain.py`).
-        locked: has a key for each hash slot that a transaction has locked. A machine with locks is
-            chained, and has `lock_rules`.
+        locked: has a key for each item that is locked. A machine with locks is chained, and
+            overrides `make_holds`.
     """
 
     if not TYPE_CHECKING:  # type checkers would forbid setting `answering`
@@ -172,9 +172,13 @@ class ReplicaMachine(ABC):
         """Return the approximate bytes of a snapshot, from which replica moves are planned."""
         return self.size
 
-    @property
-    def lock_rules(self) -> LockRules | None:
-        """Return the object that describes the machine's locks, or None if it never has any."""
+    def make_holds(
+        self, has_time: Callable[[], bool], on_unlock: Callable[[], None]
+    ) -> Holds | None:
+        """Return the object that makes commands wait for locks, or None if there are never any.
+
+        The machine calls `on_unlock`, which only schedules work, whenever it releases locks.
+        """
         return None
 
     # --- the chain of batches ------------------------------------------------------------------

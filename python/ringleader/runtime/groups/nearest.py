@@ -144,7 +144,7 @@ class NearestReads:
                     and self._leaders.is_readable(replica)
                     and (applied := replica.applied_index) >= index
                 ):
-                    reply = replica.read_stale(request.args[_HEAD_ARGS:], None, lag_ms / 1000)
+                    reply = replica.stale.read(request.args[_HEAD_ARGS:], None, lag_ms / 1000)
                     if reply is not PENDING:
                         head = _INDEX.pack(max(applied, replica.applied_index))
                         waiter = RemoteWaiter(request, respond, lambda it: head + self._pack(it))

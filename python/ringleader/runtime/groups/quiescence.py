@@ -137,4 +137,5 @@ class NodeQuiescence:
         bound.
         """
         replica = self._replicas[number]
-        replica.fresh_s = max(replica.fresh_s, self._sent_s.get(tick, replica.fresh_s))
+        stale = replica.stale
+        stale.fresh_s = max(stale.fresh_s, self._sent_s.get(tick, stale.fresh_s))

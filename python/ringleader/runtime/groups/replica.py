@@ -1,4 +1,4 @@
-"""Executes commands on one node's replica of a consensus group.
+"""One node's replica of a consensus group: its commands, leadership, log and time.
 
     commands of a turn ─► queue ─► a batch ─► Driver.propose ─► (log, disk, peers) ─► machine.apply
     waiters ◄──────────────────── replies of the batch ◄────────────────────────────────────┘
@@ -15,7 +15,7 @@ guarantees:
     caller that retries in that order keeps it.
  5. A read is linearizable. A leader with a lease reads its own state (dissertation §6.4.1). Without
     a lease it first asks a quorum for a read index (§6.4), which is called a *read barrier* here.
- 6. `read_stale` answers only from a state that has every write acknowledged more than `lag_max_s`
+ 6. `stale.read` answers only from a state that has every write acknowledged more than `lag_max_s`
     ago (`stale_reads.py`).
  7. No command waits here for longer than the timeout given to `time_out_commands`, plus two of the
     intervals between its calls. That time begins again when a command stops waiting for a lock.
@@ -29,41 +29,60 @@ guarantees:
 
 Before a lease is trusted, `ReplicaClock.catch_up()` delivers all elapsed ticks to all drivers. So
 reads are safe however long the process was stopped.
+
+A leader stamps each batch with its wall clock. After a leader with a fast clock, the machine's time
+may be ahead of the new leader's clock. Time then continues from the machine's time, slowed by
+`CLOCK_SLEW`, until the wall clock has caught up (`Replica.time_ms`).
 """
 
 from __future__ import annotations
 
+import contextlib
 from collections import deque
-from collections.abc import Callable, Sequence
-from typing import Any, TypeAlias
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, TypeAlias, cast
 
 from ringleader.consensus.constants import LEADER
 from ringleader.consensus.driver import Driver, Outcome
+from ringleader.consensus.membership import NodeId
+from ringleader.consensus.message import Message
+from ringleader.errors import MisuseError
 from ringleader.limits import (
     BATCH_BYTES,
+    CLOCK_SLEW,
     SHARD_BATCH_COMMANDS_MAX,
     SHARD_BATCHES_MAX,
     SHARD_GATHER_S,
+    SHARD_KEEP_BYTES,
+    SHARD_KEEP_ENTRIES,
     SHARD_QUEUE_COMMANDS_MAX,
     SHARD_QUICK_READ_BYTES,
+    SHARD_SNAPSHOT_BYTES_MIN,
+    SHARD_SNAPSHOT_DIVISOR,
 )
 from ringleader.runtime.base.replies import ReplyError
+from ringleader.runtime.datadir.replica_ids import node_of
+from ringleader.runtime.groups import transferee
 from ringleader.runtime.groups.arrivals import ArrivalTimes
 from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.runtime.groups.chain import Chain
-from ringleader.runtime.groups.holds import Holds, Queued
+from ringleader.runtime.groups.holds import Holds, NoHolds, Queued
 from ringleader.runtime.groups.interfaces import (
     CommandMeter,
     NullMeter,
     ReplicaClock,
+    ReplicaStatus,
 )
 from ringleader.runtime.groups.machine import ReplicaMachine, RoutedCommand
 from ringleader.runtime.groups.reads import ReadBudget
 from ringleader.runtime.groups.routing import PENDING, LeasedReader, Origin, ReplyWaiter
-from ringleader.runtime.groups.stale_reads import StaleReader
+from ringleader.runtime.groups.stale_reads import StaleReads
+from ringleader.runtime.monitor import logs
 
 #: The command was not executed: the queue is full.
 BUSY = ReplyError("TRYAGAIN too many commands wait for this shard: try again later")
+#: The command was executed, but its reply cannot be delivered.
+REPLY_LOST = ReplyError("UNCERTAIN internal error: this command took effect, its reply is lost")
 
 Args = list[bytes]
 _Read: TypeAlias = tuple[RoutedCommand, Args, ReplyWaiter, Origin | None]
@@ -137,10 +156,10 @@ class _Batch:
         if kind == "applied":
             took_s = replica.clock.now_s() - self.begun_s
             replica.meter.commands("write", "ok", count + replica.machine.extra_commands, took_s)
-            replica._answer(self.waiters, outcome.results[0])
+            replica.answer(self.waiters, outcome.results[0])
         elif is_overloaded:
             replica.meter.commands("write", "refused", count)
-            replica._answer(self.waiters, [BUSY] * count)
+            replica.answer(self.waiters, [BUSY] * count)
         elif kind == "unknown":
             replica.meter.commands("write", "unknown", count)
             replica.on_unknown(replica, self.commands, self.waiters)
@@ -153,7 +172,7 @@ class _Batch:
             replica.on_dirty(replica)
 
 
-class Replica(StaleReader):
+class Replica:
     """Batches, proposes and answers the commands of one node's replica of a consensus group.
 
     The module's docstring states the guarantees.
@@ -171,12 +190,19 @@ class Replica(StaleReader):
         has_time: returns whether this turn of the event loop has time for more costly reads.
 
     Attributes:
+        core: the driver's Raft or Multi-Paxos core.
+        title: the shard's name in errors. The caller replaces it for a database.
+        generation: the shard's split counter in the table by which the caller routes commands.
+            Change it only after `drain` has returned True.
+        stall: the range of ticks during which this process last stood still for long, unless the
+            core has allowed for that itself. They do not count as silence of the disk.
         sequence: the number of the last queued command. The first command has number 1.
         settled: all commands up to this number have an outcome.
         inflight: the number of proposed log entries (batches of commands) without an outcome.
         reads: the number of linearizable reads answered outside the log since `report_reads`.
         chain: links the batches, if the machine asks for that.
         holds: keeps the commands that wait for a lock. They have no sequence number meanwhile.
+        stale: answers READONLY reads.
     """
 
     def __init__(
@@ -194,9 +220,21 @@ class Replica(StaleReader):
         meter: CommandMeter | None = None,
         has_time: Callable[[], bool] = lambda: True,
     ) -> None:
-        budget = ReadBudget(has_time, lambda: self.on_dirty(self))
-        meter = meter if meter is not None else NullMeter()
-        super().__init__(number, driver, machine, clock, meter, budget)
+        self.number = number
+        self.driver = driver
+        self.core: Any = driver.core
+        self.machine = machine
+        self.clock = clock
+        self.stall = range(0)
+        #: The leader's member id at the last call of `leader`, and that member's node.
+        self._led_by: NodeId | None = None
+        self._leader: NodeId | None = None
+        #: A time of the machine, and `now_s` at that moment. Used while the wall clock is behind.
+        self._reached_ms = 0
+        self._reached_s = 0.0
+        self.meter = meter if meter is not None else NullMeter()
+        self.title = f"shard {number}"
+        self.generation = 0
         self.on_dirty = on_dirty
         self.on_refused = on_refused
         self.on_unknown = on_unknown
@@ -227,17 +265,115 @@ class Replica(StaleReader):
         #: The sequence number of the last command with an attachment, which must be rewritten.
         self._last_attached = 0
         self._has_time = has_time
-        self.holds = Holds(self._lock_rules, has_time)
+        self._budget = ReadBudget(has_time, lambda: self.on_dirty(self))
+        make = getattr(machine, "make_holds", None)  # the map's machine has no such method
+        self.holds: Holds = (make and make(has_time, self._on_unlock)) or cast(Holds, NoHolds())
+        self.stale = StaleReads(self, self._budget)
         #: The sequence number of the last command that `holds` has admitted.
         self._last_admitted = 0
         #: Whether a lock was released for which READONLY reads may wait.
         self._has_unlocked = False
-        self._prepare_name = None
-        if self._lock_rules is not None:
-            self._prepare_name = self._lock_rules.prepare
-            self._lock_rules.watch(self._on_unlock)
+        self._locking_command = self.holds.locking_command
 
     # --- state ---------------------------------------------------------------------------------
+
+    @property
+    def is_voter(self) -> bool:
+        """Return whether this replica is a voting member of its group."""
+        return bool(self.core.membership.is_voter(self.core.id))
+
+    @property
+    def leads(self) -> bool:
+        """Return whether this replica believes that it is the group's leader."""
+        return bool(self.core.role_number == LEADER)
+
+    @property
+    def leader(self) -> NodeId | None:
+        """Return the node of the leader that this replica knows, or None."""
+        leader: NodeId | None = self.core.leader
+        if leader is not self._led_by:  # cached, because every forwarded command asks
+            self._led_by = leader
+            self._leader = node_of(leader) if isinstance(leader, str) else leader
+        return self._leader
+
+    @property
+    def term(self) -> int:
+        """Return the current Raft term or Paxos ballot."""
+        return int(self.core.term)
+
+    @property
+    def failed(self) -> BaseException | None:
+        """Return the error that stopped this replica, or None."""
+        return self.driver.failed
+
+    @property
+    def restoring(self) -> bool:
+        """Return whether the state machine holds only part of a snapshot, and must not be read."""
+        return self.driver.restoring
+
+    @property
+    def last_index(self) -> int:
+        """Return the index of the last entry in this replica's log."""
+        return int(self.core.log.last)
+
+    @property
+    def applied_index(self) -> int:
+        """Return the index of the last entry that the state machine has applied."""
+        return int(self.core.last_applied)
+
+    def leased_index(self) -> int:
+        """Return the commit index if this replica leads with a lease now, or else 0.
+
+        A quiesced group stays quiesced.
+        """
+        self.clock.catch_up()
+        if not self.leads:
+            return 0
+        self.driver.wake()  # a quiesced leader only updates its lease
+        return int(self.core.commit) if self.failed is None and self.core.has_lease else 0
+
+    def limit_lease(self, ticks: int) -> None:
+        """Let this replica's leases last at most `ticks`, and never longer than configured."""
+        self.core.limit_lease(ticks)
+
+    def status(self) -> ReplicaStatus:
+        """Return this replica's role, term, log indexes and lease, and its followers' lag."""
+        core, last = self.core, self.last_index
+        held = self.match_indexes() if self.leads else {}
+        return ReplicaStatus(
+            role=core.role,
+            term=core.term,
+            commit=core.commit,
+            applied=core.last_applied,
+            lag={name: max(0, last - index) for name, index in held.items()},
+            has_lease=bool(core.has_lease),
+        )
+
+    @property
+    def is_backpressured(self) -> bool:
+        """Return whether too many uncommitted entries are the reason for the last refused proposal.
+
+        Otherwise the cause is a change of leader or members, or a failure, and the caller should
+        retry.
+        """
+        core = self.core
+        return (
+            self.leads
+            and core.transferee is None
+            and core.commit >= core.term_start
+            # Multi-Paxos fills its window for a change, and then awaits the new voters' promises.
+            and (core.terms_stay or (not core.is_changing and core.log.last > core.commit))
+            and self.driver.failed is None
+        )
+
+    @property
+    def has_wrong_generation(self) -> bool:
+        """Return whether the state machine and the router disagree about a split of this shard.
+
+        The state machine's hash slots are then not those that are routed here, so commands are
+        refused.
+        """
+        return self.generation != self.machine.generation
 
     @property
     def _is_chained(self) -> bool:
@@ -251,7 +387,7 @@ class Replica(StaleReader):
 
         The node skips the periodic work of such a replica.
         """
-        is_used = self.reads or self.stale_reads or self._stale or self.holds.count
+        is_used = self.reads or self.stale.count or self.stale.waiting or self.holds.count
         return self.driver.on_wake is not None and not (is_used or self.holds.garbage)
 
     @property
@@ -291,7 +427,7 @@ class Replica(StaleReader):
         commands = self._commands
         if not commands:
             self.on_dirty(self)
-        elif len(commands) >= SHARD_QUEUE_COMMANDS_MAX and not self.is_urgent(args):
+        elif len(commands) >= SHARD_QUEUE_COMMANDS_MAX and not self.holds.is_urgent(args):
             return 0
         commands.append(args)
         self._waiters.append(waiter)
@@ -300,7 +436,7 @@ class Replica(StaleReader):
         if type(args) is list:  # a reserved group may queue any object
             if args[-1] is ATTACHED:
                 self._last_attached = self.sequence
-            if args[0] == self._prepare_name:
+            if args[0] == self._locking_command:
                 self.holds.is_active = True
         return self.sequence
 
@@ -379,7 +515,7 @@ class Replica(StaleReader):
                 self.on_dirty(self)
             self._reads.append((command, args, waiter, origin))
             return PENDING
-        if machine.locked and self._meets_lock(args):
+        if machine.locked and self.holds.meets_lock(args):
             return PENDING if self.enqueue(args, waiter, origin) else BUSY
         if machine.next_due_ms is not None:
             wall_ms = self.time_ms()
@@ -428,8 +564,8 @@ class Replica(StaleReader):
         """
         if self._budget.renew() or self._has_unlocked:
             self._has_unlocked = False
-            if not self.restoring and not self.driver.defers(self._answer_fresh_reads):
-                self._answer_fresh_reads()
+            if not self.restoring and not self.driver.defers(self.stale.answer_fresh):
+                self.stale.answer_fresh()
         if self._reads:
             reads, self._reads = self._reads, []
             self.driver.read(lambda outcome: self._on_read_barrier(reads, outcome))
@@ -471,8 +607,7 @@ class Replica(StaleReader):
             self._on_read_barrier(self._waiting[0], Outcome("refused"))
         self._queue_held()
         self.flush()
-        for read in self._take_stale():
-            self._answer_stale(read)
+        self.stale.drain()
         return self.settled == self.sequence
 
     def _encoded(
@@ -530,17 +665,6 @@ class Replica(StaleReader):
             self.driver.propose((payload,), batch.done)
         batch.is_new = False
 
-    def propose_expiry(self, done: Callable[[Outcome], None]) -> None:
-        """Propose an empty batch, whose timestamp makes the state machine expire keys."""
-        chain = self.chain
-        if not self._is_chained:
-            super().propose_expiry(done)
-        elif self.leads and chain.is_ready() and chain.rewriting is None:
-            self.machine.drop_trial()
-            chain.propose(chain.encode(self.time_ms(), []), done)
-        else:
-            done(Outcome("refused"))
-
     def _refuse_batches(self, batches: list[_Batch]) -> None:
         """Report these proposed batches, and then all queued commands, as never to take effect."""
         self._has_refused_batch = False
@@ -591,7 +715,7 @@ class Replica(StaleReader):
                 if len(waiting) == 1:
                     self._reads = waiting[0]
                 return
-            is_locked = machine.locked and self._meets_lock(args)
+            is_locked = machine.locked and self.holds.meets_lock(args)
             if is_locked or (machine.expires and machine.is_due(command, args, wall_ms)):
                 # The read goes through the log. So do later ones, which may have the same caller.
                 self._waiting_s.insert(0, asked_s)
@@ -600,19 +724,39 @@ class Replica(StaleReader):
                 return
             self.reads += 1
             since_s = self.clock.now_s()
-            self._answer([waiter], [machine.read(args, hide_due_ms=wall_ms)])
+            self.answer([waiter], [machine.read(args, hide_due_ms=wall_ms)])
             self._budget.charge(self.clock.now_s() - since_s)
+
+    # --- replies -------------------------------------------------------------------------------
+
+    def answer(self, waiters: list[ReplyWaiter], replies: list[Any]) -> None:
+        """Deliver each command's reply to its receiver, even if another receiver raises."""
+        if len(waiters) != len(replies):
+            raise MisuseError(f"{len(replies)} replies for {len(waiters)} commands")
+        pairs = zip(waiters, replies, strict=True)
+        while True:
+            try:
+                for waiter, reply in pairs:
+                    waiter.resolve(reply)
+                return
+            except Exception as error:
+                self.on_fault(waiter, error)
+
+    def on_fault(self, waiter: ReplyWaiter, error: Exception) -> None:
+        """Log that delivering a reply to `waiter` raised, and try to deliver an error instead.
+
+        The exception is a bug, but no reason to stop the replica.
+        """
+        log = logs.get_logger("ringleader.shard")
+        log.error("could not deliver a reply", shard=self.number, exc_info=error)
+        with contextlib.suppress(Exception):
+            waiter.resolve(REPLY_LOST)
 
     # --- locks ---------------------------------------------------------------------------------
 
-    def is_urgent(self, args: Args) -> bool:
-        """Return whether a command helps to end transactions. It is never held, and neither a full
-        queue nor a split that waits for a lock refuses it."""
-        return self._lock_rules is not None and self._lock_rules.is_urgent(args)
-
     def _on_unlock(self) -> None:
         """Have the commands and reads that wait for a lock examined again in the next flush."""
-        if self.holds.count or self._locked_readers:
+        if self.holds.count or self.stale.locked_readers:
             self._has_unlocked = True
             self.holds.note_release()
             self.on_dirty(self)
@@ -663,14 +807,15 @@ class Replica(StaleReader):
         """Deliver the errors of the commands that `holds` has given up."""
         failed, self.holds.failed = self.holds.failed, []
         self.meter.commands("write", "refused", len(failed))
-        self._answer([waiter for waiter, _ in failed], [error for _, error in failed])
+        self.answer([waiter for waiter, _ in failed], [error for _, error in failed])
 
     def _refuse_queue(self, now_s: float) -> None:
         """Refuse the commands that are not proposed, because this replica does not lead or has the
         wrong generation. A split waits for the locks to end, so urgent commands are proposed."""
         urgent: list[Queued] = []
         if self.machine.locked and self.leads and self.failed is None and self.chain.is_ready():
-            found = set(map(id, filter(self.is_urgent, self._commands)))  # no held one is urgent
+            # No held command is urgent.
+            found = set(map(id, filter(self.holds.is_urgent, self._commands)))
             self._queue_held()
             for at in reversed(range(len(self._commands) if found else 0)):
                 if id(self._commands[at]) in found:
@@ -681,6 +826,167 @@ class Replica(StaleReader):
         if urgent:
             self._put_back(urgent)
             self._propose(now_s, *self._encoded(self.chain.encode, self.time_ms()), True)
+
+    # --- the group -----------------------------------------------------------------------------
+
+    def receive(self, messages: Sequence[Message]) -> None:
+        """Handle messages from the group's other replicas, in order."""
+        self.driver.receive_all(messages)
+
+    def match_indexes(self) -> dict[str, int]:
+        """Return, on a leader, the index up to which each other node is known to hold the log."""
+        return {node_of(peer.id): peer.held() for peer in self.core.progress.values()}
+
+    def followers_not_needed(self) -> list[NodeId] | None:
+        """Return the followers that have yet to acknowledge an entry that this leader committed.
+
+        The result is None if no follower may be left behind. That is so until the leader has
+        committed an entry of its own term, and while the follower of the highest priority lags.
+        That follower campaigns first if the leader fails, and needs the longest log to win.
+        """
+        core = self.core
+        commit, priorities = core.commit, core.config.priorities
+        if commit < core.term_start:
+            return None
+        behind = []
+        best_behind = best_other = -1
+        for id, peer in core.progress.items():
+            priority = priorities.get(id, 0)
+            if peer.held() < commit:
+                behind.append(id)
+                best_behind = max(best_behind, priority)
+            elif priority > best_other:
+                best_other = priority
+        return behind if best_behind <= best_other else None
+
+    def best_transferee(self, names: Iterable[str]) -> str | None:
+        """Return which of these nodes should take over the leadership, or None if none can."""
+        return transferee.best(self.core, names)
+
+    def transfer(self, target: str) -> None:
+        """Transfer leadership to the replica on the node `target`.
+
+        Raises:
+            RingleaderError: this replica is not the leader, or the target cannot lead.
+        """
+        voters = self.core.membership.voters
+        self.driver.transfer(next((id for id in voters if node_of(id) == target), target))
+
+    def when_current(self, call: Callable[[], None]) -> None:
+        """Call `call` as soon as a read of the local state machine is linearizable.
+
+        Under a lease that is at once. If the read index request is refused, `call` is never called.
+        """
+        self.clock.catch_up()
+        if self.driver.reads_now():
+            call()
+        else:
+            self.driver.read(lambda outcome: call() if outcome.kind == "applied" else None)
+
+    def set_election_slack(self, ticks: int) -> None:
+        """Lengthen the election timeout by `ticks`, to allow for a slow network."""
+        self.core.slack_ticks = ticks
+
+    def allow_for_large_frame(self, sender: str, ticks: int) -> None:
+        """Extend election timeouts by up to `ticks`, as a very large message delays heartbeats.
+
+        A leader keeps the extension until `set_election_slack` is called. A follower of the node
+        `sender` also postpones its election, until the next heartbeat. No lease is extended.
+        """
+        core = self.core
+        if self.leads:
+            core.slack_ticks = max(core.slack_ticks, ticks)
+            return
+        # The leader will also be slow with its next large entry, before it sends any byte of it.
+        core.slack_ticks = max(core.slack_ticks, min(ticks, 2 * core.config.election_ticks))
+        if self.leader == sender:
+            core.deadline = max(core.deadline, core.now + ticks)
+
+    # --- disk and log --------------------------------------------------------------------------
+
+    @property
+    def disk_silent_ticks(self) -> int:
+        """Return for how many ticks the disk has had writes to do and has completed none.
+
+        Time during which the node itself was stalled, or restores a snapshot, does not count.
+        """
+        ticks = 0 if self.driver.restoring else int(self.core.disk_silent_ticks)
+        return ticks - len(self.stall) if self.core.now - ticks <= self.stall.start else ticks
+
+    @property
+    def snapshot_index(self) -> int:
+        """Return the index of the last entry in the newest snapshot, or 0 if there is none."""
+        snapshot = self.core.snapshot
+        return 0 if snapshot is None else int(snapshot.index)
+
+    def bound_log(self) -> None:
+        """Adjust how often snapshots are taken and how many entries are kept after one.
+
+        This keeps the log in proportion to the state machine's size. Call it several times a
+        second.
+        """
+        driver, log = self.driver, self.core.log
+        driver.snapshot_bytes = max(
+            SHARD_SNAPSHOT_BYTES_MIN, self.machine.size // SHARD_SNAPSHOT_DIVISOR
+        )
+        entry_bytes = log.nbytes // (len(log) or 1) + 1
+        driver.keep_entries = min(SHARD_KEEP_ENTRIES, SHARD_KEEP_BYTES // entry_bytes)
+
+    def take_snapshot(self) -> None:
+        """Save a snapshot of the state machine, so that the log before it can be deleted."""
+        self.driver.take_snapshot()
+
+    def compact_through(self, index: int) -> bool:
+        """Work towards a snapshot that replaces the log up to an applied entry, as soon as can be.
+
+        Call this periodically until it returns True. From then on, a follower that lacks that entry
+        is sent the snapshot.
+        """
+        driver, core = self.driver, self.core
+        if core.log.base >= index:
+            return True
+        if core.last_applied > self.snapshot_index:
+            driver.keep_entries = max(0, min(driver.keep_entries, core.last_applied - index))
+            self.take_snapshot()
+        elif self.leads and core.last_applied == self.last_index:
+            self.propose_expiry(lambda outcome: None)  # a second snapshot needs a newer entry
+        return False
+
+    # --- time ----------------------------------------------------------------------------------
+
+    def time_ms(self) -> int:
+        """Return the time with which this leader stamps its log entries, in ms since 1970.
+
+        It is the wall clock. If an earlier leader's stamps are ahead of that, the time advances
+        slowly from the last stamp instead.
+        """
+        wall_ms = self.clock.wall_ms()
+        now_ms = self.machine.now
+        if wall_ms >= now_ms:
+            return wall_ms
+        now_s = self.clock.now_s()
+        time_ms = self._reached_ms + int((now_s - self._reached_s) * 1000 * (1 - CLOCK_SLEW))
+        if time_ms >= now_ms:
+            return time_ms
+        self._reached_ms, self._reached_s = now_ms, now_s
+        return now_ms
+
+    @property
+    def has_expired_keys(self) -> bool:
+        """Return whether this replica is the leader and has expired keys to remove."""
+        due_ms = self.machine.next_due_ms if self.leads and self.failed is None else None
+        return due_ms is not None and due_ms <= self.time_ms()
+
+    def propose_expiry(self, done: Callable[[Outcome], None]) -> None:
+        """Propose an empty batch, whose timestamp makes the state machine expire keys."""
+        chain = self.chain
+        if not self._is_chained:
+            self.driver.propose((self.machine.encode(self.time_ms(), []),), done)
+        elif self.leads and chain.is_ready() and chain.rewriting is None:
+            self.machine.drop_trial()
+            chain.propose(chain.encode(self.time_ms(), []), done)
+        else:
+            done(Outcome("refused"))
 
     # --- periodic work -------------------------------------------------------------------------
 
@@ -704,9 +1010,9 @@ class Replica(StaleReader):
             self._refuse_batches([])
         if self._waiting and self._waiting_s[0] < old_s:
             self._on_read_barrier(self._waiting[0], Outcome("refused"))
-        if self._stale:
-            self._probe(now_s)  # the last one may have been lost, or refused before the read came
-            self._refuse_stale(now_s, timeout_s)
+        if self.stale.waiting:
+            self.stale.probe(now_s)  # the last one may have been lost, or refused before the read
+            self.stale.time_out(now_s, timeout_s)
 
     def _time_out_held(self, now_s: float, timeout_s: float) -> None:
         """Fail the held commands that are overdue, or have all refused if they cannot run here."""
@@ -724,9 +1030,9 @@ class Replica(StaleReader):
         if self.reads:
             self.meter.commands("read", "ok", self.reads)
             self.reads = 0
-        if self.stale_reads:
-            self.meter.commands("stale_read", "ok", self.stale_reads)
-            self.stale_reads = 0
+        if self.stale.count:
+            self.meter.commands("stale_read", "ok", self.stale.count)
+            self.stale.count = 0
 
     def poll(self, expires: bool = True) -> None:
         """Remove expired keys, and fail the READONLY reads that have waited too long.
@@ -735,7 +1041,7 @@ class Replica(StaleReader):
         removes the expired keys of all shards together.
         """
         if self.driver.restoring:
-            self._refuse_stale(self.clock.now_s())
+            self.stale.time_out(self.clock.now_s())
             return
         due_ms = self.machine.next_due_ms if expires else None
         wall_ms = self.time_ms()
@@ -746,8 +1052,8 @@ class Replica(StaleReader):
             self.propose_expiry(self._expired)
         now_s = self.clock.catch_up()
         if self.driver.reads_now():
-            self.fresh_s = now_s  # for READONLY reads after the lease ends
-        self._refuse_stale(now_s)
+            self.stale.fresh_s = now_s  # for READONLY reads after the lease ends
+        self.stale.time_out(now_s)
 
     def _expired(self, outcome: Outcome) -> None:
         self._expiring = False

@@ -321,8 +321,9 @@ class Router(LeaderCache):
                         origin.pending[number] = replica.projected_sequence
                     return reply
             if origin.readonly and not command.is_write and self.is_readable(replica):
-                reply = replica.read_stale(args, waiter, origin.lag_max_s, origin)
-                if reply is PENDING and self.clock.now_s() - replica.fresh_s <= origin.lag_max_s:
+                stale = replica.stale
+                reply = stale.read(args, waiter, origin.lag_max_s, origin)
+                if reply is PENDING and self.clock.now_s() - stale.fresh_s <= origin.lag_max_s:
                     origin.is_paused = True
                 return reply
         if self._parking.count >= PENDING_COMMANDS_MAX:
@@ -428,12 +429,12 @@ class Router(LeaderCache):
         command, origin = pending.command, pending.origin
         is_local = replica is not None and pending.is_local and self.is_readable(replica)
         if replica is not None and is_local and not (replica.leads and replica.driver.reads_now()):
-            reply = replica.read_stale(pending.args, pending.waiter, origin.lag_max_s, origin)
+            reply = replica.stale.read(pending.args, pending.waiter, origin.lag_max_s, origin)
             if reply is not PENDING:
                 pending.waiter.resolve(reply)
             return
         if replica is not None and replica.leads:
-            is_split = replica.has_wrong_generation and not replica.is_urgent(pending.args)
+            is_split = replica.has_wrong_generation and not replica.holds.is_urgent(pending.args)
             if number in origin.remote or is_split:
                 self.park(pending)
                 return
@@ -711,7 +712,7 @@ class Router(LeaderCache):
                         or respond.refuses(number, epoch)
                         or number in self._parking.filling
                     )
-                    and not replica.is_urgent(args)
+                    and not replica.holds.is_urgent(args)
                 )
             ):
                 if number == NO_SHARD:

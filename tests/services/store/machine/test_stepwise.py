@@ -92,7 +92,7 @@ def test_no_read_sees_half_an_entry(consensus: str, monkeypatch: pytest.MonkeyPa
     while not shard.machine.count:
         calls.popleft()()
     both, stale = [b"EXISTS", KEYS[0], KEYS[-1]], node_group.Answer()
-    assert shard.read_stale(both, stale, 10.0) is PENDING
+    assert shard.stale.read(both, stale, 10.0) is PENDING
     read, backup = group["b"].ask(*both), []
     shard.when_current(lambda: backup.append(shard.machine.count))
     group.settle()

@@ -148,8 +148,8 @@ def test_costly_reads_wait_for_later_turns_but_see_no_later_write(
 def test_costly_stale_reads_wait_for_later_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     paced = Paced(monkeypatch)
     shard, answers, paced.is_busy = paced.shard, [node_group.Answer() for _ in range(5)], True
-    first = shard.read_stale(SCAN, node_group.Answer(), 10.0)
-    assert all(shard.read_stale(SCAN, answer, 10.0) is PENDING for answer in answers)
+    first = shard.stale.read(SCAN, node_group.Answer(), 10.0)
+    assert all(shard.stale.read(SCAN, answer, 10.0) is PENDING for answer in answers)
     for turn in range(1, 6):
         shard.flush()
         assert [answer.got for answer in answers] == [[first]] * turn + [[]] * (5 - turn)

@@ -16,9 +16,8 @@ from support.injection import Change, Changes, file_of, load
 from support.mutants import Mutant, Outcome, Table, by_name, main
 
 from ringleader.errors import InvariantViolation
-from ringleader.runtime.groups.member import GroupMember
 from ringleader.runtime.groups.replica import Replica
-from ringleader.runtime.groups.stale_reads import StaleReader
+from ringleader.runtime.groups.stale_reads import StaleReads
 from ringleader.services.store.machine import internal
 from ringleader.services.store.machine.store import Store
 from ringleader.sim.cluster import Cluster
@@ -28,7 +27,7 @@ from ringleader.sim.scenarios.store.model import StoreModel
 from ringleader.sim.scenarios.store.scenario import StoreScenario
 
 SHARD, STORE, INTERNAL, MODEL = map(file_of, (Replica, Store, internal, StoreModel))
-MEMBER, STALE = file_of(GroupMember), file_of(StaleReader)
+STALE = file_of(StaleReads)
 
 #: So their seeds mean what they always did.
 USUAL = faults("network,crash,disk,clock,membership")
@@ -271,7 +270,7 @@ MUTANTS = (
         (
             STALE,
             "            self.fresh_s = asked_s\n",
-            "            self.fresh_s = self.clock.now_s()\n",
+            "            self.fresh_s = self._clock.now_s()\n",
         ),
         setting=Setting(profile="wan-3dc", seconds=12.0, clients=12),
     ),
@@ -312,8 +311,8 @@ MUTANTS = (
         "waiters get each other's replies",
         (
             SHARD,
-            "replica._answer(self.waiters, outcome.results[0])",
-            "replica._answer(self.waiters[::-1], outcome.results[0])",
+            "replica.answer(self.waiters, outcome.results[0])",
+            "replica.answer(self.waiters[::-1], outcome.results[0])",
         ),
     ),
     _mutant(
@@ -355,7 +354,7 @@ MUTANTS = (
         {16},
         1,
         "a leader whose clock is behind the store's time lets no time pass",
-        (MEMBER, "        if time_ms >= now_ms:\n", "        if False:\n"),
+        (SHARD, "        if time_ms >= now_ms:\n", "        if False:\n"),
     ),
     _mutant(
         "time runs ahead",
@@ -363,7 +362,7 @@ MUTANTS = (
         3,
         "a leader that was behind the store's time takes its clock for as far ahead as that was",
         (
-            MEMBER,
+            SHARD,
             "        if wall_ms >= now_ms:\n",
             "        if wall_ms >= now_ms and not self._reached_ms:\n",
         ),
@@ -456,8 +455,8 @@ MUTANTS = (
         "a READONLY read without a majority waits for as long as its MAXLAG",
         (
             SHARD,
-            "        if self._stale:\n            self._probe(",
-            "        if False:\n            self._probe(",
+            "        if self.stale.waiting:\n            self.stale.probe(",
+            "        if False:\n            self.stale.probe(",
         ),
         setting=_CUT_OFF,
     ),

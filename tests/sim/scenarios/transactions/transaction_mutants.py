@@ -13,10 +13,10 @@ from pathlib import Path
 from support.injection import Changes, patched
 from support.mutants import Mutant, Outcome, Story, Table, in_function, main
 
-from ringleader.runtime.groups.holds import Holds
 from ringleader.runtime.groups.replica import Replica
-from ringleader.runtime.groups.stale_reads import StaleReader
+from ringleader.runtime.groups.stale_reads import StaleReads
 from ringleader.services.store.machine import participant
+from ringleader.services.store.machine.holds import SlotHolds
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.redis.commands import spanning_scripts
 from ringleader.services.store.transactions import recovery
@@ -81,9 +81,10 @@ MUTANTS = {
     "rule-4-repeated-prepare-meets-its-own-lock": bug(
         (participant._preparing, "transactions.prepared.get(_key(id))", "None")),
     "rule-4-commit-waits-behind-held-commands": bug(
-        (Holds.admit, "is_urgent(queued[0]):", "is_urgent(queued[0]) and not self.connections:"),
-        (Holds._examine_new, " and _connection(queued) in self.connections", ""),
-        (Holds._hold, "_connection(held.queued), deque()",
+        (SlotHolds.admit, "is_urgent(queued[0]):",
+         "is_urgent(queued[0]) and not self.connections:"),
+        (SlotHolds._examine_new, " and _connection(queued) in self.connections", ""),
+        (SlotHolds._hold, "_connection(held.queued), deque()",
          "next(iter(self.connections), _connection(held.queued)), deque()"),
         found_by="7", faults=CALM),
     "rule-5-commit-ends-with-its-watermark-or-session": bug(
@@ -96,16 +97,16 @@ MUTANTS = {
     "forgotten-commit-counts-as-an-abort": replace(bug(
         (_Branch._answered, "state == GONE and self.is_unknown", "False")), baseline=LOST_REPLIES),
     "read-checks-locks-on-arrival": bug(
-        (Replica._on_read_barrier, "machine.locked and self._meets_lock(args)", "False"),
+        (Replica._on_read_barrier, "machine.locked and self.holds.meets_lock(args)", "False"),
         (Replica.read, "if self.holds.count and self.holds.has_commands_of(origin):",
          "if self.holds.count and self.holds.has_commands_of(origin) or "
-         "machine.locked and self._meets_lock(args):")),
+         "machine.locked and self.holds.meets_lock(args):")),
     "read-ignores-locks": bug(
-        (Replica.read, "if machine.locked and self._meets_lock(args):", "if False:")),
+        (Replica.read, "if machine.locked and self.holds.meets_lock(args):", "if False:")),
     "readonly-read-ignores-locks": bug(
-        (StaleReader._must_wait, "return read.is_locked", "return False")),
+        (StaleReads._must_wait, "return read.is_locked", "return False")),
     "pipeline-overtakes-a-held-command": bug(
-        (Holds._examine_new, "if is_behind or not", "if not")),
+        (SlotHolds._examine_new, "if is_behind or not", "if not")),
     "prepare-ignores-watches": bug(
         (participant._admitting, "is_unchanged(store, watches)", "True")),
     "script-commits-without-its-watches": bug(
@@ -115,7 +116,7 @@ MUTANTS = {
          "outcome is NULL_ARRAY and not attempt.writes:\n            return reply\n"
          "        if outcome is not NULL_ARRAY:\n"), faults=CALM), baseline=CROWDS),
     "younger-transaction-waits": replace(bug(
-        (Holds._try, "self._may_wait(need.holder.age, oldest)", "True"),
+        (SlotHolds._try, "self._may_wait(need.holder.age, oldest)", "True"),
         found_by="7", faults=CALM), baseline=CROWDS, budget=20),
     "nobody-recovers": replace(bug(
         (recovery.Recovery._ask, "if self._conclude(inquiry):", "if True:"),

@@ -60,9 +60,9 @@ from ringleader.services.store.machine.batches import (
     encode_batch,
 )
 from ringleader.services.store.machine.commands import BUG_ERRORS, KNOWN, DataCommand, find, keys_of
+from ringleader.services.store.machine.holds import SlotHolds
 from ringleader.services.store.machine.internal import NOT_IN_TRANSACTION
 from ringleader.services.store.machine.keys import HIDE_NONE, WRONG_TYPE, Expiries, sweeping
-from ringleader.services.store.machine.lock_rules import StoreLockRules
 from ringleader.services.store.machine.overlay import Overlay
 from ringleader.services.store.machine.prepared_splits import PreparedSplit
 from ringleader.services.store.machine.records import Records, recording
@@ -470,10 +470,10 @@ class Store(participant.Participant, ReplicaMachine):
         """Return the function that gives a key's value, and ignores expiry."""
         return self.data.get
 
-    @property
-    def lock_rules(self) -> StoreLockRules:
-        """Return the object that tells a replica about this store's locks."""
-        return StoreLockRules(self)
+    def make_holds(self, has_time: Callable[[], bool], on_unlock: Callable[[], None]) -> SlotHolds:
+        """Return the object that makes a leader's commands wait for this store's locked slots."""
+        self.on_unlock = on_unlock
+        return SlotHolds(self, has_time)
 
     def long_read(
         self, args: list[bytes], hide_due_ms: int | None = None

@@ -117,7 +117,7 @@ class Pipeline:
         assert found is not None
         connection = client.connection
         if self.lag_us is not None and not found.is_write and not replica.leads:
-            reply = replica.read_stale(args, record, self.lag_us / 1e6)
+            reply = replica.stale.read(args, record, self.lag_us / 1e6)
         elif not replica.leads and not client.ignores_leader:
             record.refuse()
             return

@@ -13,14 +13,19 @@ from support.scale import seeds
 
 from ringleader.runtime.base.replies import OK
 from ringleader.runtime.base.timers import Timers
-from ringleader.runtime.groups import holds, parking, requests
-from ringleader.runtime.groups.holds import BEHIND_LOCKED, LOCKED, STALE_LOCKED, TOO_MANY_HELD
+from ringleader.runtime.groups import parking, requests
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.request_ids import NONCE, OPEN, REQUEST_ID
 from ringleader.runtime.groups.routing import PENDING, Origin
 from ringleader.runtime.peers.codec import PeerRequest
-from ringleader.services.store.machine import two_phase
+from ringleader.services.store.machine import holds, two_phase
 from ringleader.services.store.machine.commands import find
+from ringleader.services.store.machine.holds import (
+    BEHIND_LOCKED,
+    LOCKED,
+    STALE_LOCKED,
+    TOO_MANY_HELD,
+)
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.two_phase import ABORTED, COMMITTED, PREPARED
 from ringleader.services.store.redis import key_waits
@@ -246,7 +251,7 @@ def test_a_readonly_read_on_a_follower_waits_in_order() -> None:
     count = shard.run("b", "DBSIZE", readonly())
     assert shard.run("b", "GET y", readonly()) == [None]
     assert [*reads, count] == [[], [], []]
-    assert shard.replica("b").read_stale([b"GET", b"x"], None, 0.5) is PENDING
+    assert shard.replica("b").stale.read([b"GET", b"x"], None, 0.5) is PENDING
     shard.send("a", two_phase.commit_args(shard.id(1)))
     shard.lock(2, "x")  # a later transaction does not make them wait again
     shard.wait(6)
