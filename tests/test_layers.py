@@ -22,7 +22,7 @@ PACKAGE = ROOT / "python" / "ringleader"
 RUNTIME = [
     f"runtime.{name}"
     for name in (
-        *("base", "datadir", "config", "net", "monitor", "peers", "groups"),
+        *("base", "datadir", "config", "net", "host", "monitor", "peers", "groups"),
         *("membership.map", "membership.planner", "membership.moves", "membership"),
         "backup",
     )

@@ -18,7 +18,7 @@ from ringleader.consensus.driver import Driver
 from ringleader.consensus.log import ENTRY_BYTES, Log
 from ringleader.errors import SnapshotRefused
 from ringleader.runtime.base.pacer import LoopPacer
-from ringleader.runtime.monitor.metrics import resident_bytes
+from ringleader.runtime.host import SYSTEM, resident_bytes
 from ringleader.sim.clock import Clock
 from ringleader.sim.disk import SimDisk
 from ringleader.sim.profiles import SYNC_NVME
@@ -347,7 +347,7 @@ def test_replicas_share_one_budget_for_each_turn() -> None:
         return (others + 0.4 * len(done)) * limits.REPLICAS_TURN_S
 
     loop, done, others = Loop(), [], 0.0
-    pacer = LoopPacer(loop, lambda call: call(), lambda: None, now_s)
+    pacer = LoopPacer(loop, lambda call: call(), lambda: None, now_s, SYSTEM.executor("snapshots"))
     for number in range(10):
         pacer.soon(lambda number=number: done.append(number))
     # They get as much as the rest of the turn took, but one slice at least.

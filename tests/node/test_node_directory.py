@@ -43,7 +43,7 @@ TERM = 7
 def small_files(monkeypatch: pytest.MonkeyPatch) -> None:
     """Segments that are made in no time."""
     small = partial(Directory, segment_bytes=2**16)
-    monkeypatch.setattr("ringleader.runtime.runtime.Directory", small)
+    monkeypatch.setattr("ringleader.storage.directory.Directory", small)
 
 
 class Quiet:
@@ -220,7 +220,7 @@ def test_a_full_disk_is_no_reason_to_give_a_log_up(
             error = OSError(errno.ENOSPC, "No space left on device")
             raise failure(self.path / "x.log", "it cannot be made durable", error)
 
-    monkeypatch.setattr("ringleader.runtime.runtime.Directory", Full)
+    monkeypatch.setattr("ringleader.storage.directory.Directory", Full)
     with pytest.raises(StorageError, match="free some space") as raised:
         Boot(used).run()
     assert "refetch" not in str(raised.value)
@@ -318,7 +318,7 @@ def test_a_node_whose_disk_is_gone_is_killed_while_it_begins_a_refetch(
 def test_names_of_logs_that_were_put_aside_differ(
     used: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(time, "gmtime", lambda: time.struct_time((2026,) + (1,) * 8))
+    monkeypatch.setattr(time, "gmtime", lambda *_: time.struct_time((2026,) + (1,) * 8))
     for _ in range(3):
         Boot(used, refetch=True).run()
     names = sorted(path.name for path in used.glob("log.replaced-*"))

@@ -16,6 +16,7 @@ from ringleader.node.node import Node
 from ringleader.runtime import start
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.host import SYSTEM
 from ringleader.storage.wal import Wal
 
 KEYS = ("port", "peer_port", "http_port", "locks_port")
@@ -28,7 +29,7 @@ def config() -> ClusterConfig:
 
 
 async def start_and_stop(config: ClusterConfig, directory: Path, logger: Mock) -> None:
-    with start.progress(logger, "first") as on_step:
+    with start.progress(SYSTEM, logger, "first") as on_step:
         node = Node(config, "a", directory, logger, on_step=on_step)
     try:
         await node.start()

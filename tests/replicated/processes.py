@@ -32,8 +32,8 @@ from ringleader.replicated import (
     query,
     replicate,
 )
-from ringleader.runtime.groups import factory
 from ringleader.runtime.groups import member as group_member
+from ringleader.runtime.host import SYSTEM, LogSizes
 
 WAIT_S = 60.0
 #: The mean pause of a caller between two commands.
@@ -117,7 +117,8 @@ def _serve(
     """Run a member, and call the functions that arrive on the pipe with it, until that closes."""
     logging.basicConfig(filename=journal.with_name(f"{arguments['me']}.log"), level=logging.INFO)
     if caller:
-        factory.SHARD_SNAPSHOT_BYTES_MIN = group_member.SHARD_SNAPSHOT_BYTES_MIN = 2_000
+        SYSTEM.sizes = LogSizes(snapshot_bytes_min=2_000)
+        group_member.SHARD_SNAPSHOT_BYTES_MIN = 2_000
         group_member.SHARD_SNAPSHOT_DIVISOR = 2**30
         group_member.SHARD_KEEP_ENTRIES = 10
     member: Member[Any] = replicate(cls, **arguments).start()

@@ -24,6 +24,7 @@ from ringleader.runtime.config import environment, node_file
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.names import is_loopback, is_name
 from ringleader.runtime.config.parse import parse_config, to_toml
+from ringleader.runtime.host import SYSTEM
 from ringleader.runtime.monitor.collect import fetch
 from ringleader.runtime.net import resolver, sockets
 from ringleader.services.locks.hosting.service import _config_text
@@ -142,9 +143,9 @@ def test_all_addresses_are_those_of_both_families() -> None:
                 seen.append(transport.get_extra_info("peername")[0])
                 transport.close()
 
-        async with await sockets.create_server(Caller, "::", port):
+        async with await SYSTEM.listen(Caller, "::", port):
             for host in (HOST, "::1"):
-                reader, writer = await resolver.open_connection(host, port)
+                reader, writer = await SYSTEM.open_connection((host, port))
                 await reader.read()
                 writer.close()
         assert seen == [HOST, "::1"]

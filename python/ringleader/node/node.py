@@ -8,6 +8,7 @@ from pathlib import Path
 from ringleader.node.backup.source import BackupSource
 from ringleader.node.console.data import DataConsoleService
 from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.runtime import Runtime
@@ -38,6 +39,7 @@ class Node(Runtime):
         refetch: bool = False,
         is_new: bool = False,
         on_step: Callable[[str], None] = lambda step: None,
+        host: Host = SYSTEM,
     ) -> None:
         self.store, self.locks = replicated_services()
         services = self.store, self.locks, _BackupService(self), DataConsoleService(self)
@@ -50,6 +52,7 @@ class Node(Runtime):
             refetch=refetch,
             is_new=is_new,
             on_step=on_step,
+            host=host,
         )
 
     @property

@@ -123,6 +123,7 @@ class NodeRunner(Runner):
                 refetch=self.refetch,
                 is_new=self.is_new,
                 on_step=on_step,
+                host=self.host,
             )
         node.loaded = self.as_written  # a node that joins must not inherit the fitted limits
         gc.collect()

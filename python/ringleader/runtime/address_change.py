@@ -21,6 +21,7 @@ from ringleader.runtime import name_wait
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.datadir import addresses, disks, identity
+from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.membership import agent
 from ringleader.runtime.membership.map import relocation
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
@@ -32,7 +33,6 @@ from ringleader.runtime.refetch_wait import RefetchWaiter
 from ringleader.runtime.runtime import Runtime
 from ringleader.runtime.service import Service
 from ringleader.runtime.start import listen, listen_http
-from ringleader.storage.directory import locked
 
 #: The seconds that a node waits until the map with its new address is on its disk.
 SAVE_S_MAX: Final = 10.0
@@ -65,6 +65,7 @@ async def wait(
     stop: asyncio.Event,
     *,
     refetch: bool = False,
+    host: Host = SYSTEM,
 ) -> bool:
     """At a new address, wait until the node is known not to endanger its original cluster.
 
@@ -88,7 +89,7 @@ async def wait(
             return True
         if not await name_wait.wait(config.node(name), logger, stop):
             break
-        node = _AddressWaiter(written, name, directory, make_services())
+        node = _AddressWaiter(written, name, directory, make_services(), host)
         node.why = explain(written, config, name, directory, map, awaited)
         if await _listen(node, directory, awaited, logger, stop):
             return True
@@ -108,10 +109,10 @@ async def _listen(
     """
     own, peers = node.own, node.peers
     peers.only_dials_back = True
-    health = HealthServer(node.status, Metrics(node.status).page)
+    health = HealthServer(node.status, Metrics(node.status).page, host=peers.host)
     async with contextlib.AsyncExitStack() as stack:
         if (directory / "log").is_dir():
-            stack.enter_context(locked(directory / "log"))
+            stack.enter_context(peers.host.lock_log(directory / "log"))
         addresses.update(directory, is_waiting=True)
         known = addresses.read(directory)
         stack.push_async_callback(health.stop)
@@ -213,7 +214,7 @@ async def has_saved_new_address(runtime: Runtime) -> bool:
         if not _has_new_address(runtime):
             break
         with contextlib.suppress(OSError, RingleaderError):
-            saved = await asyncio.to_thread(
+            saved = await runtime.host.in_thread(
                 config_at_start, runtime.admission.written, runtime.name, runtime.directory
             )
             if _address(saved.node(runtime.name)) != _address(runtime.own):

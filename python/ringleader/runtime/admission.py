@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
@@ -21,6 +20,7 @@ from ringleader.runtime.datadir import disks, identity, level, prior_cluster
 from ringleader.runtime.datadir.disks import Disks
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
+from ringleader.runtime.host import Host
 from ringleader.runtime.membership.map import map_file, restored
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, title
 from ringleader.runtime.membership.map.effective import config_at_start, stored_map
@@ -79,17 +79,19 @@ class Admission:
         *,
         refetch: bool,
         is_new: bool,
+        host: Host,
     ) -> None:
+        self.host = host
         self.written = written
         self.config = config = config_at_start(written, name, directory, refetch=refetch)
         self.name = name
         self.directory = directory
         self.logger = logger
         self.services = services
-        self.started_s = time.time()
+        self.started_s = self.host.wall_s()
         self.has_adopted_map = self.is_stopped = self._is_paused = False
         services.check_groups(config)
-        config.check_identity(directory, name)
+        config.check_identity(directory, name, host.random_bytes)
         self.specs = {spec.number: spec for spec in config.groups_of(name)}
         self.restored = restored.read(directory)
         if not config.epoch:
@@ -99,7 +101,7 @@ class Admission:
         for advice in durable.tighten(durable.everything(directory, directory / "log")):
             logger.warning("permissions of the data directory", advice=advice)
         self.level = identity.level(directory)
-        self.refetch = Refetch(directory, starts_over=refetch)
+        self.refetch = Refetch(directory, starts_over=refetch, lock=host.lock_log)
         if refetch:
             self._begin_refetch()
         if reserved := services.reserved_group:
@@ -107,7 +109,7 @@ class Admission:
         if self.refetch.moves_log and MAP_GROUP in self.refetch.shards:
             # The record of the replicas goes before their logs, so that no replica id is reused.
             map_file.write(directory, AgentState(stored_map(directory, refetch=True)))
-        if (aside := self.refetch.move_log_aside()) is not None:
+        if (aside := self.refetch.move_log_aside(host.wall_s())) is not None:
             logger.warning("moved the old log aside", kept=str(aside))
         if self.refetch.incarnation:
             # The data comes from other nodes: a new directory does not mean a new cluster.
@@ -171,7 +173,7 @@ class Admission:
 
         Call this every `rejoin.PERIOD_S`, once the peer port is open.
         """
-        until_s = time.monotonic() + prior_cluster.LISTEN_S - rejoin.PERIOD_S
+        until_s = self.host.monotonic_s() + prior_cluster.LISTEN_S - rejoin.PERIOD_S
         self._listens_until_s = min(self._listens_until_s, until_s)
         self._check_disks()
         self._bootstrap_reserved_group()
@@ -291,7 +293,9 @@ class Admission:
                 return
             self._registry.router.error_suffix = ""
             self._peers.announce()
-        is_certain = self.disks.state == disks.LOST or time.time() > self.started_s + QUIET_WAIT_S
+        is_certain = (
+            self.disks.state == disks.LOST or self.host.wall_s() > self.started_s + QUIET_WAIT_S
+        )
         if self.disks.state == disks.NEW and self.config.service:
             # The first member of a new cluster is expected to be alone, and its service says so.
             is_certain &= any(map(self._peers.connected, self._peers.names))
@@ -336,7 +340,7 @@ class Admission:
         """
         is_answered = any(self._peers.abouts().values())
         is_intended = self.disks.is_new or self.disks.restored
-        return not (is_answered or is_intended) and time.monotonic() < self._listens_until_s
+        return not (is_answered or is_intended) and self.host.monotonic_s() < self._listens_until_s
 
     def _vote_blockers(self) -> list[str]:
         """Return the reasons why the peers have not confirmed that this node is new."""

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import secrets
 import threading
 from collections.abc import Callable
 from functools import partial
@@ -90,7 +89,7 @@ class AgentHost:
         self._wake = wake
         self._identity = registry.config.identity()
         self._initial_members = bootstrap.initial_members(self._identity)
-        self._boot = secrets.randbits(63)
+        self._boot = admission.host.random_bits(63)
         self._saving: asyncio.Task[None] | None = None
         self._is_closed = self._is_work_due = self._has_drafted = self._has_advised = False
         self._is_outgrown = self._plans_change = False
@@ -423,7 +422,7 @@ class AgentHost:
 
     def make_admin_key(self) -> bytes:
         """Return a new random admin key."""
-        return secrets.token_bytes(admin_key.KEY_BYTES)
+        return self._admission.host.random_bytes(admin_key.KEY_BYTES)
 
     def active_level(self) -> int:
         """Return the feature level that is active on this node."""
@@ -482,7 +481,7 @@ class AgentHost:
         """Save the cluster map and the replica list. Retry until that works or the node stops."""
         while not self._is_closed:
             try:
-                await asyncio.to_thread(self._write, state)
+                await self._admission.host.in_thread(self._write, state)
             except OSError as error:
                 self._admission.log_once("cannot save the cluster map", self.name, str(error))
                 await asyncio.sleep(RETRY_S)

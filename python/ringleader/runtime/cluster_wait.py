@@ -31,6 +31,7 @@ from ringleader.runtime.admission import QUIET_WAIT_S
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.environment import Environment, Peer, variable_of
 from ringleader.runtime.datadir import identity, level, prior_cluster
+from ringleader.runtime.host import SYSTEM
 from ringleader.runtime.membership import discovery, joining, standalone
 from ringleader.runtime.membership.discovery import BootstrapRecord, DiscoveryReply
 from ringleader.runtime.membership.map import cluster_map
@@ -38,7 +39,7 @@ from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.metrics import Metrics
-from ringleader.runtime.net import resolver, sockets, tls
+from ringleader.runtime.net import resolver, tls
 from ringleader.runtime.peers.rpc_server import RpcServer
 from ringleader.runtime.start import listen, listen_http
 
@@ -330,7 +331,7 @@ def _difference(mine: BootstrapRecord, theirs: BootstrapRecord) -> str:
 async def _try_port(host: str, port: int) -> None:
     """Open a port and close it again. Raises OSError if it is not available."""
     if port:
-        (await sockets.create_server(asyncio.Protocol, host, port)).close()
+        (await SYSTEM.listen(asyncio.Protocol, host, port)).close()
 
 
 async def _in_daemon_thread(function: Callable[..., None], *args: object) -> None:

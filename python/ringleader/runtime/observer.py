@@ -6,11 +6,9 @@ polls, so that it adds no work to clients' commands.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from ringleader._internal.cgroup import machine_memory_bytes, read_limits
 from ringleader.errors import StorageError
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.config.cluster import ClusterConfig
@@ -27,7 +25,6 @@ from ringleader.runtime.monitor.health import (
 )
 from ringleader.runtime.monitor.leaders import LeaderChangeLogger, group_label
 from ringleader.runtime.monitor.logs import Logger
-from ringleader.runtime.monitor.metrics import resident_bytes
 from ringleader.runtime.monitor.space import DiskMonitor
 from ringleader.runtime.monitor.state import Fault, describe_error
 from ringleader.runtime.monitor.turns import SlowTurns
@@ -50,12 +47,15 @@ class NodeObserver:
     """Logs changes of leaders, replicas, memory and disk space, and guards disks from filling."""
 
     def __init__(self, config: ClusterConfig, logger: Logger, router: Router, peers: Peers) -> None:
+        self._host = host = peers.host
         self.logger = logger
         self.router = router
         self.peers = peers
         #: The time at which the certificate in use or its authority expires, in s since 1970.
         self.certificate_end_s: float | None = None
-        self.turns = SlowTurns(logger, config.tick_ms / 1000, is_shared=config.is_embedded)
+        self.turns = SlowTurns(
+            logger, config.tick_ms / 1000, is_shared=config.is_embedded, host=host
+        )
         self.space = DiskMonitor(logger)
         self._layout = config.layout
         self._shards = config.layout.of(peers.name)
@@ -64,7 +64,7 @@ class NodeObserver:
             config.groups_of(peers.name), logger, self._absence, warn_after_s
         )
         self._own_absence = ""
-        self._cgroup = read_limits()
+        self._cgroup_bytes, self._cgroup_cpus = host.cgroup_limits()
         self.memory = MemoryGuard(config, logger, router, peers)
         # The following hold the state as it was last logged.
         self._disk_state = self._own_disk_state()
@@ -86,7 +86,7 @@ class NodeObserver:
 
     def start(self, directory: Path) -> None:
         """Start watching the free space of this directory's disk, and for event-loop stalls."""
-        self.space.start(directory)
+        self.space.start(directory, self._host)
         self.turns.start()
 
     def stop(self) -> None:
@@ -193,7 +193,7 @@ class NodeObserver:
                 self._snapshots[number] = index
                 self.logger.debug("snapshot", shards=self.label(number), index=index)
         self._replicas = replicas
-        self.leaders.observe(replicas, time.monotonic())
+        self.leaders.observe(replicas, self._host.monotonic_s())
 
     def _absence(self, name: str) -> str:
         """Return why a node cannot lead now, as words that follow its name, or "" if it can."""
@@ -213,6 +213,7 @@ class NodeObserver:
     def status(self) -> LocalNodeStatus:
         """Return the node's status fields on memory, CPU, disk, stalls and certificate."""
         leaders = filter(None, map(self.router.known_leader, self.router.slot_shards))
+        resident_bytes, machine_bytes, cpu_s = self._host.usage()
         status = LocalNodeStatus(
             cut_off=not any(it == self.peers.name or self.peers.connected(it) for it in leaders),
             refuses_writes=self.router.is_full or bool(self.memory.disk_errors),
@@ -222,16 +223,16 @@ class NodeObserver:
             disk_short=self.space.is_short,
             slow_turns=self.turns.count,
             slow_turns_s=self.turns.seconds,
-            resident_bytes=resident_bytes(),
-            cgroup_memory_bytes=self._cgroup.memory_bytes or 0,
-            machine_memory_bytes=machine_memory_bytes(),
-            cpu_s=time.process_time(),
-            cgroup_cpus=self._cgroup.cpus or 0.0,
+            resident_bytes=resident_bytes,
+            cgroup_memory_bytes=self._cgroup_bytes or 0,
+            machine_memory_bytes=machine_bytes,
+            cpu_s=cpu_s,
+            cgroup_cpus=self._cgroup_cpus or 0.0,
         )
         if (usage := self.space.usage) is not None:
             status["disk_free_bytes"], status["disk_size_bytes"] = usage
         if self.certificate_end_s is not None:
-            status["certificate_left_s"] = self.certificate_end_s - time.time()
+            status["certificate_left_s"] = self.certificate_end_s - self._host.wall_s()
         return status
 
 

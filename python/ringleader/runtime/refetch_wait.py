@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -28,6 +27,7 @@ from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
 from ringleader.runtime.groups.claims import decode_claims, encode_claims
+from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
 from ringleader.runtime.membership.map.effective import config_at_start, layout_of, stored_map
 from ringleader.runtime.monitor.health import LocalNodeStatus
@@ -42,7 +42,6 @@ from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.service import Service, is_shard
 from ringleader.runtime.service_set import ServiceSet
 from ringleader.runtime.start import listen, listen_http
-from ringleader.storage.directory import locked
 
 
 class _NonVotingPeers(Peers):
@@ -62,14 +61,19 @@ class RefetchWaiter:
     """
 
     def __init__(
-        self, written: ClusterConfig, name: str, directory: Path, services: Sequence[Service]
+        self,
+        written: ClusterConfig,
+        name: str,
+        directory: Path,
+        services: Sequence[Service],
+        host: Host = SYSTEM,
     ) -> None:
         self.config = config = config_at_start(written, name, directory, refetch=True)
         self.own = config.node(name)
-        self.started_s = time.time()
+        self.started_s = host.wall_s()
         self._services = ServiceSet(services)
         self._services.check_groups(config)
-        config.check_identity(directory, name)
+        config.check_identity(directory, name, host.random_bytes)
         self._services.open(written, name, directory)
         map = stored_map(directory, refetch=True)
         self.groups = [
@@ -96,6 +100,7 @@ class RefetchWaiter:
             server_ssl=tls.peer_port(config.tls),
             client_ssl=tls.peer_dial(config.tls),
             verify_names=config.tls.peers,
+            host=host,
         )
         self.peers.auth.credentials.set_key(map.head.key if map else b"")
         self.peers.dials_back = True
@@ -203,6 +208,7 @@ async def wait(
     logger: Logger,
     services: Sequence[Service],
     stop: asyncio.Event,
+    host: Host = SYSTEM,
 ) -> bool:
     """Wait until the node may discard its log and fetch its data again from its peers.
 
@@ -212,21 +218,21 @@ async def wait(
     """
     if unfetchable_group(config_at_start(config, name, directory, refetch=True), name, directory):
         return True  # `Runtime` refuses, and says why
-    waiter = RefetchWaiter(config, name, directory, services)
+    waiter = RefetchWaiter(config, name, directory, services, host)
     if not await name_wait.wait(waiter.own, logger, stop):
         return False
-    health = HealthServer(waiter.status, Metrics(waiter.status).page)
+    health = HealthServer(waiter.status, Metrics(waiter.status).page, host=host)
     async with contextlib.AsyncExitStack() as stack:
         if waiter.has_log:
-            stack.enter_context(locked(directory / "log"))
+            stack.enter_context(host.lock_log(directory / "log"))
         stack.push_async_callback(health.stop)
         stack.push_async_callback(waiter.peers.stop)
         own = waiter.own
         await listen(own, "peer_port", waiter.peers.start())
         await listen_http(own, health)
-        logged, quiet_until_s = "", time.monotonic() + QUIET_WAIT_S
+        logged, quiet_until_s = "", host.monotonic_s() + QUIET_WAIT_S
         while not stop.is_set() and (why := waiter.waiting):
-            if why != logged and time.monotonic() > quiet_until_s:
+            if why != logged and host.monotonic_s() > quiet_until_s:
                 logger.warning("this node votes in no shard", who=name, why=why)
                 logged = why
             await asyncio.sleep(rejoin.PERIOD_S)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import secrets
 from bisect import insort
 from collections.abc import Callable, Collection, Mapping, Sequence
 from operator import attrgetter
@@ -89,7 +88,7 @@ class ReplicaRegistry:
             clock,
             config.election_ticks,
             config.heartbeat_ticks,
-            secrets.randbits(62),
+            peers.host.random_bits(62),
             peers.send_data,
             lambda: peers.level.active >= MAPPED and wal.failed is None,
         )
@@ -127,6 +126,7 @@ class ReplicaRegistry:
             transport = DivergenceFilter(transport, machine)
             storage.may_snapshot = lambda: machine.divergence is None
         driver = make_driver(
+            self.peers.host,
             self.config,
             member(self.peers.name, replica_id),
             self.spec(number),

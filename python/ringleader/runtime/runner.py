@@ -25,6 +25,7 @@ from pathlib import Path
 from ringleader.errors import ClusterFileError, IdentityError
 from ringleader.runtime import address_change, name_wait, refetch_wait
 from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.membership.map.effective import config_at_start
 from ringleader.runtime.monitor import certificates
 from ringleader.runtime.monitor.logs import Logger
@@ -43,7 +44,7 @@ class Runner:
     A subclass may override `create` and `while_serving`.
 
     Args:
-        config, name, directory, logger, refetch, is_new: the arguments of `Runtime`.
+        config, name, directory, logger, refetch, is_new, host: the arguments of `Runtime`.
         make_services: returns new service objects. It is called for each wait and each start.
     """
 
@@ -57,10 +58,12 @@ class Runner:
         *,
         refetch: bool = False,
         is_new: bool = False,
+        host: Host = SYSTEM,
     ) -> None:
+        self.host = host
         self.config = config
         self.name = name
-        self.directory = directory
+        self.directory = host.path(directory)
         self.logger = logger
         self.make_services = make_services
         self.refetch = refetch
@@ -79,6 +82,7 @@ class Runner:
             refetch=self.refetch,
             is_new=self.is_new,
             on_step=on_step,
+            host=self.host,
         )
 
     async def while_serving(self, runtime: Runtime) -> None:
@@ -106,11 +110,18 @@ class Runner:
         if current.node(name).listen == sockets.ALL and not sockets.has_ipv6():
             logger.info("this machine has no IPv6, so the node listens only on 0.0.0.0")
         if not await address_change.wait(
-            config, name, directory, logger, self.make_services, stop, refetch=self.refetch
+            config,
+            name,
+            directory,
+            logger,
+            self.make_services,
+            stop,
+            refetch=self.refetch,
+            host=self.host,
         ):
             return True
         if self.refetch and not await refetch_wait.wait(
-            config, name, directory, logger, self.make_services(), stop
+            config, name, directory, logger, self.make_services(), stop, self.host
         ):
             return True
         while (is_clean := await self._run_once(certificate.end_s, stop)) is None:
@@ -126,13 +137,13 @@ class Runner:
         Return None if the node must start again at another address.
         """
         logger = self.logger
-        with progress(logger, "opening the data directory") as on_step:
+        with progress(self.host, logger, "opening the data directory") as on_step:
             runtime = self.create(on_step)
         runtime.observer.certificate_end_s = certificate_end_s
         try:
             has_moved_away = partial(address_change.until_told_new_address, runtime)
             if has_started := await name_wait.wait(runtime.own, logger, stop, has_moved_away):
-                with progress(logger, "opening the ports"):
+                with progress(self.host, logger, "opening the ports"):
                     has_started = await _start(runtime)
         except BaseException:
             await runtime.stop()

@@ -50,6 +50,7 @@ from ringleader.runtime.groups.claims import decode_claims, encode_claims
 from ringleader.runtime.groups.proposer import Proposer
 from ringleader.runtime.groups.repair import RepairMonitor
 from ringleader.runtime.groups.router import Router
+from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.membership import agent, standalone
 from ringleader.runtime.membership.admin_server import AdminServer
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
@@ -71,7 +72,6 @@ from ringleader.runtime.registry import ReplicaRegistry
 from ringleader.runtime.service import Service, Worker, is_shard
 from ringleader.runtime.service_set import ServiceSet
 from ringleader.runtime.start import listen, listen_http
-from ringleader.storage.directory import Directory
 from ringleader.storage.wal import Wal
 
 
@@ -91,6 +91,7 @@ class Runtime:
         refetch: move the log aside, and fetch all data from the other replicas.
         is_new: the operator asserts that this node never held data, so it need not ask all peers.
         on_step: is called with a description of each step that may take long.
+        host: the machine, which is either the real one or the simulator's.
 
     Attributes:
         loaded: the settings as they were last read, whose certificates and passwords are in use.
@@ -117,10 +118,19 @@ class Runtime:
         refetch: bool = False,
         is_new: bool = False,
         on_step: Callable[[str], None] = lambda step: None,
+        host: Host = SYSTEM,
     ) -> None:
+        self.host, directory = host, host.path(directory)
         self.services = ServiceSet(services, (quiescence.MARK, agent_host.PREFIX))
         self.admission = admission = Admission(
-            config, name, directory, logger, self.services, refetch=refetch, is_new=is_new
+            config,
+            name,
+            directory,
+            logger,
+            self.services,
+            refetch=refetch,
+            is_new=is_new,
+            host=host,
         )
         self.loaded = config
         self.config = config = admission.config
@@ -130,7 +140,13 @@ class Runtime:
         self.directory = directory
         self.logger = logger
         alone = admission.unreplicated_group() is not None
-        self.clock = NodeClock(config.tick_ms / 1000, nodes=len(config.nodes), leads_alone=alone)
+        self.clock = NodeClock(
+            config.tick_ms / 1000,
+            nodes=len(config.nodes),
+            leads_alone=alone,
+            elapsed_s=host.now_s,
+            system_wall_ms=lambda: host.wall_s() * 1000,
+        )
         self.ready = False
         self.failed: str | None = None
         self.timing_warning: str | None = None
@@ -143,7 +159,7 @@ class Runtime:
         self.metrics = Metrics(self.status)
         self.metrics.set_datacenters({node.name: node.dc for node in config.nodes})
         self.health = HealthServer(
-            self.status, self.metrics.page, layout=lambda: outline.encode(self.config)
+            self.status, self.metrics.page, layout=lambda: outline.encode(self.config), host=host
         )
         self.contexts = tls.TlsContexts.of(config.tls)
         self.peers = Peers(
@@ -155,7 +171,7 @@ class Runtime:
             on_data=self._on_data,
             on_peer=self._on_peer,
             on_call=self.wake,
-            scheduler=Scheduler(self.loop.call_soon, self.wake),
+            scheduler=Scheduler(self.loop.call_soon, self.wake, host.budget_s),
             level=self.level,
             disks=admission.disks,
             credentials=Credentials.of(config, directory, refetches=bool(incarnation)),
@@ -163,6 +179,7 @@ class Runtime:
             server_ssl=self.contexts.peers,
             client_ssl=self.contexts.dial,
             verify_names=config.tls.peers,
+            host=host,
         )
         self.peers.dials_back = True
         self.peers.has_own_timer = False
@@ -202,14 +219,17 @@ class Runtime:
         self.observer.turns.on_work = self.wake
         self._needs_ticks = self.services.overrides(Worker.needs_ticks)
         self._stopping = False
-        self.pacer = LoopPacer(self.loop, self._try, self.wake)
+        self.pacer = LoopPacer(
+            self.loop, self._try, self.wake, host.budget_s, host.executor("snapshots")
+        )
         recorded = identity.log_incarnation(directory)
-        self.disk = Directory(directory / "log")
+        self.disk = host.open_log(directory / "log")
         self.disk.observe = self._on_sync
         try:
             self.wal = Wal(
                 self.disk,
                 config.identity().log_identity(name, incarnation),
+                segment_bytes=host.sizes.segment_bytes,
                 manual=True,
                 on_failure=self._on_storage_failure,
                 on_pressure=self._on_log_pressure,
@@ -332,7 +352,7 @@ class Runtime:
         for service in self.services.all:
             await service.start()
         self.observer.start(self.disk.path)
-        self.scrubber.start()
+        self.scrubber.start(self.host)
         every = self._timer.every
         every(POLL_PERIOD_S, self._poll, is_lazy=True)
         every(POLL_PERIOD_S, lambda: self.router.expiry.poll(self.shards))

@@ -54,6 +54,7 @@ from ringleader.runtime.groups.factory import PiggybackTransport
 from ringleader.runtime.groups.machine import CommandTable, ReplicaMachine
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
+from ringleader.runtime.host import Host
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
 from ringleader.runtime.membership.splitter import Reports, Splitter
@@ -74,6 +75,7 @@ class ServiceContext(Protocol):
 
     Attributes:
         name: this node's name.
+        host: the only source of time, randomness, threads and sockets.
         own: this node's addresses and ports, as they were when it started. A port
             of 0 must not be opened.
         config: the settings in effect. Each new cluster map replaces this object.
@@ -88,6 +90,7 @@ class ServiceContext(Protocol):
     """
 
     name: str
+    host: Host
     own: NodeConfig
     directory: Path
     config: ClusterConfig

@@ -5,11 +5,11 @@ from __future__ import annotations
 import errno
 import os
 import threading
-import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 
 from ringleader.runtime.config.cluster import NodeConfig
+from ringleader.runtime.host import Host
 from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.monitor.logs import Logger
 
@@ -18,26 +18,24 @@ PROGRESS_PERIOD_S = 2.0
 
 
 @contextmanager
-def progress(logger: Logger, first: str) -> Iterator[Callable[[str], None]]:
+def progress(host: Host, logger: Logger, first: str) -> Iterator[Callable[[str], None]]:
     """Log the current step of a node's startup periodically, while the context is open.
 
     The context's value is the function that names the next step.
 
     A thread does the logging, because loading the data blocks the event loop.
     """
-    steps, done, began_s = [first], threading.Event(), time.monotonic()
+    steps, done, began_s = [first], threading.Event(), host.monotonic_s()
 
     def report() -> None:
         while not done.wait(PROGRESS_PERIOD_S):
-            logger.info("starting", step=steps[-1], seconds=round(time.monotonic() - began_s))
+            logger.info("starting", step=steps[-1], seconds=round(host.monotonic_s() - began_s))
 
-    thread = threading.Thread(target=report, name="progress", daemon=True)
-    thread.start()
+    host.watch("progress", report)
     try:
         yield steps.append
     finally:
         done.set()
-        thread.join()
 
 
 async def listen_http(own: NodeConfig, server: HealthServer) -> None:

@@ -1,6 +1,7 @@
 """Atomic, durable creation of small files and directories.
 
-Only the owner can access them, from the moment they are created and with any umask.
+Only the owner can access them, from the moment they are created and with any umask. The simulator
+registers its own versions of these functions for its own kind of path (`sim.host.files`).
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import errno
 import os
 import stat
 from collections.abc import Iterable, Iterator
+from functools import singledispatch
 from pathlib import Path
 
 DIRECTORY_MODE = 0o700
@@ -22,6 +24,7 @@ def private(path: str, flags: int) -> int:
     return os.open(path, flags, FILE_MODE)
 
 
+@singledispatch
 def replace(path: Path, data: bytes) -> None:
     """Replace a file atomically. On return, its content and name are durable.
 
@@ -37,6 +40,7 @@ def replace(path: Path, data: bytes) -> None:
     sync_names(path.parent)
 
 
+@singledispatch
 def make_directory(path: Path) -> None:
     """Create a directory and its parents if missing. On return, their names are durable.
 
@@ -73,6 +77,7 @@ def removed_if_empty(path: Path) -> Iterator[None]:
                 each.rmdir()
 
 
+@singledispatch
 def sync_names(directory: Path) -> None:
     """Make a directory's creations, renames and deletions durable. Does nothing on systems that
     cannot open directories.
@@ -89,6 +94,7 @@ def sync_names(directory: Path) -> None:
         os.close(fd)
 
 
+@singledispatch
 def everything(*directories: Path) -> Iterator[Path]:
     """Each of these directories that exists, and all paths below it."""
     for top in directories:

@@ -19,7 +19,7 @@ class Node:
         self.ticks, self.now_s = ticks, 1000.0
         self.due: list[tuple[float, Callable[[], None]]] = []
         self.woken: list[int] = []
-        self.clock = NodeClock(0.01, elapsed_s=lambda: self.now_s)
+        self.clock = NodeClock(0.01, elapsed_s=lambda: self.now_s, system_wall_ms=lambda: 0.0)
         loop: Any = self
         self.timer = NodeTimer(loop, self.clock, self.on_timer)
 

@@ -10,14 +10,15 @@ from typing import Any
 import pytest
 from structlog.testing import CapturingLogger
 
+from ringleader.runtime.host import SYSTEM
 from ringleader.runtime.monitor import turns
 
 
 @pytest.mark.parametrize("tick_s", [0.01, 0.1])
 def test_a_slow_turn_names_its_longest_part(monkeypatch: pytest.MonkeyPatch, tick_s: float) -> None:
     now = [0.0]
-    clocks = SimpleNamespace(monotonic=lambda: now[0], thread_time=lambda: now[0])
-    monkeypatch.setattr(turns, "time", clocks)
+    monkeypatch.setattr(SYSTEM, "monotonic_s", lambda: now[0])
+    monkeypatch.setattr(turns, "time", SimpleNamespace(thread_time=lambda: now[0]))
     logger: Any = CapturingLogger()
     slow = turns.SlowTurns(logger, tick_s)
 
@@ -52,8 +53,8 @@ def test_only_the_work_of_a_sleeping_node_is_timed(
     monkeypatch: pytest.MonkeyPatch, work_s: float, count: int
 ) -> None:
     now = [0.0]
-    clocks = SimpleNamespace(monotonic=lambda: now[0], thread_time=lambda: now[0])
-    monkeypatch.setattr(turns, "time", clocks)
+    monkeypatch.setattr(SYSTEM, "monotonic_s", lambda: now[0])
+    monkeypatch.setattr(turns, "time", SimpleNamespace(thread_time=lambda: now[0]))
     logger: Any = CapturingLogger()
     slow, asked = turns.SlowTurns(logger, 0.01), []
     slow.on_work = lambda: asked.append(now[0])
@@ -72,8 +73,8 @@ def test_an_overloaded_node_logs_its_longest_turns_and_counts_the_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     now = [0.0]
-    clocks = SimpleNamespace(monotonic=lambda: now[0], thread_time=lambda: now[0])
-    monkeypatch.setattr(turns, "time", clocks)
+    monkeypatch.setattr(SYSTEM, "monotonic_s", lambda: now[0])
+    monkeypatch.setattr(turns, "time", SimpleNamespace(thread_time=lambda: now[0]))
     logger: Any = CapturingLogger()
     slow = turns.SlowTurns(logger, 0.01)
 

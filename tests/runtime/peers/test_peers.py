@@ -39,6 +39,7 @@ from ringleader.runtime.datadir.identity import Identity
 from ringleader.runtime.datadir.level import NEWEST, Level
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups.factory import PiggybackTransport
+from ringleader.runtime.host import Host
 from ringleader.runtime.net.handshake import TlsContext
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers import dial as dial_module
@@ -1507,11 +1508,11 @@ def test_clocks_that_differ(run: Callable[[Test], None], logged: list[Any], fast
     async def test() -> None:
         ahead = 2000
 
-        def clock() -> int:
-            return time.time_ns() // 1_000_000 + ahead
+        host = Host()
+        host.wall_s = lambda: time.time() + ahead / 1000
 
         async with cluster("+eu-1", "us-1") as made:
-            await made.start("us-1", wall_ms=clock)
+            await made.start("us-1", host=host)
             eu = made.nodes["eu-1"]
             await until(lambda: eu.skew_ms("us-1") is not None)
             assert 1900 < eu.skew_ms("us-1") < 2100

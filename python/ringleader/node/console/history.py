@@ -23,8 +23,9 @@ from ringleader.node.console.events import Event, EventLog
 from ringleader.node.console.gather import Poller, fetch, quantile_ms
 from ringleader.node.console.tasks import Steps, TaskRunner
 from ringleader.runtime.config.cluster import NodeConfig
+from ringleader.runtime.host import resident_bytes
 from ringleader.runtime.monitor.health import known_lag
-from ringleader.runtime.monitor.metrics import BUCKETS, resident_bytes
+from ringleader.runtime.monitor.metrics import BUCKETS
 from ringleader.runtime.runtime import Runtime
 
 PATH: Final = "/status?history"

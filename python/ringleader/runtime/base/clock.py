@@ -22,9 +22,7 @@ frozen together with its elapsed time. While the median is not known, the node k
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Collection
-from functools import partial
 from statistics import median_low
 from typing import NamedTuple, Protocol
 
@@ -35,16 +33,6 @@ from ringleader.limits import (
     CLOCK_SLEW,
     CLOCK_WAIT_S,
 )
-
-_ELAPSED = getattr(time, "CLOCK_BOOTTIME", None)
-#: Every request reads this clock, so it runs no Python code.
-_system_elapsed_s: Callable[[], float] = (
-    time.monotonic if _ELAPSED is None else partial(time.clock_gettime, _ELAPSED)
-)
-
-
-def _system_wall_ms() -> float:
-    return time.time_ns() / 1e6
 
 
 class Ticking(Protocol):
@@ -87,8 +75,8 @@ class NodeClock:
         *,
         nodes: int = 1,
         leads_alone: bool = False,
-        elapsed_s: Callable[[], float] = _system_elapsed_s,
-        system_wall_ms: Callable[[], float] = _system_wall_ms,
+        elapsed_s: Callable[[], float],
+        system_wall_ms: Callable[[], float],
     ) -> None:
         self.now_s = elapsed_s
         self.drivers: list[Ticking] = []

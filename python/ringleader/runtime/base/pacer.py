@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import math
-import time
 from collections import deque
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Executor
 from functools import partial
 
 from ringleader.consensus.pacing import Cut
@@ -29,6 +28,7 @@ class LoopPacer:
         run: runs a call as an event of the node. It must not raise.
         flush: sends the disk writes and messages that such a call has produced.
         now_s: the clock that measures the budget.
+        thread: serializes snapshots.
     """
 
     #: The types of messages that take long to handle.
@@ -39,7 +39,8 @@ class LoopPacer:
         loop: asyncio.AbstractEventLoop,
         run: Callable[[Callable[[], None]], None],
         flush: Callable[[], None],
-        now_s: Callable[[], float] = time.perf_counter,
+        now_s: Callable[[], float],
+        thread: Executor,
     ) -> None:
         self._loop = loop
         self._run = run
@@ -49,7 +50,7 @@ class LoopPacer:
         self._until_s: float | None = None
         self._served_s = -math.inf
         self._waiting: deque[Callable[[], None]] = deque()
-        self._thread = ThreadPoolExecutor(1, "snapshots")
+        self._thread = thread
         self._closed = False
 
     def has_time(self) -> bool:

@@ -405,14 +405,18 @@ class ClusterConfig:
             sets=tuple(tuple(names) for names in self.layout.sets()),
         )
 
-    def check_identity(self, directory: str | os.PathLike[str], name: str) -> None:
+    def check_identity(
+        self, directory: Path, name: str, random_bytes: Callable[[int], bytes] = os.urandom
+    ) -> None:
         """Check that a data directory belongs to the named node, or initialise an empty one for it.
 
         Raises:
             IdentityError: the directory belongs to another node, or to a cluster with other
                 settings.
         """
-        self.identity().claim(directory, self.node(name).name, is_embedded=self.is_embedded)
+        self.identity().claim(
+            directory, self.node(name).name, is_embedded=self.is_embedded, random_bytes=random_bytes
+        )
 
     # --- timing ---------------------------------------------------------------------------------
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -127,7 +127,12 @@ class Identity:
         }
 
     def claim(
-        self, directory: str | os.PathLike[str], node: str, *, is_embedded: bool = False
+        self,
+        folder: Path,
+        node: str,
+        *,
+        is_embedded: bool = False,
+        random_bytes: Callable[[int], bytes] = os.urandom,
     ) -> None:
         """Check that a data directory belongs to this node and cluster, or initialise an empty one.
 
@@ -139,7 +144,6 @@ class Identity:
                 settings. The message lists the differences.
             OSError: the directory cannot be read or written.
         """
-        folder = Path(directory)
         durable.make_directory(folder)
         mine = {**self._fields(), "node": node}
         try:
@@ -150,7 +154,7 @@ class Identity:
                     f"{folder}: not a node's directory: it has no {FILE_NAME}, but contains "
                     f"{', '.join(names[:4])}; choose an empty directory"
                 ) from None
-            checksummed.write(folder / FILE_NAME, {**mine, **_new_disk()})
+            checksummed.write(folder / FILE_NAME, {**mine, **_new_disk(random_bytes)})
             return
         check_service(folder, stored, service_of(self.cluster))
         if changes := _changes(stored, mine):
@@ -205,9 +209,9 @@ def check_service(directory: Path, fields: dict[str, Any], service: str) -> None
         )
 
 
-def _new_disk() -> dict[str, Any]:
+def _new_disk(random_bytes: Callable[[int], bytes] = os.urandom) -> dict[str, Any]:
     """Return the `identity.json` fields of a new data directory, including its random disk id."""
-    return {_MADE_AT: NEWEST, DISK: os.urandom(DISK_ID_BYTES).hex(), STATE: NEW}
+    return {_MADE_AT: NEWEST, DISK: random_bytes(DISK_ID_BYTES).hex(), STATE: NEW}
 
 
 def read_cluster(directory: Path) -> Identity:

@@ -28,7 +28,8 @@ LISTEN_S: Final = 1.5 * PEER_RETRY_SECONDS_MAX
 
 def _mark(directory: Path) -> Path:
     """Return the path of the file beside the data directory that shows that a cluster exists."""
-    return Path(f"{directory.absolute()}.grown")
+    absolute = directory.absolute()
+    return absolute.parent / f"{absolute.name}.grown"
 
 
 def _content(cluster_id: bytes) -> bytes:
@@ -47,7 +48,7 @@ def write_marker(directory: Path, cluster_id: bytes) -> None:
 
 def _is_marked(directory: Path, cluster_id: bytes) -> bool:
     try:
-        with open(_mark(directory), "rb") as file:
+        with _mark(directory).open("rb") as file:
             return file.read(64) == _content(cluster_id)
     except OSError:  # the parent need not be this user's
         return False

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import os
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Final
 
@@ -33,6 +33,7 @@ class Refetch:
         directory: the node's directory, which contains its identity.
         starts_over: whether the caller will call `begin()` next, so that a damaged record is
             ignored.
+        lock: keeps other processes from the log while it is moved.
 
     `incarnation` counts how often the node has started over with an empty log. The log's identity
     contains this number, so an older log is never mistaken for the current one.
@@ -42,7 +43,14 @@ class Refetch:
         OSError: the record cannot be read.
     """
 
-    def __init__(self, directory: Path, *, starts_over: bool = False) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        *,
+        starts_over: bool = False,
+        lock: Callable[[Path], AbstractContextManager[None]] = locked,
+    ) -> None:
+        self._lock = lock
         self.path = directory / FILE_NAME
         self.incarnation = 0
         self.shards: set[int] = set()
@@ -89,17 +97,17 @@ class Refetch:
             StorageError: another process uses the log, or the record cannot be written.
         """
         if self._log.exists():
-            with locked(self._log):
+            with self._lock(self._log):
                 pass
         self.incarnation += 1
         self.shards = set(shards)
         self.moves_log = True
         self._write()
 
-    def move_log_aside(self) -> Path | None:
+    def move_log_aside(self, wall_s: float | None = None) -> Path | None:
         """Rename the directory of the old write-ahead log, if the node is starting over without it.
 
-        Return the directory's new path, or None if nothing was renamed.
+        Return the directory's new path, or None if nothing was renamed. Its name has the time.
 
         Raises:
             StorageError: another process uses the log, or the disk fails.
@@ -108,15 +116,15 @@ class Refetch:
             return None
         kept = None
         if self._log.exists():
-            name = f"log.replaced-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
+            name = f"log.replaced-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime(wall_s))}"
             kept = self._log.with_name(name)
             count = 1
             while kept.exists():
                 count += 1
                 kept = self._log.with_name(f"{name}-{count}")
             try:
-                with locked(self._log):
-                    os.rename(self._log, kept)
+                with self._lock(self._log):
+                    self._log.rename(kept)
                 durable.sync_names(self._log.parent)
             except StorageError:
                 raise

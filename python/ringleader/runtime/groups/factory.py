@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -17,18 +16,16 @@ from ringleader.consensus.raft.config import Config as RaftConfig
 from ringleader.consensus.raft.core import Raft
 from ringleader.consensus.raft.messages import AppendEntries
 from ringleader.limits import (
-    PAXOS_WINDOW,
     PEER_LAGGING_SECONDS,
     PEER_PIGGYBACK_SECONDS,
     SHARD_INFLIGHT_BYTES_MAX,
-    SHARD_KEEP_ENTRIES,
-    SHARD_SNAPSHOT_BYTES_MIN,
     SHARD_WAN_INFLIGHT_BYTES_MAX,
 )
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.groups.machine import ReplicaMachine
 from ringleader.runtime.groups.replica import Replica
+from ringleader.runtime.host import Host
 from ringleader.runtime.peers.peers import Peers
 
 #: The messages with which a leader sends entries and its commit index.
@@ -114,6 +111,7 @@ class DivergenceFilter:
 
 
 def make_driver(
+    host: Host,
     config: ClusterConfig,
     name: str,
     spec: ShardLayout,
@@ -149,11 +147,12 @@ def make_driver(
         # Multi-Paxos answers a Fetch with this many blocks.
         "max_block_bytes": inflight_bytes // PaxosConfig().max_inflight_chunks,
         "max_uncommitted_bytes": config.limits.uncommitted_bytes_max,
+        "snapshot_chunk_bytes": host.sizes.snapshot_chunk_bytes,
         "eager_commit": eager_commit,
     }
     state: dict[str, Any] = {
         "log": recovered.log,
-        "seed": int.from_bytes(os.urandom(7), "little"),
+        "seed": host.random_bits(56),
         "hard_state": recovered.hard_state,
         "snapshot": recovered.snapshot,
         "partial": recovered.partial,
@@ -162,16 +161,17 @@ def make_driver(
     if config.consensus == "raft":
         core = Raft(name, members, config=RaftConfig(**settings), **state)
     else:
-        paxos = PaxosConfig(**settings, window=PAXOS_WINDOW)
+        paxos = PaxosConfig(**settings, window=host.sizes.paxos_window)
         core = MultiPaxos(name, members, config=paxos, aside=recovered.aside, **state)
-    return Driver(
+    return host.driver(
+        spec.number,
         core,
         storage,
         transport,
         machine,
         forward=False,
-        snapshot_bytes=SHARD_SNAPSHOT_BYTES_MIN,
-        keep_entries=SHARD_KEEP_ENTRIES,
+        snapshot_bytes=host.sizes.snapshot_bytes_min,
+        keep_entries=host.sizes.keep_entries_max,
         patience_ticks=config.patience_ticks,
         pacer=pacer,
     )

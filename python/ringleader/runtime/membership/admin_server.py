@@ -358,7 +358,9 @@ class AdminServer:
         async def offer(own: _MapExchange) -> _MapExchange:
             address, key = (node.host, node.peer_port), self._map.head.admin_key
             peer = self._peers.auth.peer_check(node.name)
-            reply = await rpc_call(address, self._context, _MAP, key, encode(own), peer=peer)
+            reply = await rpc_call(
+                address, self._context, _MAP, key, encode(own), peer=peer, host=self._peers.host
+            )
             return self._answer(reply)
 
         # The peer connections have logged the failure, and report it again while it lasts.

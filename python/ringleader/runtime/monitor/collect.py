@@ -46,12 +46,12 @@ from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.datadir.level import FIRST
+from ringleader.runtime.host import SYSTEM
 from ringleader.runtime.monitor import causes, verdict
 from ringleader.runtime.monitor.databases import database_status
 from ringleader.runtime.monitor.health import LocalNodeStatus, LocksStatus, known_lag, node_state
 from ringleader.runtime.monitor.state import MISSING, DatabaseState, Fault, NodeState
 from ringleader.runtime.monitor.verdict import ClusterHealth, States
-from ringleader.runtime.net import resolver
 
 #: Seconds to wait for a node's answer.
 ANSWER_SECONDS = 2.0
@@ -72,7 +72,7 @@ async def fetch(
     """
     try:
         async with asyncio.timeout(seconds):
-            reader, writer = await resolver.open_connection(host, port)
+            reader, writer = await SYSTEM.open_connection((host, port))
             try:
                 writer.write(f"GET {path} HTTP/1.0\r\nHost: {host}\r\n\r\n".encode())
                 answer = bytearray()

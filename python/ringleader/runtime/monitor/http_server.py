@@ -26,10 +26,10 @@ from typing import TypeAlias, cast
 import msgspec
 
 from ringleader.limits import HTTP_CONNECTIONS_MAX, HTTP_SECONDS_MAX
+from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.monitor.health import LocalNodeStatus, probe
 from ringleader.runtime.monitor.http_request import BadRequestError, HttpRequest, RequestReader
 from ringleader.runtime.monitor.verdict import Severity
-from ringleader.runtime.net import sockets
 
 TEXT = "text/plain; charset=utf-8"
 JSON = "application/json"
@@ -77,7 +77,9 @@ class HealthServer:
         status: Callable[[], LocalNodeStatus],
         metrics: Callable[[], bytes] | None = None,
         layout: Callable[[], bytes] | None = None,
+        host: Host = SYSTEM,
     ) -> None:
+        self._host = host
         self.console: (
             Callable[[HttpRequest], Callable[[], Awaitable[HttpResponse]] | None] | None
         ) = None
@@ -95,7 +97,7 @@ class HealthServer:
         Raises:
             OSError: the address cannot be listened on.
         """
-        self._server = await sockets.create_server(lambda: _Connection(self), host, port)
+        self._server = await self._host.listen(lambda: _Connection(self), host, port)
 
     @property
     def port(self) -> int:

@@ -10,7 +10,6 @@ The hot path adds to plain integers, once per batch of commands. All other metri
 from __future__ import annotations
 
 import math
-import os
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -27,6 +26,7 @@ from prometheus_client.metrics_core import (
 )
 
 from ringleader.limits import METRICS_SECONDS_MIN, REASONS_MAX, SHARDS_MAX
+from ringleader.runtime.host import resident_bytes
 from ringleader.runtime.monitor import state, verdict
 from ringleader.runtime.monitor.health import LocalNodeStatus, ShardStatus, node_state
 from ringleader.runtime.monitor.leaders import group_label
@@ -539,12 +539,3 @@ def _gauge(name: str, words: str, value: float) -> Metric:
 def _is_count(value: Any) -> bool:
     """Return whether a value is a number, and not a boolean."""
     return isinstance(value, int | float) and not isinstance(value, bool)
-
-
-def resident_bytes() -> int:
-    """Return the resident memory of this process, or 0 on systems without /proc."""
-    try:
-        with open("/proc/self/statm", "rb") as file:
-            return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-    except (OSError, ValueError, IndexError):
-        return 0

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from ringleader.errors import LogDamagedError, StorageError
+from ringleader.runtime.host import SYSTEM, Host
 from ringleader.storage.directory import Directory
 from ringleader.storage.snapshot import SnapshotFile
 
@@ -39,13 +40,13 @@ class Scrubber:
         self.files: Mapping[int, SnapshotFile] = {}
         self._stopped = threading.Event()
 
-    def start(self) -> None:
+    def start(self, host: Host = SYSTEM) -> None:
         """Start to verify the checksums of the node's snapshot files periodically.
 
         This runs in a daemon thread, so that a disk that hangs blocks neither the event loop nor
         the exit.
         """
-        threading.Thread(target=self._run, name="scrub", daemon=True).start()
+        host.watch("scrub", self._run)
 
     def stop(self) -> None:
         """Ask the thread that verifies snapshot files to end, without waiting for it."""

@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from ringleader.limits import POLL_PERIOD_S, SNAPSHOTS_SAVED_MAX, WAL_FILE_BYTES, WAL_SEGMENTS_MAX
+from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.monitor.logs import Logger
 
 #: With less than this part of the disk free, a node warns.
@@ -63,13 +64,13 @@ class DiskMonitor:
         #: Why the last probe failed, if the disk is at fault. Such a probe counts as unanswered.
         self.probe_error = ""
 
-    def start(self, directory: Path) -> None:
+    def start(self, directory: Path, host: Host = SYSTEM) -> None:
         """Start to measure the free space of the directory's disk, and to probe that it works.
 
         This runs in a daemon thread, so that a disk that hangs blocks neither the event loop nor
         the exit.
         """
-        threading.Thread(target=self._measure, args=[directory], name="space", daemon=True).start()
+        host.watch("space", lambda: self._measure(directory))
 
     def stop(self) -> None:
         """Ask the thread that monitors the disk to end, without waiting for it."""

@@ -20,6 +20,7 @@ from types import FrameType
 from typing import NamedTuple
 
 from ringleader.limits import SLOW_TURN_LOG_PERIOD_S
+from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.monitor.logs import Logger
 
 #: A longer turn is counted and logged.
@@ -52,7 +53,10 @@ class SlowTurns:
     With `is_shared`, an application competes for the GIL, so a slow turn is logged as no warning.
     """
 
-    def __init__(self, logger: Logger, tick_s: float, *, is_shared: bool = False) -> None:
+    def __init__(
+        self, logger: Logger, tick_s: float, *, is_shared: bool = False, host: Host = SYSTEM
+    ) -> None:
+        self._now_s, self._may_alarm = host.monotonic_s, host.has_signals
         self.count = 0
         self.seconds = 0.0
         #: Must make the node call `pause` as soon as the work at hand is done.
@@ -75,7 +79,8 @@ class SlowTurns:
         iterations are found but not explained.
         """
         if (
-            hasattr(signal, "setitimer")
+            self._may_alarm
+            and hasattr(signal, "setitimer")
             and threading.current_thread() is threading.main_thread()
             and signal.getsignal(signal.SIGALRM) in (signal.SIG_DFL, signal.SIG_IGN)
         ):
@@ -87,7 +92,7 @@ class SlowTurns:
 
     def stop(self) -> None:
         """Stop sampling the stack during slow event-loop iterations, and cancel the alarm."""
-        self._log(time.monotonic())
+        self._log(self._now_s())
         if self._has_alarm:
             self._has_alarm = False
             signal.setitimer(signal.ITIMER_REAL, 0)
@@ -96,7 +101,7 @@ class SlowTurns:
 
     def tick(self, count: int = 1) -> None:
         """Note that the event loop is at work, although the node's timer may be asleep."""
-        if self._is_asleep and (now_s := time.monotonic()) < self._begun_s:
+        if self._is_asleep and (now_s := self._now_s()) < self._begun_s:
             self._begun_s = self._sampled_s = now_s
             self.on_work()
 
@@ -105,7 +110,7 @@ class SlowTurns:
 
         `wait_s` is the time until the node's timer fires, or None if the timer was not set again.
         """
-        now_s = time.monotonic()
+        now_s = self._now_s()
         if wait_s is not None or now_s - self._begun_s > SLOW_S:
             self.beat(self._idle_until_s + IDLE_S - now_s if wait_s is None else wait_s)
         else:
@@ -116,7 +121,7 @@ class SlowTurns:
 
         The node calls this whenever it sets its timer, to fire in `wait_s`: by default, in a tick.
         """
-        now_s = time.monotonic()
+        now_s = self._now_s()
         took_s = now_s - self._begun_s
         if took_s > SLOW_S:
             self.count += 1
@@ -154,7 +159,7 @@ class SlowTurns:
         self._is_asleep = wait_s > 2 * self._tick_s
         if self._has_alarm:
             signal.setitimer(signal.ITIMER_REAL, idle_s + SAMPLE_S)
-        self._begun_s = self._sampled_s = self._idle_until_s = time.monotonic() + idle_s
+        self._begun_s = self._sampled_s = self._idle_until_s = self._now_s() + idle_s
         self._cpu_s = time.thread_time()
         #: Seconds by stack.
         self._samples: dict[str, float] = {}
@@ -169,7 +174,7 @@ class SlowTurns:
             names.append(f"{module.rpartition('.')[2]}.{frame.f_code.co_qualname}")
             frame = frame.f_back
         stack = " < ".join(names) or "the event loop"
-        now_s = time.monotonic()
+        now_s = self._now_s()
         self._samples[stack] = self._samples.get(stack, 0.0) + now_s - self._sampled_s
         self._sampled_s = now_s
         if self._has_alarm:

@@ -12,7 +12,6 @@ import contextlib
 import errno
 import os
 import socket
-import ssl
 import threading
 from collections.abc import Sequence
 from concurrent.futures import Future
@@ -109,12 +108,3 @@ async def _connect(family: socket.AddressFamily, address: Any) -> socket.socket:
         sock.close()
         raise
     return sock
-
-
-async def open_connection(
-    host: str, port: int, context: ssl.SSLContext | None = None
-) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Open a stream like `asyncio.open_connection`, with this module's lookup."""
-    sock = await connect(await resolve(host, port))
-    name = host if context else None
-    return await asyncio.open_connection(sock=sock, ssl=context, server_hostname=name)

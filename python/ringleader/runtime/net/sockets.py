@@ -6,11 +6,10 @@ client never appears with an IPv4-mapped IPv6 address.
 
 from __future__ import annotations
 
-import asyncio
 import errno
 import os
 import socket
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from ringleader.runtime.net.resolver import Endpoint, look_up, resolve
@@ -65,14 +64,6 @@ async def listen_addresses(host: str) -> list[str]:
         if host not in _last_found:
             raise
     return _last_found[host]
-
-
-async def create_server(
-    factory: Callable[[], asyncio.BaseProtocol], host: str, port: int, *, backlog: int = 100
-) -> asyncio.Server:
-    """Accept connections on a port at all addresses of a host. Raise OSError if that fails."""
-    addresses = await listen_addresses(host)
-    return await asyncio.get_running_loop().create_server(factory, addresses, port, backlog=backlog)
 
 
 def listening_sockets(addresses: Sequence[str], port: int, backlog: int) -> list[socket.socket]:

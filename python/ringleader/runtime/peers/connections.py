@@ -33,6 +33,7 @@ from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.disks import OF_ANOTHER_CLUSTER, UNKNOWN, Disks
 from ringleader.runtime.datadir.identity import describe_service, service_of
 from ringleader.runtime.datadir.level import FIRST, NEWEST, Level
+from ringleader.runtime.host import Host
 from ringleader.runtime.net.handshake import (
     certificate_names,
 )
@@ -70,7 +71,7 @@ class Connections(Dialer):
         client_ssl: ssl.SSLContext | None,
         verify_names: bool,
         listen: socket.socket | None,
-        wall_ms: Callable[[], int],
+        host: Host,
     ) -> None:
         super().__init__(
             config,
@@ -80,6 +81,7 @@ class Connections(Dialer):
             client_ssl=client_ssl,
             verify_names=verify_names,
             listen=listen,
+            host=host,
         )
         self.level = Level() if level is None else level
         self.disks = disks
@@ -94,7 +96,7 @@ class Connections(Dialer):
         #: The longest lease in ms that this node protects. `on_lease` gets that of each HELLO.
         self.lease_ms = 0
         self.on_lease: Callable[[str, int], None] = lambda peer, lease_ms: None
-        self.incarnation = wall_ms() if incarnation is None else incarnation
+        self.incarnation = self._wall_ms() if incarnation is None else incarnation
         #: Whether this node's disk is nearly full or has failed. Call `announce` after a change.
         self.no_room = False
         self.memory = 0
@@ -110,7 +112,9 @@ class Connections(Dialer):
         self._map_label = b""
         self._removed: Collection[str] = ()
         self._rpc_calls: dict[Link[Peer], RpcCall] = {}
-        self._wall_ms = wall_ms
+
+    def _wall_ms(self) -> int:
+        return int(self.host.wall_s() * 1000)
 
     # --- implemented by `Peers` ------------------------------------------------------------------
 

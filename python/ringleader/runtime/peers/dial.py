@@ -37,8 +37,8 @@ from ringleader.limits import (
 )
 from ringleader.runtime.config.names import is_name
 from ringleader.runtime.datadir.identity import Identity
+from ringleader.runtime.host import Host
 from ringleader.runtime.monitor import logs
-from ringleader.runtime.net import resolver, sockets
 from ringleader.runtime.net.handshake import (
     describe_failure,
     original_tls_errors,
@@ -115,7 +115,9 @@ class Dialer(ABC):
         client_ssl: ssl.SSLContext | None,
         verify_names: bool,
         listen: socket.socket | None,
+        host: Host,
     ) -> None:
+        self.host = host
         if config.consensus not in CODECS:
             raise SettingError(f"unknown consensus {config.consensus!r}: use raft or paxos")
         if (server_ssl is None) != (client_ssl is None):
@@ -145,13 +147,13 @@ class Dialer(ABC):
         self._listen = listen
         self._peers: dict[object, Peer] = {}
         self._add_peers(config.nodes)
-        self._links: set[Link[Peer]] = set()
+        self._links: dict[Link[Peer], None] = {}
         #: Accepted links without a HELLO; oldest first.
         self._unidentified: dict[Link[Peer], None] = {}
         self._server: asyncio.AbstractServer | TlsListener | None = None
         self._dialling: dict[Peer, asyncio.Task[None]] = {}
         self._is_stopping = False
-        self._random = random.Random()
+        self._random = random.Random(host.random_bits(64))
         self._log = logs.get_logger("ringleader.peers").bind(node=name)
         #: The peers that have refused this node because they do not reach it at its address. They
         #: answer each new call before they refuse it, which is not worth a line in the log.
@@ -197,7 +199,7 @@ class Dialer(ABC):
         elif self._listen is not None:
             self._server = await self.loop.create_server(accept, sock=self._listen)
         else:
-            self._server = await sockets.create_server(accept, host, port)
+            self._server = await self.host.listen(accept, host, port)
         self._dial_all()
 
     async def stop(self) -> None:
@@ -295,22 +297,13 @@ class Dialer(ABC):
 
     async def _connect(self, peer: Peer) -> Link[Peer]:
         """Dial a peer once. If that fails, the returned link is closed already."""
-        tls: dict[str, Any] = {}
-        if self._client_ssl is not None:
-            name = peer.name if self._verify_names else peer.node.host
-            tls = {
-                "ssl": self._client_ssl,
-                "server_hostname": name,
-                "ssl_handshake_timeout": PEER_HANDSHAKE_SECONDS,
-            }
         link = Link(self, self._codec, peer)
         try:
-            # The lookup has the resolver's own timeout, which may be longer than the handshake's.
-            found = await resolver.resolve(peer.node.host, peer.node.peer_port)
+            address, name = (peer.node.host, peer.node.peer_port), peer.name * self._verify_names
             with original_tls_errors():
-                async with asyncio.timeout(PEER_HANDSHAKE_SECONDS):
-                    sock = await resolver.connect(found)
-                    await self.loop.create_connection(lambda: link, sock=sock, **tls)
+                await self.host.connect(
+                    link, address, self._client_ssl, name, PEER_HANDSHAKE_SECONDS
+                )
         except asyncio.CancelledError:
             link.abort()
             link.connection_lost(None)  # uvloop may not call it
@@ -327,7 +320,7 @@ class Dialer(ABC):
         """Register a newly opened connection, and give its other end a deadline to identify
         itself.
         """
-        self._links.add(link)
+        self._links[link] = None
         if not link.dialled:
             self._unidentified[link] = None
         if self._is_stopping:
@@ -354,7 +347,7 @@ class Dialer(ABC):
 
     def on_link_lost(self, link: Link[Peer], error: Exception | None) -> None:
         """Forget a closed connection, and record why its peer is unreachable."""
-        self._links.discard(link)
+        self._links.pop(link, None)
         why = str(error) if error is not None else "closed by the other side"
         peer = link.peer
         if link.dialled and peer is not None and not (link.was_ready or link.ended):

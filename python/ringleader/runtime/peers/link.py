@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-import time
 from collections import deque
 from typing import Any, Generic, Protocol, TypeVar
 
@@ -17,13 +16,14 @@ from ringleader.consensus.wire import Codec
 from ringleader.errors import FormatError
 from ringleader.limits import PEER_BULK_BYTES
 from ringleader.runtime.datadir.about import About
+from ringleader.runtime.host import Host
 from ringleader.runtime.peers.auth import Handshake
 from ringleader.runtime.peers.reader import FrameReader
 
 __all__ = ["Link"]
 
 #: Delayed bytes may leave this much early, because uvloop's timers count whole milliseconds. So
-#: does its clock, which is why times come from `time.monotonic`.
+#: does its clock, which is why times come from the host.
 _EARLY_SECONDS = 0.0005
 #: With more unsent bytes than this, the link counts as paused.
 _HIGH_WATER_BYTES = 2**20
@@ -41,6 +41,7 @@ class LinkOwner(Protocol[P]):
 
     name: str
     loop: asyncio.AbstractEventLoop
+    host: Host
 
     def on_link(self, link: Link[P]) -> None:
         """Handle a connection that has just opened, and whose other end is not identified yet."""
@@ -90,7 +91,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         self.handshake: Handshake | None = None
         self.paused = False
         self.quiet = 0
-        #: Ping number -> when it was sent, by `time.monotonic`; oldest first.
+        #: Ping number -> when it was sent, by the host; oldest first.
         self.pings: dict[int, float] = {}
         self.loop = owner.loop
         self.done: asyncio.Future[None] = self.loop.create_future()
@@ -215,7 +216,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         if size > PEER_BULK_BYTES and (largest := max(map(len, pieces))) > PEER_BULK_BYTES:
             self.owner.on_bulk(None, largest)
         if delay_seconds > 0 or self._held:
-            self._held.append((time.monotonic() + delay_seconds, pieces, size))
+            self._held.append((self.owner.host.monotonic_s() + delay_seconds, pieces, size))
             self._held_bytes += size
             if self._timer is None:
                 self._timer = self.loop.call_later(delay_seconds, self._release)
@@ -232,7 +233,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
     def _release(self) -> None:
         """Send the writes whose simulated latency has passed, and set a timer for the next one."""
         self._timer = None
-        now = time.monotonic()
+        now = self.owner.host.monotonic_s()
         pieces: list[bytes] = []
         while self._held and self._held[0][0] <= now + _EARLY_SECONDS:
             _, some, size = self._held.popleft()

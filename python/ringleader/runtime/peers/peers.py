@@ -17,7 +17,6 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
-import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any
@@ -49,6 +48,7 @@ from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.disks import MEMBER, Disks
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.datadir.replica_ids import node_of
+from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.auth import Credentials
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
@@ -107,7 +107,7 @@ class Peers(Connections):
         queue_bytes_max: limit of queued bytes for one peer.
         silent_seconds: a connection is closed if nothing arrives for this long.
         listen: a socket to accept on, in place of the address in `config`.
-        wall_ms: the clock, in ms since 1970.
+        host: the clocks and the network.
 
     Raises:
         NodeNotFound: `config` has no node of this name.
@@ -136,7 +136,7 @@ class Peers(Connections):
         queue_bytes_max: int = PEER_QUEUE_BYTES_MAX,
         silent_seconds: float = PEER_SILENT_SECONDS,
         listen: socket.socket | None = None,
-        wall_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
+        host: Host = SYSTEM,
     ) -> None:
         super().__init__(
             config,
@@ -150,7 +150,7 @@ class Peers(Connections):
             client_ssl=client_ssl,
             verify_names=verify_names,
             listen=listen,
-            wall_ms=wall_ms,
+            host=host,
         )
         self._on_messages = on_messages
         self._on_requests = on_requests
@@ -673,7 +673,7 @@ class Peers(Connections):
 
     def _ping(self, peer: Peer, link: Link[Peer]) -> None:
         number, self._next_ping = self._next_ping, self._next_ping + 1
-        link.pings[number] = time.monotonic()
+        link.pings[number] = self.host.monotonic_s()
         if len(link.pings) > _PINGS_MAX:
             del link.pings[next(iter(link.pings))]
         self._write(peer, link, [c.frame(c.PING, c.Ping(number, self._is_draining))])
@@ -683,7 +683,7 @@ class Peers(Connections):
         sent = link.pings.pop(pong.number, None)
         if sent is None:
             return
-        rtt_ms = (time.monotonic() - sent) * 1000
+        rtt_ms = (self.host.monotonic_s() - sent) * 1000
         skew_ms = pong.wall_ms - (self._wall_ms() - rtt_ms / 2)
         peer.round_trips.append((rtt_ms, skew_ms))
         if self.clock is not None:

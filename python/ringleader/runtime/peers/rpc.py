@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 from ringleader.consensus.raft.wire import CODEC
 from ringleader.errors import FormatError, RefusedError, UnreachableError
 from ringleader.limits import PEER_HANDSHAKE_SECONDS, PEER_READ_BYTES, PEER_RPC_SECONDS
-from ringleader.runtime.net import resolver
+from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.net.handshake import (
     certificate_names,
     describe_failure,
@@ -127,6 +127,7 @@ async def rpc_call(
     seconds: float = PEER_RPC_SECONDS,
     *,
     peer: PeerCheck | None = None,
+    host: Host = SYSTEM,
 ) -> bytes:
     """Send one request, encrypted with a shared key, to a node's peer port, and return the reply.
 
@@ -139,7 +140,7 @@ async def rpc_call(
         async with asyncio.timeout(min(seconds, PEER_HANDSHAKE_SECONDS)) as limit:
             end_s = asyncio.get_running_loop().time() + seconds
             with original_tls_errors():
-                reader, writer = await resolver.open_connection(*address, context)
+                reader, writer = await host.open_connection(address, context)
             try:
                 seal, frames = RpcCipher(purpose, key), FrameReader(CODEC)
                 if peer is not None:

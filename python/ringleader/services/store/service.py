@@ -136,7 +136,12 @@ class StoreService(ShardOwner, Worker, ClusterListener):
             ),
         )
         self.server = RedisServer(
-            settings, runtime.router, self, logger=runtime.logger, flush_soon=runtime.wake
+            settings,
+            runtime.router,
+            self,
+            logger=runtime.logger,
+            flush_soon=runtime.wake,
+            host=runtime.host,
         )
         self.server.state.scripts.sandbox = self._sandbox
         self.server.state.pubsub.links, self.server.state.pubsub.wake = runtime.peers, runtime.wake

@@ -10,8 +10,8 @@ from ringleader import __version__
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.groups.routing import NodeView, ShardView, Topology
+from ringleader.runtime.host import resident_bytes
 from ringleader.runtime.monitor.health import TransactionsStatus
-from ringleader.runtime.monitor.metrics import resident_bytes
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.service import ServiceContext
 from ringleader.services.store.redis.state import ServerState

@@ -10,7 +10,7 @@ from typing import Any, cast
 
 from ringleader.limits import CELL_UNAUTHENTICATED_MAX, CLIENT_BACKLOG_MAX, CLIENT_TLS_SECONDS
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.net import sockets
+from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.net.listener import TlsListener, host_of, is_local_connection
 from ringleader.services.locks.cell import Cell
 from ringleader.services.locks.connection import ClientConnection
@@ -47,7 +47,8 @@ class LockListener:
         refused: the number of connections that never reached the server, by reason.
     """
 
-    def __init__(self, config: ClusterConfig, clients_max: int) -> None:
+    def __init__(self, config: ClusterConfig, clients_max: int, host: Host = SYSTEM) -> None:
+        self._host = host
         self.config = config
         self.clients_max = clients_max
         self.cell: Cell | None = None
@@ -66,7 +67,7 @@ class LockListener:
             OSError: the address is not available.
         """
         if context is None:
-            self._listener = await sockets.create_server(
+            self._listener = await self._host.listen(
                 lambda: _Connection(self), host, port, backlog=CLIENT_BACKLOG_MAX
             )
         else:

@@ -112,7 +112,7 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         self._passwords = runtime.config
         self._locks = runtime.config.locks or Locks()
         self._own = runtime.own
-        self._listener = LockListener(runtime.config, self._locks.clients_max)
+        self._listener = LockListener(runtime.config, self._locks.clients_max, runtime.host)
 
     @property
     def config(self) -> ClusterConfig:
@@ -196,6 +196,7 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
             all_words=locks.words == "all",
             level=lambda: self.peers.level.active,
             measure=self._measure,
+            random=self.runtime.host.random_bytes,
         )
         self.replica = replica
         self._group = CellGroup(settings, replica, self._send_data, self.wake)

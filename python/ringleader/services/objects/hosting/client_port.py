@@ -21,7 +21,6 @@ from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.groups.refusals import RefusalKind, refusal_kind
 from ringleader.runtime.groups.routing import Origin
 from ringleader.runtime.monitor.health import LocalNodeStatus
-from ringleader.runtime.net import sockets
 from ringleader.runtime.net.listener import TlsListener, keep_alive
 from ringleader.runtime.service import Worker
 from ringleader.runtime.start import listen
@@ -79,7 +78,7 @@ class ClientPort(Worker):
         own, factory = self.runtime.own, partial(ClientConnection, self)
         port = own.listen_port("port")
         if self._context is None:
-            self._listener = await sockets.create_server(factory, own.listen, port)
+            self._listener = await self.runtime.host.listen(factory, own.listen, port)
         else:
             self._listener = TlsListener(
                 factory,

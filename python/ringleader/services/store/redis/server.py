@@ -45,7 +45,7 @@ from ringleader.limits import (
     CLIENTS_MAX,
 )
 from ringleader.runtime.groups.routing import ClusterInfo, CommandRouter
-from ringleader.runtime.net import sockets
+from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.net.listener import TlsListener, is_local_connection, keep_alive
 from ringleader.services.store.redis.commands.table import TABLE
 from ringleader.services.store.redis.connection import RedisConnection, WriteBatch
@@ -188,7 +188,9 @@ class RedisServer:
         *,
         logger: Logger | None = None,
         flush_soon: Callable[[], None] | None = None,
+        host: Host = SYSTEM,
     ) -> None:
+        self._host = host
         self._flush_soon = flush_soon or (lambda: self._call_soon(self.flush))
         self.settings = settings
         self.logger = logger
@@ -206,9 +208,11 @@ class RedisServer:
             output_bytes_max=settings.output_bytes_max,
             idle_s_max=settings.idle_s_max,
             port=settings.port,
-            turn=TurnBudget(self._call_soon),
+            turn=TurnBudget(self._call_soon, host.budget_s),
+            clock_s=host.wall_s,
             warn=self._warn,
         )
+        self.state.stats.clock_s = host.budget_s
         self.connections: dict[int, RedisConnection] = {}
         self.writes = WriteBatch(self._call_soon, self.state.turn)
         self.state.pubsub.call_soon, self.state.pubsub.log = self._call_soon, self.log_info
@@ -256,7 +260,7 @@ class RedisServer:
         host, tls = self.settings.host, self.settings.tls
         listener: asyncio.Server | TlsListener
         if tls is None:
-            listener = await sockets.create_server(
+            listener = await self._host.listen(
                 self._accepted, host, port, backlog=CLIENT_BACKLOG_MAX
             )
         else:
