@@ -152,6 +152,14 @@ KNOW_CORES = (
     "services/store/splitter.py",
     "sim/",
 )
+#: The modules of the runtime that may name the lock service's group. The first declares it, and
+#: each other reads or writes a released format that has a field for it.
+KNOW_RESERVED_GROUP = (
+    "base/reserved.py",
+    "config/",  # the cluster file, and /layout
+    "backup/file.py",  # the manifest
+    "monitor/health.py",  # /status
+)
 C_MAY_KNOW_PYTHON = re.compile(r"Python\.h|PyObject|numpy/")
 
 
@@ -261,6 +269,15 @@ def test_only_shards_look_into_cores() -> None:
         if not name.startswith(KNOW_CORES):
             lines = [*looks_into_cores(parsed(path))]
             assert not lines, f"{name}, lines {lines}: let the shard say it"
+
+
+def test_the_runtime_deals_in_reserved_groups_in_general() -> None:
+    runtime = PACKAGE / "runtime"
+    for path in runtime.rglob("*.py"):
+        name = path.relative_to(runtime).as_posix()
+        if not name.startswith(KNOW_RESERVED_GROUP):
+            found = re.findall(r"\bCELL_GROUP\b|ringleader\.services\b", path.read_text("utf-8"))
+            assert not found, f"runtime/{name} names {found[0]}: add a rule to `Reservation`"
 
 
 @pytest.mark.parametrize("path", sorted((ROOT / "csrc").iterdir()), ids=lambda path: path.name)

@@ -18,9 +18,10 @@ from ringleader.cli.app import app
 from ringleader.cli.cluster.backup import writing
 from ringleader.errors import FormatError, SettingError
 from ringleader.node.backup.file import Backup
+from ringleader.node.backup.placement import place
 from ringleader.node.backup.salvage import salvage
 from ringleader.runtime.backup.file import DATABASE_GROUPS
-from ringleader.runtime.backup.policies import LockPolicy, Policies, place
+from ringleader.runtime.backup.policies import LockPolicy, Policies
 from ringleader.runtime.config.parse import load_config
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.membership.map.cluster_map import DatabasePolicy

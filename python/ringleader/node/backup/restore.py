@@ -20,8 +20,9 @@ from ringleader.errors import OutputExists, SettingError
 from ringleader.limits import CELL_GROUP, RESTORE_AGE_S_MAX, RESTORE_SKEW_S_MAX
 from ringleader.node.backup.file import Backup, check_selection, new_store
 from ringleader.node.backup.gather import from_backup, without_sessions
+from ringleader.node.backup.placement import place
 from ringleader.runtime.backup.file import DATABASE_GROUPS, ReportProgress, name_of
-from ringleader.runtime.backup.policies import Policies, place
+from ringleader.runtime.backup.policies import Policies
 from ringleader.runtime.backup.restore import groups_on, write_directory
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.layout import ShardLayout

@@ -27,6 +27,7 @@ from ringleader.runtime.backup.policies import Policies
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.config.slots import covers_all_slots, shard_ranges
 from ringleader.runtime.datadir.identity import service_of
+from ringleader.runtime.membership.map.cluster_map import title
 from ringleader.storage import durable
 from ringleader.storage.directory import FileReader
 
@@ -99,9 +100,7 @@ class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
 
 def name_of(group: int) -> str:
     """Return the name of a backup's group: "shard 3", "database 2" or "the lock service"."""
-    if group > DATABASE_GROUPS:
-        return f"database {group - DATABASE_GROUPS}"
-    return "the lock service" if group == CELL_GROUP else f"shard {group}"
+    return title(group, max(0, group - DATABASE_GROUPS))
 
 
 def pieces(source: SnapshotSource) -> Iterator[bytes]:

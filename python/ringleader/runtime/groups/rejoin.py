@@ -33,8 +33,9 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from ringleader.consensus.driver import Outcome
 from ringleader.consensus.membership import ConfChange
 from ringleader.errors import RingleaderError
-from ringleader.limits import CELL_GROUP, SHARDS_MAX
+from ringleader.limits import SHARDS_MAX
 from ringleader.runtime.base.replies import pack
+from ringleader.runtime.base.reserved import RESERVED_GROUPS
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 
@@ -158,8 +159,7 @@ def describe(lacks: Mapping[int, Iterable[str]], layouts: Iterable[ShardLayout] 
     groups = [f"shard {', '.join(shards[:8])}{', ...' if shards[8:] else ''}"] if shards else []
     if databases:
         groups.append(f"database {', '.join(map(str, sorted(databases.values())))}")
-    if CELL_GROUP in lacks:
-        groups.append("the lock service")
+    groups += [it.title for number, it in RESERVED_GROUPS.items() if number in lacks]
     if SHARDS_MAX in lacks:
         groups.append("the cluster map")
     down = ", ".join(sorted({name for names in lacks.values() for name in names}))

@@ -41,7 +41,7 @@ from typing import Any, TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-from ringleader.limits import CELL_GROUP, SHARDS_MAX, STATUS_BYTES_MAX
+from ringleader.limits import SHARDS_MAX, STATUS_BYTES_MAX
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
@@ -306,7 +306,7 @@ def _health(
     """Compute the cluster's health and each node's state from the answers, in short steps."""
     groups = {spec.number: spec.replicas for spec in config.layout.shards}
     if config.cell is not None:
-        groups[CELL_GROUP] = config.cell.replicas
+        groups[config.cell.number] = config.cell.replicas
     states: dict[str, NodeState | str] = {}
     for name in (node.name for node in config.nodes):
         status = answers.get(name, "was not asked")
@@ -362,7 +362,7 @@ def _locks(
             reports[name] = own
             if not own.get("leader"):
                 troubles[name] = _NO_LEADER
-            elif word := health.unhealthy_replicas.get(CELL_GROUP, {}).get(name):
+            elif word := health.unhealthy_replicas.get(config.cell.number, {}).get(name):
                 troubles[name] = f"its replica is {word}"
     leaders = [name for name in reports if reports[name].get("leader") == name]
     best = max(

@@ -13,9 +13,7 @@ from typing import Any, TypedDict
 
 import msgspec
 
-from ringleader.limits import (
-    CELL_GROUP,
-)
+from ringleader.limits import CELL_GROUP
 from ringleader.runtime.monitor import state, verdict
 from ringleader.runtime.monitor.state import DatabaseState, Fault, NodeState, ReplicaStates
 from ringleader.runtime.monitor.verdict import Severity

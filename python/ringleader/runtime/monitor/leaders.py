@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from ringleader.limits import CELL_GROUP, SHARDS_MAX
+from ringleader.limits import SHARDS_MAX
+from ringleader.runtime.base.reserved import RESERVED_GROUPS
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.monitor.logs import Logger
 
@@ -144,4 +145,6 @@ def group_label(number: int, database: int = 0) -> str:
     """
     if database:
         return f"db{database}"
-    return {CELL_GROUP: "locks", SHARDS_MAX: "map"}.get(number, str(number))
+    if number in RESERVED_GROUPS:
+        return RESERVED_GROUPS[number].label
+    return "map" if number == SHARDS_MAX else str(number)

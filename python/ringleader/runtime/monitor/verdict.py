@@ -21,11 +21,10 @@ from types import MappingProxyType
 from typing import Final, NamedTuple, TypeAlias
 
 from ringleader.limits import (
-    CELL_GROUP,
     MEMORY_WARNING_PART,
     PROCESS_MEMORY_WARNING_PART,
-    SHARDS_MAX,
 )
+from ringleader.runtime.base.reserved import TITLES
 from ringleader.runtime.monitor import state as kinds
 from ringleader.runtime.monitor.state import LAGGING_S, Fault, NodeState
 
@@ -36,7 +35,6 @@ GROUPS_PER_STEP: Final = 64
 DISK_REMEDY: Final = "free up space or enlarge the disk"
 #: The kinds of problems that `causes.py` merges, besides the kinds of faults.
 OUTAGE, LINK, LOCKED, DISK, NO_ROOM = "outage", "link", "locked", "disk", "no room"
-_SERVICES: Final = {SHARDS_MAX: "the map", CELL_GROUP: "the lock service"}
 _NO_DATABASES: Final[Mapping[int, int]] = MappingProxyType({})
 
 #: The state of each node, or the words that say why there is none.
@@ -175,11 +173,11 @@ def describe_groups(
 
     `database_of` has the number of the database that each group holds, if it holds one.
     """
-    shards = sorted(it for it in numbers if it not in _SERVICES and it not in database_of)
+    shards = sorted(it for it in numbers if it not in TITLES and it not in database_of)
     names = [f"shard {format_shards(shards)}"] if shards else []
     if databases := sorted(database_of[it] for it in numbers if it in database_of):
         names.append(f"database {format_shards(databases)}")
-    names += [name for number, name in _SERVICES.items() if number in numbers]
+    names += [name for number, name in TITLES.items() if number in numbers]
     return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
 
 
@@ -294,7 +292,7 @@ def probe(state: NodeState, lags: Iterable[int], least: Severity) -> list[str]:
     found = node_problems(state, {n: it for n, it in faults.items() if it.kind != kinds.LEADERLESS})
     # Clients could not use such a shard through another node either, so the node stays ready. The
     # map and the lock service may have lost their majority while all shards serve.
-    shards = [number for number in unled if number not in _SERVICES]
+    shards = [number for number in unled if number not in TITLES]
     lost = format_shards(sorted(state.unreachable))
     why = f": it is not connected to {lost}" if lost else ""
     if state.cut_off:

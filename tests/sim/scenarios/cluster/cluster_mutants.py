@@ -236,9 +236,9 @@ MUTANTS = {
     "each-first-use-makes-a-group": replace(
         _SECOND_GROUP, changes=(*_SECOND_GROUP.changes, _UNCHECKED)),
     "database-ignores-its-replicas": Mutant(
-        "11", ClusterMap.replicas_of, "(database and database.policy.replicas) or ", "", DATABASES),
+        "11", ClusterMap._requested, "self.own_policy(number).replicas or ", "", DATABASES),
     "database-ignores-its-leaders": Mutant(
-        "12", ClusterMap.leaders_of, "own = database.policy.leaders", "pass", DATABASES),
+        "12", ClusterMap.leaders_of, "self.own_policy(number).leaders", "None", DATABASES),
     # The map refuses that move, so the database is never repaired.
     "database-rebuilt-outside-its-policy": Mutant(
         "12", coordinator._is_rebuilt, "not group.database or", "True or", DATABASES),

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from ringleader import limits
 from ringleader.errors import FormatError
-from ringleader.limits import CELL_GROUP
+from ringleader.runtime.base.reserved import RESERVED_GROUPS, TITLES
 from ringleader.runtime.config.slots import SLOTS
 from ringleader.runtime.datadir import level
 from ringleader.runtime.datadir.replica_ids import REPLICA_ID_MAX
@@ -321,8 +321,8 @@ class GroupDescriptor(Struct, frozen=True, omit_defaults=True):
 
     @property
     def has_own_policy(self) -> bool:
-        """Return whether the group is a database or the lock service, which are placed singly."""
-        return self.database is not None or self.number == CELL_GROUP
+        """Return whether the group is a database or is reserved: these are placed singly."""
+        return self.database is not None or self.number in RESERVED_GROUPS
 
     @property
     def slots(self) -> range:
@@ -412,38 +412,47 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
         found = {it.database.number: it for it in self.groups.values() if it.database}
         return {number: found[number] for number in sorted(found)}
 
+    @property
+    def reserved_groups(self) -> list[GroupDescriptor]:
+        """Return the groups that services have beside the shards."""
+        return [self.groups[number] for number in RESERVED_GROUPS if number in self.groups]
+
     def title(self, number: int) -> str:
         """Return the name of a group for operators, even if the map does not have the group."""
         return self.groups[number].title if number in self.groups else title(number)
+
+    def own_policy(self, number: int) -> DatabasePolicy:
+        """Return the settings that the operator has chosen for this group alone."""
+        if number in RESERVED_GROUPS:
+            return DatabasePolicy(self.policy.cell_replicas or None, self.policy.cell_leaders)
+        database = self.groups[number].database if number < MAP_GROUP else None
+        return database.policy if database else DatabasePolicy()
+
+    def _requested(self, number: int) -> int | dict[str, int]:
+        """Return the replicas in a group's own policy, or else in the one that it follows, or 0."""
+        follows = number < MAP_GROUP or (number in RESERVED_GROUPS and self.policy.cell_follows)
+        return self.own_policy(number).replicas or (self.policy.replicas if follows else 0)
 
     def replicas_of(self, number: int) -> int | dict[str, int]:
         """Return how many replicas a group should have, in total or by datacenter.
 
         0 means that the planner chooses the number, as it always does for the map group.
         """
-        policy = self.policy
-        if number == CELL_GROUP and not policy.cell_replicas and policy.cell_follows:
-            # Fewer than three replicas, or an even number, would make the lock service weaker.
-            count = total_replicas(policy.replicas)
-            is_sound = isinstance(policy.replicas, dict) and count >= 3 and count % 2
-            return policy.replicas if is_sound else 0
-        if number >= MAP_GROUP:
-            return policy.cell_replicas if number == CELL_GROUP else 0
-        database = self.groups[number].database
-        return (database and database.policy.replicas) or policy.replicas
+        replicas = self._requested(number)
+        if number < MAP_GROUP or self.own_policy(number).replicas:
+            return replicas
+        # Fewer than three replicas, or an even number, would make a reserved group weaker.
+        count = total_replicas(replicas)
+        return replicas if isinstance(replicas, dict) and count >= 3 and count % 2 else 0
 
     def leaders_of(self, number: int) -> tuple[str, ...]:
         """Return the datacenters that should lead a group, most preferred first."""
-        own = self.policy.cell_leaders if number == CELL_GROUP else None
-        if number < MAP_GROUP and (database := self.groups[number].database):
-            own = database.policy.leaders
+        own = self.own_policy(number).leaders
         return self.policy.leaders if own is None else own
 
     def datacenters_of(self, number: int) -> Collection[str] | None:
         """Return the only datacenters that may get a replica of a group, or None if all may."""
-        replicas = self.replicas_of(number)
-        if number == CELL_GROUP and not replicas and self.policy.cell_follows:
-            replicas = self.policy.replicas
+        replicas = self._requested(number)
         return None if isinstance(replicas, int) else replicas.keys()
 
     def allows(self, number: int, node: str) -> bool:
@@ -497,6 +506,12 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
     def with_groups(self, *groups: GroupDescriptor) -> ClusterMap:
         """Return a copy of the map with these groups added or replaced."""
         return replace(self, groups=self.groups | {group.number: group for group in groups})
+
+    def with_reserved_group(self, nodes: tuple[str, ...]) -> ClusterMap:
+        """Return a copy of the map in which the reserved group begins on these nodes."""
+        (number,) = RESERVED_GROUPS  # the header and the policy have fields for only one
+        group = GroupDescriptor(number, tuple(map(ReplicaDescriptor, nodes)))
+        return replace(self, head=replace(self.head, cell_initial_members=nodes)).with_groups(group)
 
     def with_nodes(self, *nodes: NodeDescriptor) -> ClusterMap:
         """Return a copy of the map with these nodes added or replaced."""
@@ -599,7 +614,7 @@ def title(number: int, database: int = 0) -> str:
     """
     if database:
         return f"database {database}"
-    return {MAP_GROUP: "the map", CELL_GROUP: "the lock service"}.get(number, f"shard {number}")
+    return TITLES.get(number, f"shard {number}")
 
 
 def check(new: ClusterMap, valid: ClusterMap = EMPTY) -> None:

@@ -15,7 +15,7 @@ from types import MappingProxyType
 from typing import Final
 
 from ringleader.errors import IdentityError
-from ringleader.limits import CELL_GROUP, SHARDS_MAX
+from ringleader.limits import SHARDS_MAX
 from ringleader.runtime.config.cluster import (
     LOCKS_PORT,
     ClusterConfig,
@@ -55,8 +55,7 @@ def effective(
     """
     in_file = {node.name: node for node in config.nodes}
     shards = tuple([layout_of(group) for group in map.shards])
-    if CELL_GROUP in map.groups:
-        cell = layout_of(map.groups[CELL_GROUP])
+    cell = next((layout_of(group) for group in map.reserved_groups), cell)
     return replace(
         config,
         nodes=tuple(_node(it, in_file.get(it.name), config.is_local) for it in map.nodes.values()),
@@ -162,7 +161,7 @@ def ignored_settings(config: ClusterConfig, map: ClusterMap) -> Iterator[str]:
     if config.leaders != map.policy.leaders:
         value_text = ",".join(config.leaders) or '""'
         yield warning("leaders", list(map.policy.leaders), f"set leaders {value_text}")
-    cell = map.groups.get(CELL_GROUP)
+    cell = next(iter(map.reserved_groups), None)
     if cell and not config.locks:
         yield "locks: the cluster has a lock service: add [locks], or this node uses the defaults"
     has_grown = total_replicas(map.policy.replicas) > 1 or differs_from_file(config, map)

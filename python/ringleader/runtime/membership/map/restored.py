@@ -1,6 +1,6 @@
 """Records the groups that a restore has placed by their policies, instead of by the cluster file.
 
-These are the databases, and a lock service with a placement of its own. Every restored directory
+These are the databases, and a reserved group with a placement of its own. Every restored directory
 has the same record, so the first map has these groups whichever node proposes it. Their replicas
 start as soon as their node has a map.
 """
@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from ringleader.limits import CELL_GROUP
+from ringleader.runtime.base.reserved import RESERVED_GROUPS
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.membership.map.cluster_map import ClusterMap, GroupDescriptor, Policy
 from ringleader.runtime.membership.map.interfaces import LocalReplica
@@ -29,15 +29,12 @@ class RestoredGroups(msgspec.Struct, frozen=True, omit_defaults=True):
     groups: tuple[GroupDescriptor, ...] = ()
     policy: Policy | None = None
 
-    @property
-    def cell(self) -> GroupDescriptor | None:
-        """The lock service's group, or None if the cluster file places it."""
-        return next((group for group in self.groups if group.number == CELL_GROUP), None)
-
     def added_to(self, map: ClusterMap) -> ClusterMap:
         """Return the first map of the restored cluster, given the map of its cluster file."""
-        head = replace(map.head, cell_initial_members=self.cell.nodes) if self.cell else map.head
-        return replace(map, head=head, policy=self.policy or map.policy).with_groups(*self.groups)
+        for group in self.groups:
+            if group.number in RESERVED_GROUPS:
+                map = map.with_reserved_group(group.nodes)
+        return replace(map, policy=self.policy or map.policy).with_groups(*self.groups)
 
     def replicas_on(self, node: str, logged: Container[int]) -> dict[int, LocalReplica]:
         """Return the replicas that were restored on a node, of the groups that its log has."""

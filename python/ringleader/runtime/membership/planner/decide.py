@@ -18,6 +18,7 @@ from typing import Any, Final, assert_never
 from msgspec.structs import asdict, replace
 
 from ringleader import limits
+from ringleader.runtime.base.reserved import RESERVED_GROUPS
 from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.datadir import level
@@ -28,10 +29,8 @@ from ringleader.runtime.membership.map.cluster_map import (
     AdminJob,
     ClusterMap,
     DatabasePolicy,
-    GroupDescriptor,
     Invitation,
     NodeDescriptor,
-    ReplicaDescriptor,
     total_replicas,
 )
 from ringleader.runtime.membership.planner import (
@@ -57,7 +56,7 @@ from ringleader.runtime.membership.planner.validate import (
 INVITATION_MS: Final = 3_600_000
 #: If the cluster has fewer than this many shards per node, adding a node suggests a split.
 LEADS_MIN: Final = 2
-#: The fields of the policy that place only the lock service.
+#: The fields of the policy that place only the reserved group.
 _CELL_SETTINGS: Final = ("cell_replicas", "cell_leaders", "cell_follows")
 
 
@@ -100,7 +99,7 @@ def decide(map: ClusterMap, request: AdminRequest, observed: Observations) -> St
     notes = (*draft.notes, *future.notes, *capacity_notes)
     if not isinstance(request, requests.Drain):  # any note on a drain means that a stop is unsafe
         notes += (
-            *_lock_service_notes(map, future.map),
+            *_reserved_group_notes(map, future.map),
             *_delay_notes(future.map, plan, observed, map.policy.paused),
         )
     job = draft.job if draft.job in draft.map.jobs else 0
@@ -113,17 +112,13 @@ def decide(map: ClusterMap, request: AdminRequest, observed: Observations) -> St
     return Decision(draft.map, plan)
 
 
-def _lock_service_notes(old: ClusterMap, new: ClusterMap) -> Iterator[str]:
-    """Yield a note if the lock service moves to other nodes, whose addresses its clients need."""
-    if limits.CELL_GROUP in old.groups:
-        before, after = (
-            sorted(goal.planned_nodes(it.groups[limits.CELL_GROUP])) for it in (old, new)
-        )
-        if before != after:
-            yield (
-                f"the lock service will be on {listed(after)}: update the list of hosts in your "
-                "ZooKeeper clients"
-            )
+def _reserved_group_notes(old: ClusterMap, new: ClusterMap) -> Iterator[str]:
+    """Yield a note if a reserved group moves to other nodes, whose addresses its clients need."""
+    for group in old.reserved_groups:
+        after = sorted(goal.planned_nodes(new.groups[group.number]))
+        if sorted(goal.planned_nodes(group)) != after:
+            advice = RESERVED_GROUPS[group.number].move_advice
+            yield f"{group.title} will be on {listed(after)}: {advice}"
 
 
 def _delay_notes(
@@ -489,7 +484,7 @@ class _Draft:
     def _describe(self, request: requests.Describe) -> None:
         """Record a node's own report of its disk id, feature level and addresses.
 
-        If the map has no lock service yet and the node proposes one, its group is created.
+        If the map has no reserved group yet and the node proposes one, it is created.
         """
         node = validate.existing_node(self.map, request.name)
         validate.check_description(request)
@@ -499,17 +494,14 @@ class _Draft:
         self.map = self.map.with_nodes(
             replace(node, disk=request.disk, knows=request.knows, **address)
         )
-        if request.cell is not None and limits.CELL_GROUP not in self.map.groups:
+        if request.cell is not None and not self.map.reserved_groups:
             self._set(cell_replicas=request.cell_replicas)
-            cell = GroupDescriptor(limits.CELL_GROUP, ())
-            # A lock service that has started within the cluster's datacenters need not move.
+            # A group that has started within the cluster's datacenters need not move.
             started = [validate.existing_node(self.map, name).name for name in request.cell]
             if not started or not all(self.map.allows(0, name) for name in started):
-                self._let_lock_service_follow()
-            names = request.cell or goal.service_goal(self.map, cell, self.observed)
-            replicas = tuple(ReplicaDescriptor(name) for name in names)
-            head = replace(self.map.head, cell_initial_members=names)
-            self.map = replace(self.map, head=head).with_groups(replace(cell, replicas=replicas))
+                self._let_reserved_group_follow()
+            names = request.cell or goal.first_reserved_goal(self.map, self.observed)
+            self.map = self.map.with_reserved_group(names)
 
     def _set_node(self, request: requests.SetNode) -> Steps[None]:
         """Change a node's weight, location or addresses, and plan the resulting replica moves."""
@@ -551,7 +543,7 @@ class _Draft:
         before, old = self.map, self.map.policy
         self._set(**_given(request, "reset"), **dict.fromkeys(request.reset))
         if request.replicas is not None or request.cell_replicas == 0:
-            self._let_lock_service_follow()
+            self._let_reserved_group_follow()
         map, new = self.map, self.map.policy
         by_dc = new.replicas if isinstance(new.replicas, dict) else new.leaders
         idle = [dc for dc in new.leaders if dc not in by_dc]
@@ -563,10 +555,10 @@ class _Draft:
         moves_cell = any(getattr(old, key) != getattr(new, key) for key in _CELL_SETTINGS)
         if new.replicas != old.replicas or request.leaders is not None or moves_cell:
             validate.check_enough_nodes(map)
-        for number in [number for number, group in map.groups.items() if group.has_own_policy]:
-            is_changed = policy_effects.gets_other_replicas(before, map, number)
-            if is_changed or (number == limits.CELL_GROUP and moves_cell):
-                validate.check_group_policy(map, number)
+        for group in [group for group in map.groups.values() if group.has_own_policy]:
+            is_changed = policy_effects.gets_other_replicas(before, map, group.number)
+            if is_changed or (moves_cell and not group.database):
+                validate.check_group_policy(map, group.number)
         counts = {"replicas": request.replicas, "lock-replicas": request.cell_replicas}
         places = {"leaders": request.leaders, "lock-leaders": request.cell_leaders}
         job = self._job(
@@ -582,8 +574,8 @@ class _Draft:
             goals |= yield from goal.database_goals(map, goals, self.observed)
             self.map = yield from jobs.assign_goals(map, goals, job, self.observed)
 
-    def _let_lock_service_follow(self) -> None:
-        """Keep a lock service without replicas of its own in the cluster's datacenters."""
+    def _let_reserved_group_follow(self) -> None:
+        """Keep a reserved group without replicas of its own in the cluster's datacenters."""
         if self.map.head.level >= level.DATABASES and isinstance(self.map.policy.replicas, dict):
             self._set(cell_follows=True)
 

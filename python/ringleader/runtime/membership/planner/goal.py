@@ -15,7 +15,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ringleader.limits import CELL_GROUP
 from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
@@ -34,7 +33,7 @@ from ringleader.runtime.membership.planner.capacity import (
 
 #: A node that has been down for this long gets no more replicas, if another node can take them.
 TARGET_TIMEOUT_MS: Final = 60_000
-#: The most voters of the map group, and of the lock service unless the policy sets their number.
+#: The most voters of the map group, and of a reserved group unless the policy sets their number.
 SERVICE_REPLICAS: Final = 5
 #: How often at most a rebalance places each database again, after the others have moved.
 _ROUNDS_MAX: Final = 16
@@ -290,14 +289,14 @@ def holds_data(group: GroupDescriptor) -> bool:
 
 
 def service_groups(map: ClusterMap) -> list[GroupDescriptor]:
-    """Return the groups that are not shards: the cluster map's, and the lock service's if any."""
-    return [map.groups[number] for number in (MAP_GROUP, CELL_GROUP) if number in map.groups]
+    """Return the groups that are not shards: the cluster map's, and the reserved ones."""
+    return [*filter(None, [map.groups.get(MAP_GROUP)]), *map.reserved_groups]
 
 
 def service_candidates(
     map: ClusterMap, group: GroupDescriptor, observed: Observations
 ) -> tuple[list[NodeDescriptor], int | dict[str, int]]:
-    """Return the nodes that can hold the cluster map's group or the lock service.
+    """Return the nodes that can hold the cluster map's group or a reserved group.
 
     The second result is how many of them should hold it, in total or by datacenter.
     """
@@ -314,7 +313,7 @@ def service_candidates(
 
 
 def is_service_misplaced(map: ClusterMap, group: GroupDescriptor, observed: Observations) -> bool:
-    """Return whether the planned nodes of the map group or the lock service break its policy."""
+    """Return whether the planned nodes of the map group or a reserved group break its policy."""
     names = planned_nodes(group)
     replicas = service_candidates(map, group, observed)[1]
     is_allowed = all(map.allows(group.number, name) for name in names)
@@ -324,16 +323,16 @@ def is_service_misplaced(map: ClusterMap, group: GroupDescriptor, observed: Obse
 def service_goal(
     map: ClusterMap, group: GroupDescriptor, observed: Observations
 ) -> tuple[str, ...]:
-    """Choose the nodes for the cluster map's group or the lock service, preferred leaders first.
+    """Choose the nodes for the cluster map's group or a reserved group, preferred leaders first.
 
     These groups move only to spread better over datacenters and zones, never to balance the load,
-    because ZooKeeper clients have a fixed list of hosts.
+    because a reserved group's clients have a fixed list of hosts.
     """
     candidates, replicas = service_candidates(map, group, observed)
     if not candidates or shortage(replicas, candidates):
         return planned_nodes(group)
     count, leaders = total_replicas(replicas), map.leaders_of(group.number)
-    wanted = (group.number == CELL_GROUP and map.policy.cell_leaders) or ()
+    wanted = map.own_policy(group.number).leaders or ()
     up = [node for node in candidates if node.name not in observed.down]
     if count < len(group.replicas) and not shortage(replicas, up):
         candidates = up
@@ -359,6 +358,11 @@ def service_goal(
         zones[best.dc, best.zone] += 1
         rank[best.name] = [*leaders, best.dc].index(best.dc), order[best.name]
     return tuple(sorted(rank, key=rank.__getitem__))
+
+
+def first_reserved_goal(map: ClusterMap, observed: Observations) -> tuple[str, ...]:
+    """Choose the nodes on which the reserved group begins, in a map that lacks it."""
+    return service_goal(map, map.with_reserved_group(()).reserved_groups[0], observed)
 
 
 def with_replacements(map: ClusterMap, goals: Goals, observed: Observations) -> Steps[Goals]:

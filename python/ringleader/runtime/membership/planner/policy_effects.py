@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ringleader.limits import CELL_GROUP
 from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, GroupDescriptor
@@ -14,12 +13,12 @@ from ringleader.runtime.membership.planner.requests import PlannedPlacement
 
 
 def placements(old: ClusterMap, new: ClusterMap, database: int = 0) -> Iterator[PlannedPlacement]:
-    """Yield the placement of each database, and of the lock service, that gets another policy.
+    """Yield the placement of each database and reserved group that gets another policy.
 
     `database` names one that is included in any case.
     """
     named = new.databases.get(database)
-    for group in filter(None, [*new.databases.values(), new.groups.get(CELL_GROUP)]):
+    for group in (*new.databases.values(), *new.reserved_groups):
         number, names = group.number, planned_nodes(group)
         before = old.groups.get(number)
         if (
@@ -40,7 +39,7 @@ def warnings(old: ClusterMap, new: ClusterMap) -> Steps[tuple[str, ...]]:
     for at, (number, group) in enumerate(sorted(new.groups.items())):
         if number == MAP_GROUP:
             continue
-        name = group.title if group.database or number == CELL_GROUP else "database 0"
+        name = group.title if group.has_own_policy else "database 0"
         before = old.groups.get(number)
         if has_several and (before is None or gets_other_replicas(old, new, number)):
             fatal.setdefault(name, set()).update(tolerance_on(new, planned_nodes(group)).fatal_dcs)

@@ -9,10 +9,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ringleader.limits import CELL_GROUP
 from ringleader.runtime.base.scheduler import SHARDS_PER_STEP, Steps, yield_point
 from ringleader.runtime.config.timing import quorum_ms
-from ringleader.runtime.membership.map.cluster_map import ClusterMap
+from ringleader.runtime.membership.map.cluster_map import ClusterMap, GroupDescriptor
 from ringleader.runtime.membership.planner import goal, jobs
 from ringleader.runtime.membership.planner.goal import Goals, Observations
 
@@ -28,7 +27,7 @@ def reconcile(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:
     """Return the cluster map after all automatic changes that are due. Usually there are none.
 
     Drains and invitations expire, replicas on long-dead nodes get new places, databases, the map
-    group and the lock service get the replicas that their policies ask for, emptied leaving nodes
+    group and reserved groups get the replicas that their policies ask for, emptied leaving nodes
     are removed, and finished jobs end.
     """
     map = _expire(map, observed.now_ms)
@@ -39,7 +38,8 @@ def reconcile(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:
             if goal.is_service_misplaced(map, group, observed):
                 names = goal.service_goal(map, group, observed)
                 map = yield from jobs.assign_goals(map, {group.number: names}, None, observed)
-        map = _lead_locks_near_majority(map, observed)
+        for group in map.reserved_groups:
+            map = _lead_near_majority(map, group, observed)
     map = yield from _clear_reached_goals(map)
     for name in sorted(map.leaving):
         map = _remove_if_empty(map, name, observed)
@@ -103,16 +103,15 @@ def _repair(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:
     return map
 
 
-def _lead_locks_near_majority(map: ClusterMap, observed: Observations) -> ClusterMap:
-    """Return the cluster map in which the lock service prefers the leaders that wait least for a
-    majority, unless the operator prefers a datacenter. No replica moves."""
-    cell = map.groups.get(CELL_GROUP)
-    if cell is None or cell.goal or cell.move or map.leaders_of(CELL_GROUP):
+def _lead_near_majority(map: ClusterMap, group: GroupDescriptor, seen: Observations) -> ClusterMap:
+    """Return the cluster map in which a group prefers the leaders that wait least for a majority,
+    unless the operator prefers a datacenter. No replica moves."""
+    if group.goal or group.move or map.leaders_of(group.number):
         return map
-    dcs = [map.nodes[name].dc for name in cell.nodes]
-    waits = {dc: quorum_ms(dc, dcs, observed.round_trips) for dc in dcs}
-    order = tuple(sorted(cell.nodes, key=lambda name: waits[map.nodes[name].dc]))
-    return map if order == cell.nodes else map.with_groups(goal.with_goal(cell, order, 0))
+    dcs = [map.nodes[name].dc for name in group.nodes]
+    waits = {dc: quorum_ms(dc, dcs, seen.round_trips) for dc in dcs}
+    order = tuple(sorted(group.nodes, key=lambda name: waits[map.nodes[name].dc]))
+    return map if order == group.nodes else map.with_groups(goal.with_goal(group, order, 0))
 
 
 def _clear_reached_goals(map: ClusterMap) -> Steps[ClusterMap]:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from ringleader import limits
 from ringleader.errors import RingleaderError, nearest
-from ringleader.limits import CELL_GROUP
+from ringleader.runtime.base.reserved import RESERVED_GROUPS
 from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.config import names
 from ringleader.runtime.config.tables import listed
@@ -144,11 +144,12 @@ def check_address(map: ClusterMap, node: NodeDescriptor, but: str = "") -> None:
             f"nobody can reach the host {node.host}: it is an address for `bind`"
         )
     taken: dict[int, str] = {}
+    unused = [it.port for number, it in RESERVED_GROUPS.items() if number not in map.groups]
     beside = [each for each in map.nodes.values() if each.name not in (node.name, but)]
     for each in (*beside, node):
         for kind in PORTS:
             port = getattr(each, kind)
-            if each.host != node.host or (kind == "locks_port" and CELL_GROUP not in map.groups):
+            if each.host != node.host or kind in unused:
                 continue
             if port and each is node and port in taken:
                 raise AdminRequestRefused(f"{kind}: {node.host}:{port} is already {taken[port]}")
@@ -267,7 +268,7 @@ def check_policy(map: ClusterMap, request: SetPolicy) -> None:
         ("lock-replicas", request.cell_replicas),
         ("lock-leaders", request.cell_leaders),
     ):
-        if value and CELL_GROUP not in map.groups:
+        if value and not map.reserved_groups:
             raise AdminRequestRefused(f"{key}: this cluster has no lock service")
     if request.cell_leaders is not None:
         check_level(map, "lock-leaders")
@@ -287,42 +288,52 @@ def check_policy(map: ClusterMap, request: SetPolicy) -> None:
 def check_enough_nodes(map: ClusterMap) -> None:
     """Refuse a cluster map with too few eligible nodes for the replicas of any group."""
     _check_nodes(map, "each shard", map.policy.replicas, "replicas", "")
-    for group in filter(None, [*map.databases.values(), map.groups.get(CELL_GROUP)]):
+    for group in (*map.databases.values(), *map.reserved_groups):
         prefix, option = _wording(group)
         _check_nodes(map, group.title, map.replicas_of(group.number), f"{prefix}replicas", option)
 
 
 def _wording(group: GroupDescriptor) -> tuple[str, str]:
-    """Return the prefix of a database's or the lock service's settings, and the option for it."""
-    return ("", f" --db {group.database.number}") if group.database else ("lock-", "")
+    """Return the prefix of a database's or a reserved group's settings, and the option for it."""
+    if group.database:
+        return "", f" --db {group.database.number}"
+    return RESERVED_GROUPS[group.number].prefix, ""
 
 
 def _check_nodes(
     map: ClusterMap, what: str, replicas: int | dict[str, int], key: str, option: str
 ) -> None:
     """Refuse a cluster map with too few eligible nodes for these replicas of `what`."""
-    nodes = goal.eligible_nodes(map)
-    for dc, missing in goal.shortage(replicas, nodes).items():
-        there = [node.name for node in nodes if dc in (None, node.dc)]
-        count = len(there) + missing
+    for _, missing, needs in unmet_needs(map, replicas):
         raise AdminRequestRefused(
-            f"{what} needs {count} node{'s' * (count > 1)}{f' in {dc}' if dc else ''}, but "
-            f"{f'only {listed(there)}' if there else 'none'} could hold it: "
-            f"add {missing} first, or lower {key} with `ringleader cluster set{option}`"
+            f"{what} {needs}: add {missing} first, or lower {key} with "
+            f"`ringleader cluster set{option}`"
         )
 
 
+def unmet_needs(
+    map: ClusterMap, replicas: int | dict[str, int]
+) -> Iterator[tuple[str | None, int, str]]:
+    """Yield each datacenter that lacks nodes for these replicas, how many it lacks, and a phrase
+    that says so. The datacenter is None if `replicas` is a total."""
+    nodes = goal.eligible_nodes(map)
+    for dc, missing in goal.shortage(replicas, nodes).items():
+        there = [node.name for node in nodes if dc in (None, node.dc)]
+        count, have = len(there) + missing, f"only {listed(there)}" if there else "none"
+        needs = f"needs {count} node{'s' * (count > 1)}{f' in {dc}' if dc else ''}"
+        yield dc, missing, f"{needs}, but {have} could hold it"
+
+
 def check_group_policy(map: ClusterMap, number: int) -> None:
-    """Refuse the policy of a database or the lock service if the cluster cannot meet it.
+    """Refuse the policy of a database or a reserved group if the cluster cannot meet it.
 
     Each datacenter in the group's own leaders needs a replica. The cluster's leaders need none.
     """
     group, replicas = map.groups[number], map.replicas_of(number)
     prefix, option = _wording(group)
     _check_nodes(map, group.title, replicas, f"{prefix}replicas", option)
-    leaders = group.database.policy.leaders if group.database else map.policy.cell_leaders
     dcs = {node.dc for node in goal.eligible_nodes(map) if map.allows(number, node.name)}
-    for at, dc in enumerate(leaders or ()):
+    for at, dc in enumerate(map.own_policy(number).leaders or ()):
         if dc not in dcs or 0 < total_replicas(replicas) <= at:
             raise AdminRequestRefused(
                 f"{group.title} cannot be led from {dc}, where it would have no replica: change "
