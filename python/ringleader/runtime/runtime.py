@@ -43,7 +43,6 @@ from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.base.timer import NodeTimer
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.databases import DatabaseOpener
 from ringleader.runtime.datadir import disks, identity, level
 from ringleader.runtime.groups import quiescence, rejoin
 from ringleader.runtime.groups.claims import decode_claims, encode_claims
@@ -197,13 +196,6 @@ class Runtime:
             self.peers.scheduler,
             self.level,
         )
-        self.databases = DatabaseOpener(
-            self.router.shard_of_database,
-            self.level,
-            self.ask_coordinator,
-            self.clock.now_s,
-            lambda: self.loop.call_soon(self._check_databases),
-        )
         self.router.requests.wake = self.wake
         self.observer = NodeObserver(config, logger, self.router, self.peers)
         self.proposer = Proposer(self.loop, self.wake, self._report)
@@ -317,7 +309,6 @@ class Runtime:
         opened = {it.database: it.number for it in shards if it.database and it.is_open}
         nodes, generations = [it.replicas for it in shards], [it.generation for it in shards]
         self.router.use_map(nodes, table, generations, opened)
-        self.loop.call_soon(self._check_databases)
         self.clock.set_nodes(map.nodes, leads_alone=self.admission.unreplicated_group() is not None)
         for service in self.services.listeners:
             service.use_map(map)
@@ -541,18 +532,14 @@ class Runtime:
     def _tick_agent(self) -> None:
         """Do the periodic membership work. An idle node in a settled cluster only reports."""
         host = self.agent_host
-        self._check_databases()
         if not self._timer.is_idle or host.agent.must_report:
             host.tick()
             if not host.is_settled:
                 self._timer.note_work()
 
-    def _check_databases(self) -> None:
-        """Continue the first uses of databases, and keep the node from idling while one waits."""
-        if self.databases.is_waiting and not self._stopping:
-            self._timer.note_work()
-            self.databases.check()
-            self.wake()
+    def note_work(self) -> None:
+        """Keep the node from idling for a while, so that all periodic work runs at full rate."""
+        self._timer.note_work()
 
     def _inspect(self) -> None:
         """Log the faults of replicas, and rewrite damaged snapshots from the state in memory."""

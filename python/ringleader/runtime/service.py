@@ -47,7 +47,6 @@ from ringleader.limits import POLL_PERIOD_S
 from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.base.pacer import LoopPacer
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
-from ringleader.runtime.databases import DatabaseOpener
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups.factory import PiggybackTransport
@@ -81,7 +80,6 @@ class ServiceContext(Protocol):
         config: the settings in effect. Each new cluster map replaces this object.
         level: the cluster's feature level, which decides the formats that may be stored and sent.
         contexts: the TLS contexts of this node's ports.
-        databases: has a database created at its first use, and waits until it is open.
         router: executes a command on the leader of its shard, here or on another node.
         shards: this node's running replicas of shards, ordered by number. The list stays current.
         pacer: limits the time that state machines take in one iteration of the event loop.
@@ -100,7 +98,6 @@ class ServiceContext(Protocol):
     level: Level
     contexts: TlsContexts
     peers: Peers
-    databases: DatabaseOpener
     router: Router
     shards: list[Replica]
     wal: Wal
@@ -118,6 +115,9 @@ class ServiceContext(Protocol):
 
     def wake(self) -> None:
         """Have the event loop soon propose the queued commands and send the queued messages."""
+
+    def note_work(self) -> None:
+        """Keep the node from idling for a while, so that all periodic work runs at full rate."""
 
     def raise_level(self, to: int) -> list[str]:
         """Raise the feature level of the whole cluster. Return the obstacles, or [] on success."""

@@ -12,6 +12,7 @@ from ringleader.limits import DATABASE_OPEN_SECONDS
 from ringleader.runtime.datadir import level
 from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, OpenDatabase
 from ringleader.runtime.service import ServiceContext
+from ringleader.services.store.opener import DatabaseOpener
 
 #: This request changes nothing. Its reply has the epoch of a map that a quorum has just confirmed.
 _ASK_EPOCH: Final = msgspec.msgpack.encode(AdminEnvelope(OpenDatabase(0), dry_run=True))
@@ -27,6 +28,13 @@ class DatabaseCatalog:
 
     def __init__(self, runtime: ServiceContext) -> None:
         self._runtime = runtime
+        self._opener = DatabaseOpener(
+            runtime.router.shard_of_database,
+            runtime.level,
+            runtime.ask_coordinator,
+            runtime.clock.now_s,
+            lambda: runtime.loop.call_soon(self._continue_opening),
+        )
         #: The callers of `refresh` with their deadlines, oldest first.
         self._callers: deque[tuple[float, Callable[[str], None]]] = deque()
         #: How many of the first callers the last request serves, and the epoch in its reply.
@@ -45,7 +53,14 @@ class DatabaseCatalog:
 
     def open(self, database: int, done: Callable[[str], None]) -> None:
         """See `Databases.open`."""
-        self._runtime.databases.open(database, done)
+        self._opener.open(database, done)
+
+    def _continue_opening(self) -> None:
+        """Continue the first uses of databases, and keep the node from idling while one waits."""
+        if self._opener.is_waiting:
+            self._runtime.note_work()
+            self._opener.check()
+            self._runtime.wake()
 
     def refresh(self, done: Callable[[str], None]) -> None:
         """See `Databases.refresh`."""
@@ -56,6 +71,8 @@ class DatabaseCatalog:
     def check(self) -> None:
         """Answer the callers whose map has arrived or who are overdue, and ask for the others."""
         callers, runtime = self._callers, self._runtime
+        if self._opener.is_waiting:  # callers must not run while a map is half applied
+            runtime.loop.call_soon(self._continue_opening)
         if self._epoch and self._has_map():
             while self._served_count:
                 self._answer("")

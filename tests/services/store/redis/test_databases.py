@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from services.store.redis.conversation import Error, Talk
@@ -160,7 +161,7 @@ def test_select_works_while_a_new_cluster_activates_its_level(talk: Talk) -> Non
 
 
 def test_a_node_without_a_map_expects_databases() -> None:
-    runtime: Any = SimpleNamespace(level=level.Level(level.NEWEST), config=SimpleNamespace(epoch=0))
+    runtime: Any = Mock(level=level.Level(level.NEWEST), config=SimpleNamespace(epoch=0))
     assert DatabaseCatalog(runtime).may_exist
 
 

@@ -15,7 +15,6 @@ from ringleader.consensus.message import SnapshotChunk
 from ringleader.consensus.pacing import Cut
 from ringleader.errors import StorageError
 from ringleader.limits import DISK_SILENT_S
-from ringleader.runtime.databases import DatabaseOpener
 from ringleader.runtime.datadir.level import NEWEST, Level
 from ringleader.runtime.datadir.replica_ids import member, node_of
 from ringleader.runtime.groups import quiescence
@@ -30,6 +29,7 @@ from ringleader.runtime.membership.moves.throttle import SnapshotThrottle
 from ringleader.runtime.monitor.state import NodeState
 from ringleader.services.store.machine import commands
 from ringleader.services.store.machine.store import Store
+from ringleader.services.store.opener import DatabaseOpener
 from ringleader.services.store.split_log import SplitLog
 from ringleader.services.store.splitter import StoreSplitter
 from ringleader.sim.paced import SimPacer

@@ -1,12 +1,12 @@
-"""The wait of a node's services for a database that is not open yet."""
+"""The wait of a node's clients for a database that is not open yet."""
 
 import msgspec
 import pytest
 
 from ringleader.limits import DATABASE_OPEN_SECONDS
-from ringleader.runtime.databases import DatabaseOpener
 from ringleader.runtime.datadir.level import DATABASES, FIRST, MAPPED, Level
 from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, OpenDatabase
+from ringleader.services.store.opener import DatabaseOpener
 
 
 class Node:

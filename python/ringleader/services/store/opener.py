@@ -37,7 +37,7 @@ class _FirstUse:
 
 
 class DatabaseOpener:
-    """Lets a node's services wait for a database that is not open yet, and has it created.
+    """Lets a node's clients wait for a database that is not open yet, and has it created.
 
     Args:
         opened: the numbers of the open databases. The owner keeps it current.
