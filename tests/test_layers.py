@@ -22,7 +22,7 @@ PACKAGE = ROOT / "python" / "ringleader"
 RUNTIME = [
     f"runtime.{name}"
     for name in (
-        *("base", "datadir", "config", "net", "host", "monitor", "peers", "groups"),
+        *("base", "datadir", "config", "net", "host", "monitor", "peers", "groups", "routing"),
         *("membership.map", "membership.planner", "membership.moves", "membership"),
         "backup",
     )
@@ -71,7 +71,10 @@ MAY_IMPORT: dict[str, set[str]] = {
     "services": set(),
     "services.store.machine": {*UNDER_RUNTIME, "runtime.base", "runtime.groups"},
     "services.store.lua": {"runtime.base"},
-    "services.store.transactions": {"runtime.base", "runtime.groups", "services.store.machine"},
+    "services.store.transactions": {
+        *("runtime.base", "runtime.groups", "runtime.routing"),
+        "services.store.machine",
+    },
     "services.store.redis": ALL_RUNTIME | STORE_PARTS,
     "services.store": ALL_RUNTIME | STORE,
     "services.objects": {"kernels", "consensus", "runtime.base", "runtime.groups"},
@@ -145,6 +148,7 @@ OUTSIDE: dict[str, set[str]] = {
 KNOW_CORES = (
     "consensus/",
     "runtime/groups/",
+    "runtime/routing/router.py",
     "runtime/membership/",
     "runtime/registry.py",
     "services/store/split_log.py",

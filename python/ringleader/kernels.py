@@ -214,7 +214,7 @@ COMPILED = (
     "ringleader.consensus.driver",
     "ringleader.storage.memory",
     "ringleader.runtime.peers.messages",
-    "ringleader.runtime.groups.pipelines",
+    "ringleader.runtime.routing.pipelines",
     "ringleader.services.store.redis.requests",
     "ringleader.services.store.redis.stats",
     "ringleader.services.store.redis.waiters",

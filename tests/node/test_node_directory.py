@@ -29,10 +29,10 @@ from ringleader.runtime.datadir import checksummed, identity
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
-from ringleader.runtime.groups.claims import encode_claims
 from ringleader.runtime.groups.rejoin import DONE, JOIN, LEAVE, WAIT
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.refetch_wait import RefetchWaiter
+from ringleader.runtime.routing.claims import encode_claims
 from ringleader.storage import layout
 from ringleader.storage.directory import Directory, failure
 

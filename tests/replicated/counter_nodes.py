@@ -15,7 +15,7 @@ from ringleader.replicated.embedded import EmbeddedNode
 from ringleader.replicated.settings import resolve
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.config.cluster_secret import new_secret
-from ringleader.runtime.groups.refusals import RefusalKind, refusal_kind
+from ringleader.runtime.routing.refusals import RefusalKind, refusal_kind
 
 
 def node_of(**arguments: Any) -> EmbeddedNode:

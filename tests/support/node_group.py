@@ -13,13 +13,14 @@ from ringleader.consensus.paxos import MultiPaxos
 from ringleader.consensus.raft import Config, Raft
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups.replica import Replica
-from ringleader.runtime.groups.router import Router
 from ringleader.runtime.groups.routing import PENDING, Origin
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.peer import Responder
+from ringleader.runtime.routing.router import Router
 from ringleader.services.store.machine import commands
 from ringleader.services.store.machine.commands import find
 from ringleader.services.store.machine.store import Store
+from ringleader.services.store.redis.replication_waits import ReplicationWaits
 from ringleader.storage.memory import MemoryStorage
 
 NAMES = ("a", "b", "c")
@@ -98,6 +99,7 @@ class Node:
         slots = [min(slot // size, len(hosts) - 1) for slot in range(16384)]
         self.router = Router(name, hosts, slots, commands, self, self.time, timeout_s=1.0)
         self.router.relay.level = Level(group.level)
+        self.waits = ReplicationWaits(self.router)
         self.shards = [self._shard(number) for number, names in enumerate(hosts) if name in names]
         self.origin = Origin(0.5)
 
@@ -289,7 +291,7 @@ class NodeGroup:
             for node in self.nodes.values():
                 for other in self.nodes.values():
                     if node.connected(other.name):
-                        other.router.learn_claims(node.name, node.router.claims())
+                        other.router.leaders.learn_claims(node.name, node.router.leaders.claims())
             self.settle()
 
     def lead(self, name: str, number: int = 0) -> Replica:

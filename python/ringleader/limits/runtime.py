@@ -177,7 +177,7 @@ SHARD_READS_TURN_S: Final = 0.0005
 SHARD_QUICK_READ_BYTES: Final = 2**14
 #: If a replica asks the leader how far it lags and gets no answer within this time, it asks again.
 SHARD_PROBE_S: Final = 0.25
-#: `runtime.groups.freshness` and `runtime.groups.nearest` use these limits of READONLY reads.
+#: `runtime.routing.freshness` and `runtime.routing.nearest` use these limits of READONLY reads.
 READONLY_READERS_S: Final = 600.0  # a follower stays fresh for this long after a read
 READONLY_REFRESH_PERIOD_S: Final = 0.5  # its node checks its age this often
 READONLY_REFRESH_AGE_S: Final = 1.0  # and asks the leader at this age, at the latest
@@ -223,8 +223,6 @@ SLOWLOG_SECONDS: Final = 0.01
 SLOWLOG_ENTRIES: Final = 128
 SLOWLOG_ARGUMENTS: Final = 32
 SLOWLOG_ARGUMENT_BYTES: Final = 128
-#: Period in which WAITs are checked even if no replica has advanced: their client may have gone.
-WAITS_PERIOD_S: Final = 1.0
 
 # --- a cluster's file and layout ---------------------------------------------------------------
 CLUSTER_NODES_MAX: Final = 127

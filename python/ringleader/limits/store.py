@@ -83,6 +83,8 @@ BLOCKING_KEYS_MAX: Final = 2**10
 BLOCKING_KEYS_BYTES_MAX: Final = 2**18
 #: The longest time for which a leader holds a wait for keys, or reserves an element.
 BLOCKING_WAIT_SECONDS: Final = 1.0
+#: Period in which WAITs are checked even if no replica has advanced: their client may have gone.
+WAITS_PERIOD_S: Final = 1.0
 #: A wait that no leader has answered is repeated after this time.
 BLOCKING_RETRY_SECONDS: Final = 0.05
 #: The memory of all waits at one node. A wait and each of its keys have this overhead.

@@ -18,10 +18,10 @@ from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import disks
 from ringleader.runtime.groups.replica import Replica
-from ringleader.runtime.groups.router import FULL as FULL_ERROR
-from ringleader.runtime.groups.router import Router
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.peers.peers import Peers
+from ringleader.runtime.routing.router import FULL as FULL_ERROR
+from ringleader.runtime.routing.router import Router
 
 #: How full a node or a database is. These are the values of `About.memory`.
 HAS_ROOM: Final = 0

@@ -14,7 +14,6 @@ from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import disks
 from ringleader.runtime.groups.replica import Replica
-from ringleader.runtime.groups.router import Router
 from ringleader.runtime.memory import MemoryGuard
 from ringleader.runtime.monitor import state
 from ringleader.runtime.monitor.health import (
@@ -30,6 +29,7 @@ from ringleader.runtime.monitor.state import Fault, describe_error
 from ringleader.runtime.monitor.turns import SlowTurns
 from ringleader.runtime.monitor.verdict import format_shards
 from ringleader.runtime.peers.peers import Peers
+from ringleader.runtime.routing.router import Router
 from ringleader.runtime.service import is_shard
 
 #: A group without a leader is a warning after this many election timeouts.

@@ -26,7 +26,6 @@ from ringleader.runtime.datadir import disks, identity, level
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
-from ringleader.runtime.groups.claims import decode_claims, encode_claims
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
 from ringleader.runtime.membership.map.effective import config_at_start, layout_of, stored_map
@@ -39,6 +38,7 @@ from ringleader.runtime.peers.auth import Credentials
 from ringleader.runtime.peers.codec import PeerRequest
 from ringleader.runtime.peers.peer import Peer, Responder
 from ringleader.runtime.peers.peers import Peers
+from ringleader.runtime.routing.claims import decode_claims, encode_claims
 from ringleader.runtime.service import Service, is_shard
 from ringleader.runtime.service_set import ServiceSet
 from ringleader.runtime.start import listen, listen_http

@@ -25,10 +25,10 @@ from ringleader.runtime.groups.factory import DivergenceFilter, ShardTransport, 
 from ringleader.runtime.groups.interfaces import CommandMeter
 from ringleader.runtime.groups.quiescence import NodeQuiescence
 from ringleader.runtime.groups.replica import Replica
-from ringleader.runtime.groups.router import Router
 from ringleader.runtime.membership.inspector import snapshot_file
 from ringleader.runtime.membership.map.cluster_map import title
 from ringleader.runtime.peers.peers import Peers
+from ringleader.runtime.routing.router import Router
 from ringleader.runtime.service import is_shard
 from ringleader.runtime.service_set import ServiceSet
 from ringleader.storage.snapshot import SnapshotFile

@@ -45,10 +45,9 @@ from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import disks, identity, level
 from ringleader.runtime.groups import quiescence, rejoin
-from ringleader.runtime.groups.claims import decode_claims, encode_claims
+from ringleader.runtime.groups.expiry import KeyExpiry
 from ringleader.runtime.groups.proposer import Proposer
 from ringleader.runtime.groups.repair import RepairMonitor
-from ringleader.runtime.groups.router import Router
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.membership import agent, standalone
 from ringleader.runtime.membership.admin_server import AdminServer
@@ -68,6 +67,8 @@ from ringleader.runtime.peers.codec import PeerRequest
 from ringleader.runtime.peers.peer import Responder
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.registry import ReplicaRegistry
+from ringleader.runtime.routing.claims import decode_claims, encode_claims
+from ringleader.runtime.routing.router import Router
 from ringleader.runtime.service import Service, Worker, is_shard
 from ringleader.runtime.service_set import ServiceSet
 from ringleader.runtime.start import listen, listen_http
@@ -346,7 +347,8 @@ class Runtime:
         self.scrubber.start(self.host)
         every = self._timer.every
         every(POLL_PERIOD_S, self._poll, is_lazy=True)
-        every(POLL_PERIOD_S, lambda: self.router.expiry.poll(self.shards))
+        expiry = KeyExpiry(self.router.scheduler)
+        every(POLL_PERIOD_S, lambda: expiry.poll(self.shards))
         for service in self.services.workers:
             every(service.poll_period_s, service.poll, is_lazy=service.polls_lazily)
         every(CLAIM_PERIOD_S, self._send_claims, is_lazy=True)
@@ -585,7 +587,7 @@ class Runtime:
 
     def _send_claims(self) -> None:
         """Tell all connected peers which shards this node leads."""
-        claims = encode_claims(self.router.claims())
+        claims = encode_claims(self.router.leaders.claims())
         for peer in self.peers.names:
             if self.peers.connected(peer):
                 self.peers.send_data(peer, claims)
@@ -601,7 +603,7 @@ class Runtime:
     def _receive_claims(self, peer: str, data: bytes) -> None:
         """Learn which shards a peer leads. Data of an unknown kind is dropped here."""
         with contextlib.suppress(msgspec.DecodeError):
-            self.router.learn_claims(peer, decode_claims(data))
+            self.router.leaders.learn_claims(peer, decode_claims(data))
 
     def _receive_heartbeat(self, peer: str, data: bytes) -> None:
         """Handle the heartbeat that a peer sends for all its quiesced shards, or its answer."""

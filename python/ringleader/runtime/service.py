@@ -52,7 +52,6 @@ from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups.factory import PiggybackTransport
 from ringleader.runtime.groups.machine import CommandTable, ReplicaMachine
 from ringleader.runtime.groups.replica import Replica
-from ringleader.runtime.groups.router import Router
 from ringleader.runtime.host import Host
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
@@ -61,6 +60,7 @@ from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.net.tls import TlsContexts
 from ringleader.runtime.peers.peers import Peers
+from ringleader.runtime.routing.router import Router
 from ringleader.storage.wal import Wal
 
 
@@ -271,12 +271,11 @@ class ShardOwner(GroupOwner):
     def transport(self, group: int) -> Transport:
         """Return the object through which a new replica sends its consensus messages.
 
-        While a client waits for followers (WAIT), every follower gets its entries at once.
+        While a service waits for followers, every follower gets its entries at once.
         """
         peers, router = self.runtime.peers, self.runtime.router
-        return PiggybackTransport(
-            peers, group, lambda: None if router.waits.pending else router.local_replicas[group]
-        )
+        watchers, replicas = router.follower_watchers, router.local_replicas
+        return PiggybackTransport(peers, group, lambda: None if watchers else replicas[group])
 
     def splitter(
         self, replicas: LocalReplicas, reports: Reports, send_report: Callable[[], None]

@@ -9,8 +9,8 @@ from typing import Any, TypeVar
 from ringleader.errors import MisuseError, SettingError
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir.identity import describe_service
-from ringleader.runtime.groups.claims import FIRST_BYTES
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, title
+from ringleader.runtime.routing.claims import FIRST_BYTES
 from ringleader.runtime.service import (
     ClusterListener,
     GroupOwner,

@@ -94,8 +94,8 @@ def test_wait_ends_with_the_leadership(consensus: str) -> None:
     node, answer = group["a"], Answer()
     node.ask("SET", "k", "v")
     group.settle()
-    assert node.router.wait(node.origin, 2, 0, answer) is PENDING
+    assert node.waits.execute(node.origin, 2, 0, answer) is PENDING
     group.lead("b")
     group.tick()
     assert answer.got == [1]
-    assert node.router.wait(node.origin, 2, 0, Answer()) == 1
+    assert node.waits.execute(node.origin, 2, 0, Answer()) == 1

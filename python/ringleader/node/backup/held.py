@@ -31,8 +31,8 @@ from ringleader.limits import (
 from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
 from ringleader.runtime.groups.replica import Replica
-from ringleader.runtime.groups.router import Router
 from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
+from ringleader.runtime.routing.router import Router
 from ringleader.services.store import pauses
 from ringleader.services.store.machine import two_phase
 from ringleader.services.store.machine.snapshots import StoreCut

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Protocol
 
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.groups.router import Router
 from ringleader.runtime.peers.peers import Peers
+from ringleader.runtime.routing.router import Router
 from ringleader.services.locks.hosting import service
 from ringleader.services.store.redis.server import RedisServer
 

@@ -1,1 +1,1 @@
-"""Consensus groups, and the routing of commands to their leaders."""
+"""A node's replicas of consensus groups, and their interfaces to machines and to clients."""

@@ -317,6 +317,11 @@ class Replica:
         return int(self.core.log.last)
 
     @property
+    def commit_index(self) -> int:
+        """Return the index of the last entry that this replica knows to be committed."""
+        return int(self.core.commit)
+
+    @property
     def applied_index(self) -> int:
         """Return the index of the last entry that the state machine has applied."""
         return int(self.core.last_applied)

@@ -284,16 +284,9 @@ class CommandRouter(Protocol):
         """
         ...
 
-    def known_leader(self, number: int) -> str | None:
-        """Return the node that leads a shard, or None if it is not known."""
-        ...
-
-    def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: ReplyWaiter) -> Reply:
-        """Execute WAIT: return how many followers hold all writes of a connection, or `PENDING`.
-
-        After `PENDING`, `waiter` gets the number when it reaches `count`, or at the timeout. A
-        timeout of 0 means none.
-        """
+    @property
+    def known_leader(self) -> Callable[[int], str | None]:
+        """Return the function that names the leader of a shard, or None if it is not known."""
         ...
 
 

@@ -14,7 +14,7 @@ from ringleader.limits import LOCK_STUCK_MS, TRANSACTION_PAUSE_MS
 from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.replies import Reply
 from ringleader.runtime.datadir import level
-from ringleader.runtime.groups.router import Router
+from ringleader.runtime.routing.router import Router
 from ringleader.services.store.machine import two_phase
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.transactions.sender import Sender

@@ -8,12 +8,12 @@ from functools import partial
 from typing import Any, Final
 
 from ringleader.consensus.driver import Outcome
-from ringleader.runtime.groups.router import Router
 from ringleader.runtime.membership.map.cluster_map import EMPTY, ClusterMap, GroupDescriptor
 from ringleader.runtime.membership.moves.leader import leads
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas, campaign
 from ringleader.runtime.membership.planner import split
 from ringleader.runtime.membership.splitter import Reports
+from ringleader.runtime.routing.router import Router
 from ringleader.services.store.machine import split_entries
 from ringleader.services.store.machine.snapshots import StoreState
 from ringleader.services.store.machine.store import Store

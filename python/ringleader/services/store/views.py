@@ -8,11 +8,11 @@ from typing import Any
 
 from ringleader import __version__
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.groups.router import Router
 from ringleader.runtime.groups.routing import NodeView, ShardView, Topology
 from ringleader.runtime.host import resident_bytes
 from ringleader.runtime.monitor.health import TransactionsStatus
 from ringleader.runtime.peers.peers import Peers
+from ringleader.runtime.routing.router import Router
 from ringleader.runtime.service import ServiceContext
 from ringleader.services.store.redis.state import ServerState
 from ringleader.services.store.transactions.coordinator import Coordinator
@@ -62,7 +62,7 @@ def term_of(router: Router, number: int) -> int:
     replica = router.local_replicas[number]
     if replica is not None:
         return replica.term
-    return router.claimed_term(number)
+    return router.leaders.claimed_term(number)
 
 
 def info(runtime: ServiceContext, coordinator: Coordinator) -> dict[str, dict[str, Any]]:

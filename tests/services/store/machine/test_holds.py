@@ -13,11 +13,11 @@ from support.scale import seeds
 
 from ringleader.runtime.base.replies import OK
 from ringleader.runtime.base.timers import Timers
-from ringleader.runtime.groups import parking, requests
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.request_ids import NONCE, OPEN, REQUEST_ID
 from ringleader.runtime.groups.routing import PENDING, Origin
 from ringleader.runtime.peers.codec import PeerRequest
+from ringleader.runtime.routing import parking, requests
 from ringleader.services.store.machine import holds, two_phase
 from ringleader.services.store.machine.commands import find
 from ringleader.services.store.machine.holds import (

@@ -144,6 +144,8 @@ class FakeRouter:
         self.leader_calls = FakeLeaderCalls(self)
         self.shard_count = shard_count
         self.shard_of_slot = tuple(shard_table(shard_count))
+        self.nodes_of_shard = [(self.name,)] * (shard_count + 15)  # with those of databases
+        self.local_replicas = [None] * len(self.nodes_of_shard)
         self.slot_shards = list(range(shard_count))
         self.shard_of_database: dict[int, int] = {}
         self.databases = FakeDatabases(self)
@@ -234,9 +236,6 @@ class FakeRouter:
                 replies = self._apply(number, [args for args, _ in queue])
                 for (_, waiter), reply in zip(queue, replies, strict=True):
                     waiter.resolve(reply)
-
-    def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: ReplyWaiter) -> Reply:
-        return min(count, 2)
 
     def topology(self) -> Topology:
         nodes = tuple(

@@ -19,8 +19,9 @@ from ringleader.limits import REPLY_RECORD_ITEMS_MAX
 from ringleader.runtime.base import replies, streams
 from ringleader.runtime.base.replies import NULL_ARRAY, ReplyError
 from ringleader.runtime.base.scheduler import Scheduler
-from ringleader.runtime.groups import reads, relay
+from ringleader.runtime.groups import reads
 from ringleader.runtime.groups.routing import PENDING
+from ringleader.runtime.routing import relay
 from ringleader.services.store.machine import stepwise
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.store import Store, encode_batch

@@ -20,6 +20,7 @@ from ringleader.runtime.base import replies
 from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.base.streams import ListingStream, bytes_of
 from ringleader.runtime.datadir.level import Level
+from ringleader.runtime.groups.expiry import KeyExpiry
 from ringleader.services.store.redis.commands.table import TABLE
 from ringleader.services.store.redis.server import ClientSettings, RedisConnection, RedisServer
 from ringleader.services.store.redis.session import RedisSession
@@ -292,8 +293,9 @@ def test_shards_expire_one_after_the_other() -> None:
     node = group["a"]
     Client(group, "a").ask(*(["SET", at, "v", "EX", 100] for at in range(12_000)))
     node.time.wall += 200_000
+    expiry = KeyExpiry(node.router.scheduler)
     for _ in range(2):
-        node.router.expiry.poll(node.shards)
+        expiry.poll(node.shards)
     assert [shard.core.log.last - shard.core.commit for shard in node.shards] == [1, 0]
     group.settle()
     assert [shard.machine.count for name in NAMES for shard in group[name].shards] == [0] * 6

@@ -745,7 +745,7 @@ class TestConnection:
             ("CLIENT NO-TOUCH x", "ERR syntax error"),
             ("CLIENT TRACKING OFF", b"OK"),
             ("CLIENT GETREDIR", -1),
-            ("WAIT 1 100", 1),
+            ("WAIT 1 100", 0),
         ):
             assert talk.line(text) == reply, text
 

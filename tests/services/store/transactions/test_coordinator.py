@@ -11,11 +11,11 @@ from support.transaction_group import TransactionGroup, key
 from ringleader.limits import SESSION_IDLE_MS
 from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.replies import NULL_ARRAY
-from ringleader.runtime.groups import requests
-from ringleader.runtime.groups.pending import UNCERTAIN
-from ringleader.runtime.groups.router import FULL
 from ringleader.runtime.groups.routing import Origin
 from ringleader.runtime.peers.codec import PeerResponse
+from ringleader.runtime.routing import requests
+from ringleader.runtime.routing.pending import UNCERTAIN
+from ringleader.runtime.routing.router import FULL
 from ringleader.services.store.machine import two_phase
 from ringleader.services.store.transactions import coordinator
 from ringleader.services.store.transactions.sender import Sender
@@ -225,5 +225,5 @@ def test_wait_counts_only_a_quorum_if_another_node_leads_a_participant() -> None
         origin = Origin(0.0)
         group.begin("a", *([b"INCR", key(it)] for it in shards), origin=origin)
         group.until(group.is_clean, 30)
-        counts.append(group["a"].router.wait(origin, 2, 0, Answer()))
+        counts.append(group["a"].waits.execute(origin, 2, 0, Answer()))
     assert counts == [2, 0]

@@ -12,9 +12,9 @@ from support.transaction_group import TransactionGroup, key
 
 from ringleader.limits import RECOVERY_COMMITTED_MS, RECOVERY_OVERDUE_MS, RECOVERY_PREPARED_MS
 from ringleader.runtime.base.replies import NULL_ARRAY
-from ringleader.runtime.groups.pending import UNCERTAIN
 from ringleader.runtime.monitor import health, verdict
 from ringleader.runtime.peers.codec import PeerResponse
+from ringleader.runtime.routing.pending import UNCERTAIN
 from ringleader.services.store import views
 
 

@@ -17,10 +17,7 @@ from support.injection import Changes, patched
 from support.mutants import Outcome, Story, Table, main
 from support.mutants import in_function as Mutant
 
-from ringleader.runtime.groups import pending
 from ringleader.runtime.groups.replica import Replica
-from ringleader.runtime.groups.router import Router
-from ringleader.runtime.groups.splits import SplitRouting
 from ringleader.runtime.membership import inspector
 from ringleader.runtime.membership.map import cluster_map, relocation
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, Move, MoveStep
@@ -38,6 +35,9 @@ from ringleader.runtime.membership.planner import (
 )
 from ringleader.runtime.membership.planner.requests import Cancel, Split
 from ringleader.runtime.monitor import verdict
+from ringleader.runtime.routing import pending
+from ringleader.runtime.routing.router import Router
+from ringleader.runtime.routing.splits import SplitRouting
 from ringleader.sim.runner import SECOND, Settings, run
 from ringleader.sim.scenarios.cluster.faults import FAILED_US, fail_replica, repeat
 from ringleader.sim.scenarios.cluster.operator import SHARDS

@@ -14,8 +14,8 @@ from support.injection import Changes, patched
 from support.mutants import Outcome, Story, Table, main
 from support.mutants import in_function as Mutant
 
-from ringleader.runtime.groups.requests import Requests, _Session
 from ringleader.runtime.groups.sessions import Session
+from ringleader.runtime.routing.requests import Requests, _Session
 from ringleader.services.store.machine.records import Records
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.machine.trial import Trial

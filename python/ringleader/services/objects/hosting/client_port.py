@@ -18,10 +18,10 @@ from typing import cast
 from ringleader import limits
 from ringleader.errors import FormatError
 from ringleader.runtime.base.replies import ReplyError
-from ringleader.runtime.groups.refusals import RefusalKind, refusal_kind
 from ringleader.runtime.groups.routing import Origin
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.net.listener import TlsListener, keep_alive
+from ringleader.runtime.routing.refusals import RefusalKind, refusal_kind
 from ringleader.runtime.service import Worker
 from ringleader.runtime.start import listen
 from ringleader.services.objects import entries

@@ -8,8 +8,8 @@ from typing import Any
 from ringleader.errors import Unavailable
 from ringleader.kernels import hashing
 from ringleader.runtime.base.replies import ReplyError
-from ringleader.runtime.groups.refusals import RefusalKind, refusal_kind
 from ringleader.runtime.groups.routing import PENDING, CallbackWaiter, Origin
+from ringleader.runtime.routing.refusals import RefusalKind, refusal_kind
 from ringleader.runtime.service import ServiceContext
 from ringleader.services.objects import entries
 from ringleader.services.objects.caller import Request

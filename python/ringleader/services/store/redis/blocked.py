@@ -35,8 +35,6 @@ from ringleader.runtime.base.scheduler import DeferredReply, Job
 from ringleader.runtime.base.streams import whole_string
 from ringleader.runtime.base.timers import Timer, Timers
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.groups.leader_calls import Answer
-from ringleader.runtime.groups.refusals import RefusalKind, refusal_kind
 from ringleader.runtime.groups.routing import (
     PENDING,
     CallbackWaiter,
@@ -44,6 +42,8 @@ from ringleader.runtime.groups.routing import (
     Origin,
     ReplyWaiter,
 )
+from ringleader.runtime.routing.leader_calls import Answer
+from ringleader.runtime.routing.refusals import RefusalKind, refusal_kind
 from ringleader.services.store.machine import streams
 from ringleader.services.store.machine.commands import COMMANDS, INTERNAL, DataCommand
 from ringleader.services.store.machine.cross_shard import CROSSSLOT

@@ -33,10 +33,10 @@ from ringleader.limits import (
 from ringleader.runtime.base.replies import OK, Reply, ReplyError
 from ringleader.runtime.base.timers import Timer, Timers
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.groups.leader_calls import Answer
 from ringleader.runtime.groups.machine import ReplicaMachine
 from ringleader.runtime.groups.replica import Args, Replica
 from ringleader.runtime.groups.routing import CommandRouter
+from ringleader.runtime.routing.leader_calls import Answer
 from ringleader.services.store.machine.keys import Keys
 
 WAIT: Final = b"KEYS.WAIT"

@@ -23,6 +23,7 @@ from ringleader.services.store.redis.blocked import BlockedCommands
 from ringleader.services.store.redis.dispatch import Entry
 from ringleader.services.store.redis.pubsub import PubSub
 from ringleader.services.store.redis.redirects import Redirects
+from ringleader.services.store.redis.replication_waits import ReplicationWaits
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.script_cache import ScriptCache
 from ringleader.services.store.redis.turn import TurnBudget
@@ -72,6 +73,7 @@ class ServerState(Generic[S]):
         sessions: the open connections, by id.
         unauthenticated: the sessions that have not authenticated; oldest first.
         blocking: the blocking commands of all connections.
+        replication_waits: the WAIT commands of all connections.
         transactions: coordinates and recovers the transactions across shards.
         last_on_slot: for each slot, what its next optimistic command waits for (`atomic.in_order`).
         stable_shards: the shards that cannot be split before this node has prepared for it.
@@ -126,6 +128,7 @@ class ServerState(Generic[S]):
         self.unauthenticated: dict[int, S] = {}
         self.pubsub = PubSub()
         self.blocking = BlockedCommands(router, cluster.name, warn)
+        self.replication_waits = ReplicationWaits(router)
         self.transactions = Coordinator(router)
         self.last_on_slot: dict[int, DeferredReply] = {}
         self.stable_shards: set[int] = set()

@@ -14,10 +14,10 @@ from collections.abc import Mapping
 from typing import Protocol, final
 
 from ringleader.runtime.base.replies import Reply, ReplyError
-from ringleader.runtime.groups.pending import UNCERTAIN
-from ringleader.runtime.groups.refusals import RefusalKind, refusal_kind
 from ringleader.runtime.groups.request_ids import EXECUTED, NO_SESSION
-from ringleader.runtime.groups.requests import Reservation
+from ringleader.runtime.routing.pending import UNCERTAIN
+from ringleader.runtime.routing.refusals import RefusalKind, refusal_kind
+from ringleader.runtime.routing.requests import Reservation
 from ringleader.services.store.machine.two_phase import (
     ABANDONED,
     ABORTED,

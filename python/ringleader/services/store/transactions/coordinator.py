@@ -33,10 +33,10 @@ from ringleader.limits import (
     TRANSACTION_PAUSE_MS,
 )
 from ringleader.runtime.base.replies import NULL_ARRAY, Reply, ReplyError
-from ringleader.runtime.groups.pending import REMOVED, UNCERTAIN
 from ringleader.runtime.groups.request_ids import EXECUTED, GIVEN_UP, NO_SESSION, SPLIT
-from ringleader.runtime.groups.router import Router
 from ringleader.runtime.groups.routing import PENDING, CommandRouter, Origin, ReplyWaiter
+from ringleader.runtime.routing.pending import REMOVED, UNCERTAIN
+from ringleader.runtime.routing.router import Router
 from ringleader.services.store.machine.internal import SUMMARY
 from ringleader.services.store.machine.two_phase import (
     ABANDONED,

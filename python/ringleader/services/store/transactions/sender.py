@@ -10,9 +10,9 @@ from typing import final
 from ringleader.limits import COORDINATOR_REPORT_IDS
 from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.replies import Reply
-from ringleader.runtime.groups.pending import UNCERTAIN, PendingCommand
-from ringleader.runtime.groups.router import Router
 from ringleader.runtime.groups.routing import CallbackWaiter, Origin
+from ringleader.runtime.routing.pending import UNCERTAIN, PendingCommand
+from ringleader.runtime.routing.router import Router
 from ringleader.services.store.machine.commands import INTERNAL
 from ringleader.services.store.machine.two_phase import forget_args
 

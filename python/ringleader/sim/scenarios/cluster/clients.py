@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.groups.pending import UNANSWERED, UNCERTAIN
 from ringleader.runtime.groups.routing import PENDING, Origin
+from ringleader.runtime.routing.pending import UNANSWERED, UNCERTAIN
 from ringleader.services.store.machine import commands
 from ringleader.sim.linearizability import Operation, RegisterModel, check
 from ringleader.sim.scenarios.cluster.checker import ClusterChecker

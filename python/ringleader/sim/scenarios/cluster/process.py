@@ -19,7 +19,6 @@ from ringleader.runtime.datadir.level import NEWEST, Level
 from ringleader.runtime.datadir.replica_ids import member, node_of
 from ringleader.runtime.groups import quiescence
 from ringleader.runtime.groups.replica import Replica
-from ringleader.runtime.groups.router import Router
 from ringleader.runtime.membership.agent import PERIOD_S, Agent
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, MoveStep
 from ringleader.runtime.membership.map.interfaces import AgentState
@@ -27,6 +26,7 @@ from ringleader.runtime.membership.moves import messages
 from ringleader.runtime.membership.moves.local_replicas import skip_lease_wait
 from ringleader.runtime.membership.moves.throttle import SnapshotThrottle
 from ringleader.runtime.monitor.state import NodeState
+from ringleader.runtime.routing.router import Router
 from ringleader.services.store.machine import commands
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.opener import DatabaseOpener
@@ -257,7 +257,7 @@ class Process:
 
     def _claim(self) -> None:
         """Tell every peer which shards this node leads."""
-        claims = self.router.claims()
+        claims = self.router.leaders.claims()
         for name in self.map.nodes:
             if name != self.name:
                 self.wire.frame(name).claims = claims
@@ -289,7 +289,7 @@ class Process:
                     self.checker.groups[number].heard_us[replica.core.id, sender] = now_us
             self.quiescence.receive(sender, data)
         if frame.claims is not None:
-            self.router.learn_claims(sender, frame.claims)
+            self.router.leaders.learn_claims(sender, frame.claims)
 
     def _exchange_maps(self, other: Computer) -> None:
         """Copy the newer cluster map between this node and a node that its map does not list, as

@@ -99,7 +99,7 @@ class Pipeline:
         self.end_if_answered()
 
     def _submit(self, replica: CheckedReplica, command: Any) -> None:
-        """Submit one command as `runtime.groups.router.Router.execute` does."""
+        """Submit one command as `runtime.routing.router.Router.execute` does."""
         if isinstance(command[0], tuple):  # a transaction
             watches = [(key, it.reply) for it in self.watches for key in it.args[1:]]
             args = exec_args(watches, command)

@@ -128,7 +128,7 @@ def wait(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply
         raise CommandError("ERR value is out of range, must be positive")
     if timeout_ms < 0:
         raise CommandError("ERR timeout is negative")
-    return session.state.router.wait(session.origin, count, timeout_ms, waiter)
+    return session.state.replication_waits.execute(session.origin, count, timeout_ms, waiter)
 
 
 def wait_in_transaction(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:

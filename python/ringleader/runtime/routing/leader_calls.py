@@ -13,11 +13,11 @@ from typing import TypeAlias, final
 from ringleader.errors import FormatError
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.replies import Reply
-from ringleader.runtime.groups.leader_cache import LeaderCache
-from ringleader.runtime.groups.relay import NO_SHARD
 from ringleader.runtime.groups.replica import Args, Replica
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.peer import Responder
+from ringleader.runtime.routing.leader_cache import LeaderCache
+from ringleader.runtime.routing.relay import NO_SHARD
 
 #: Receives the short reply to a call, or None if no leader has answered.
 Answer: TypeAlias = Callable[[Reply], None]

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 from ringleader.runtime.config.slots import SLOTS
 from ringleader.runtime.groups.routing import Origin
-from ringleader.runtime.groups.splits import SplitRouting
-from ringleader.runtime.groups.waits import ReplicationWaits
+from ringleader.runtime.routing.splits import SplitRouting
+from ringleader.services.store.redis.replication_waits import ReplicationWaits
 
 
 def table(*numbers):
@@ -49,9 +49,11 @@ def test_children_are_counted_among_the_shards_of_database_0():
 
 
 def test_wait_counts_only_the_databases_that_a_connection_has_selected():
-    leader = SimpleNamespace(number=0, leads=True, core=SimpleNamespace(commit=7))
+    leader = SimpleNamespace(number=0, leads=True, commit_index=7)
     leader.match_indexes = lambda: {"b": 7, "c": 7}
-    waits = ReplicationWaits(["abc", "b", "bcdef"], {1: 1, 2: 2}, [leader, None, None], None)
+    router = SimpleNamespace(nodes_of_shard=["abc", "b", "bcdef"], shard_of_database={1: 1, 2: 2})
+    router.local_replicas = [leader, None, None]
+    waits = ReplicationWaits(router)
 
     def followers(*selected, pending=()):
         origin = Origin(1.0)

@@ -39,15 +39,14 @@ class PeerCalls(Protocol):
 class LeaderCache:
     """Keeps one node's knowledge of where each shard's replicas and leader are.
 
-    It is the base class of `Router`, so that routing a command needs no further indirection.
-
     Attributes:
         name: this node's name.
         nodes_of_shard: the nodes of each shard's replicas, with the preferred leader first.
         local_replicas: this node's replica of each shard, or None.
+        unopened: the shards of databases that are not open. Their terms may begin again, so they
+            make no claims.
 
-    This list and `nodes_of_shard` are only changed in place, because `SplitRouting` and
-    `ReplicationWaits` share them.
+    The two lists are only changed in place, because the router and its other parts share them.
     """
 
     def __init__(
@@ -58,9 +57,7 @@ class LeaderCache:
         self.local_replicas: list[Replica | None] = [None] * len(self.nodes_of_shard)
         self.peers = peers
         self._has_map = False
-        #: The shards of databases that are not open. Their terms may begin again, so they make no
-        #: claims.
-        self._unopened: set[int] = set()
+        self.unopened: set[int] = set()
         #: The shards whose local replica is new, or was behind the latest claim when that arrived.
         self._unaware: set[int] = set()
         #: The term and node of the latest claim to lead each shard.
@@ -69,6 +66,18 @@ class LeaderCache:
         self._led: dict[str, frozenset[int]] = {}
         #: The node to try next for each shard without a local replica, until a new claim arrives.
         self._hints: dict[int, str] = {}
+
+    def use_map(self, nodes_of_shard: Sequence[Sequence[str]]) -> None:
+        """Take the nodes of each shard from a newer cluster map, which may have more shards."""
+        self._has_map = True
+        self.nodes_of_shard[:] = [tuple(names) for names in nodes_of_shard]
+        self.local_replicas += [None] * (len(nodes_of_shard) - len(self.local_replicas))
+
+    def add(self, replica: Replica) -> None:
+        """Ask a new local replica for its shard's leader, as soon as it knows one."""
+        self.local_replicas += [None] * (replica.number + 1 - len(self.local_replicas))
+        self.local_replicas[replica.number] = replica
+        self._unaware.add(replica.number)
 
     def known_leader(self, number: int) -> str | None:
         """Return the node that leads a shard, or None if it is not known."""
@@ -145,19 +154,19 @@ class LeaderCache:
         ):
             self._hints[number] = leader
         else:
-            self._hints[number] = self._next_replica(number, self.leader_of(number))
+            self.try_next(number, self.leader_of(number))
 
-    def _next_replica(self, number: int, after: str | None) -> str:
-        """Return the node that follows `after` among the nodes of a shard, wrapping around."""
+    def try_next(self, number: int, after: str | None) -> None:
+        """Try the node that follows `after` among the nodes of a shard, wrapping around."""
         names = self.nodes_of_shard[number]
         at = names.index(after) if after in names else -1
-        return names[(at + 1) % len(names)]
+        self._hints[number] = names[(at + 1) % len(names)]
 
     def claims(self) -> list[tuple[int, int]]:
         """Return the number and term of each shard that this node leads, to announce to peers."""
         led = [replica for replica in self.local_replicas if replica is not None and replica.leads]
         self._unaware.difference_update(replica.number for replica in led)
-        return [(it.number, it.term) for it in led if it.number not in self._unopened]
+        return [(it.number, it.term) for it in led if it.number not in self.unopened]
 
     def learn_claims(self, peer: str, claims: Sequence[tuple[int, int]]) -> None:
         """Record the shards that a peer claims to lead, given as pairs of number and term."""

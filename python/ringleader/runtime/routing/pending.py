@@ -10,14 +10,15 @@ from ringleader.errors import FormatError
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.replies import CommandError, ReplyError, ReplyStream
 from ringleader.runtime.base.scheduler import Job, Scheduler
-from ringleader.runtime.groups import pipelines
 from ringleader.runtime.groups.interfaces import ReplicaClock
 from ringleader.runtime.groups.machine import CommandTable, RoutedCommand
-from ringleader.runtime.groups.nearest import IN_FLIGHT, NearestReads
-from ringleader.runtime.groups.relay import ARRAY, StreamRelay
 from ringleader.runtime.groups.replica import Args
 from ringleader.runtime.groups.routing import Origin, ReplyWaiter
 from ringleader.runtime.peers.codec import PeerResponse
+from ringleader.runtime.routing import pipelines
+from ringleader.runtime.routing.leader_cache import LeaderCache
+from ringleader.runtime.routing.nearest import IN_FLIGHT, NearestReads
+from ringleader.runtime.routing.relay import ARRAY, StreamRelay
 
 UNCERTAIN = ReplyError(
     "UNCERTAIN the outcome of this command is not known: it may have taken effect, or may yet"
@@ -32,6 +33,7 @@ class PendingRouter(Protocol):
     clock: ReplicaClock
     commands: CommandTable
     in_flight: dict[str, dict[int, PendingCommand]]
+    leaders: LeaderCache
     nearest: NearestReads
     pipelined_count: int
     relay: StreamRelay
@@ -44,9 +46,6 @@ class PendingRouter(Protocol):
 
     def park(self, pending: PendingCommand) -> None:
         """Hold a command until it can be sent again."""
-
-    def learn_refusal(self, number: int, leader: str) -> None:
-        """Choose the node to try next for a shard."""
 
     def end_epoch(self, peer: str, number: int, epoch: int) -> None:
         """Let `peer` accept forwarded commands for a shard again, after it has refused one."""
@@ -153,7 +152,7 @@ class PendingCommand:
                     return
             self.waiter.resolve(reply)
         elif status in ("refused", "unsent"):
-            router.learn_refusal(self.number, response.leader)
+            router.leaders.learn_refusal(self.number, response.leader)
             if status == "refused":
                 router.end_epoch(peer, self.number, self.epoch)
             router.park(self)

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, final
+from typing import Any, cast, final
 
 from ringleader.limits import WAITS_PERIOD_S
-from ringleader.runtime.groups.interfaces import ReplicaClock
-from ringleader.runtime.groups.replica import Replica
-from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
+from ringleader.runtime.groups.routing import PENDING, CommandRouter, Origin, ReplyWaiter
+from ringleader.runtime.routing.router import Router
 
 #: Shard numbers, each with the log index that a follower must hold to be counted.
 _Targets = Sequence[tuple[int, int]]
@@ -32,18 +31,9 @@ class _Wait:
 class ReplicationWaits:
     """Answers the WAIT commands of one node's clients. `pending` lists those that are blocked."""
 
-    def __init__(
-        self,
-        nodes_of_shard: Sequence[Sequence[str]],
-        shard_of_database: Mapping[int, int],
-        local_replicas: Sequence[Replica | None],
-        clock: ReplicaClock,
-    ) -> None:
+    def __init__(self, router: CommandRouter) -> None:
+        self._router = cast("Router", router)
         self.pending: list[_Wait] = []
-        self._nodes_of_shard = nodes_of_shard
-        self._shard_of_database = shard_of_database
-        self._local_replicas = local_replicas
-        self._clock = clock
         #: The followers' match indexes at the last check, and when the next check is due.
         self._seen: list[list[int]] = []
         self._due_s = 0.0
@@ -56,36 +46,34 @@ class ReplicationWaits:
         shard, this node cannot see its followers. It then counts only the followers that a quorum
         needs, and answers at once.
         """
-        targets = [
-            (
-                number,
-                0 if (replica := self._local_replicas[number]) is None else replica.core.commit,
-            )
-            for number in origin.pending
-        ]
+        router = self._router
         # A database may have another number of replicas than the shards of database 0.
-        unused = {n for at, n in self._shard_of_database.items() if not origin.databases >> at & 1}
-        if not targets:
-            return min(len(it) for n, it in enumerate(self._nodes_of_shard) if n not in unused) // 2
-        for number in set(self._shard_of_database.values()) - unused:
-            replica = self._local_replicas[number]
-            targets.append((number, 0 if replica is None else replica.core.commit))
+        unused = {n for at, n in router.shard_of_database.items() if not origin.databases >> at & 1}
+        if not origin.pending:
+            used = (it for n, it in enumerate(router.nodes_of_shard) if n not in unused)
+            return min(map(len, used)) // 2
+        targets = []
+        for number in (*origin.pending, *set(router.shard_of_database.values()) - unused):
+            replica = router.local_replicas[number]
+            targets.append((number, 0 if replica is None else replica.commit_index))
         matches = self._matches()
         held = self._count_followers(targets, matches)
         if held >= count or not _may_rise(targets, matches):
             return held
-        deadline_s = self._clock.now_s() + (timeout_ms / 1000 if timeout_ms else 1e9)
+        deadline_s = router.clock.now_s() + (timeout_ms / 1000 if timeout_ms else 1e9)
         self.pending.append(_Wait(origin, targets, count, deadline_s, waiter))
         self._due_s = min(self._due_s, deadline_s)
+        if self._check not in router.follower_watchers:
+            router.follower_watchers.append(self._check)
         return PENDING
 
-    def check(self) -> None:
+    def _check(self) -> None:
         """Answer the blocked WAITs whose writes have reached enough followers, or that timed out.
 
         They are examined only if a follower has advanced, a deadline has passed, or
         `WAITS_PERIOD_S` has elapsed.
         """
-        now_s = self._clock.now_s()
+        now_s = self._router.clock.now_s()
         matches = self._matches()
         seen = list(matches.values())
         if seen == self._seen and now_s < self._due_s:
@@ -103,12 +91,14 @@ class ReplicationWaits:
             else:
                 self.pending.append(wait)
                 self._due_s = min(self._due_s, wait.deadline_s)
+        if not self.pending:
+            self._router.follower_watchers.remove(self._check)
 
     def _matches(self) -> _Matches:
         """Return the followers' match indexes for each shard that this node leads."""
         return {
             replica.number: [*replica.match_indexes().values()]
-            for replica in self._local_replicas
+            for replica in self._router.local_replicas
             if replica is not None and replica.leads
         }
 
@@ -116,7 +106,7 @@ class ReplicationWaits:
         """Return the fewest followers that are known to hold any one of these committed entries."""
         held = []
         for number, index in targets:
-            count = len(self._nodes_of_shard[number]) // 2
+            count = len(self._router.nodes_of_shard[number]) // 2
             followers = matches.get(number, ())
             held.append(max(count, sum(match >= index for match in followers)))
         return min(held)

@@ -10,9 +10,9 @@ from support.node_group import NodeGroup, Respond
 from support.scale import seeds
 
 from ringleader.runtime.base.replies import ReplyError
-from ringleader.runtime.groups.relay import NO_SHARD
 from ringleader.runtime.groups.routing import Origin
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
+from ringleader.runtime.routing.relay import NO_SHARD
 
 
 def started(consensus: str = "raft", level: int = 5) -> NodeGroup:

@@ -14,8 +14,8 @@ from typing import Any, final
 
 from ringleader.limits import PARKED_STEP_COMMANDS
 from ringleader.runtime.base.scheduler import Scheduler, SerialQueue
-from ringleader.runtime.groups.pending import PendingCommand
 from ringleader.runtime.groups.routing import Origin
+from ringleader.runtime.routing.pending import PendingCommand
 
 
 @final

@@ -9,12 +9,12 @@ from support.node_group import NAMES, Answer, NodeGroup
 
 from ringleader.consensus.ready import BytesSource
 from ringleader.limits import SESSION_IDLE_MS, SESSION_RESULTS_MAX
-from ringleader.runtime.groups import requests
-from ringleader.runtime.groups.pending import UNCERTAIN
-from ringleader.runtime.groups.requests import SKIPPED
-from ringleader.runtime.groups.router import FULL
 from ringleader.runtime.groups.routing import Origin
 from ringleader.runtime.peers.codec import PeerResponse
+from ringleader.runtime.routing import requests
+from ringleader.runtime.routing.pending import UNCERTAIN
+from ringleader.runtime.routing.requests import SKIPPED
+from ringleader.runtime.routing.router import FULL
 from ringleader.services.store.machine import split_entries
 from ringleader.services.store.machine.commands import find
 from ringleader.services.store.machine.internal import exec_args

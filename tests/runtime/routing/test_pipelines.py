@@ -13,13 +13,13 @@ from support.node_group import NAMES, Answer, Node, NodeGroup
 from ringleader.limits import PEER_PIPELINE_COMMANDS_MAX
 from ringleader.runtime.base.replies import ReplyError, pack
 from ringleader.runtime.datadir.level import Level
-from ringleader.runtime.groups import pipelines
 from ringleader.runtime.groups import replica as replica_module
-from ringleader.runtime.groups import router as router_module
-from ringleader.runtime.groups.pending import UNCERTAIN
 from ringleader.runtime.groups.replica import BUSY
-from ringleader.runtime.groups.router import FULL
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
+from ringleader.runtime.routing import pipelines
+from ringleader.runtime.routing import router as router_module
+from ringleader.runtime.routing.pending import UNCERTAIN
+from ringleader.runtime.routing.router import FULL
 
 _encode = msgspec.msgpack.encode
 

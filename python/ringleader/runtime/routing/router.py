@@ -41,25 +41,11 @@ from ringleader.limits import (
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.datadir.level import Level
-from ringleader.runtime.groups import freshness, nearest, pipelines, request_ids
+from ringleader.runtime.groups import request_ids
 from ringleader.runtime.groups.attachments import ATTACHED, FORMS, Attachments
-from ringleader.runtime.groups.expiry import KeyExpiry
 from ringleader.runtime.groups.interfaces import ReplicaClock
-from ringleader.runtime.groups.leader_cache import LeaderCache, PeerCalls
-from ringleader.runtime.groups.leader_calls import LeaderCalls
 from ringleader.runtime.groups.machine import CommandTable, RoutedCommand
-from ringleader.runtime.groups.parking import Parking
-from ringleader.runtime.groups.pending import (
-    REMOVED,
-    UNANSWERED,
-    UNCERTAIN,
-    PendingCommand,
-    PendingPipeline,
-)
-from ringleader.runtime.groups.pipelines import PipelineWaiter, ServedPipeline
-from ringleader.runtime.groups.relay import NO_SHARD, RemoteWaiter, StreamRelay
 from ringleader.runtime.groups.replica import BUSY, Args, Replica
-from ringleader.runtime.groups.requests import PatientWaiter, Requests
 from ringleader.runtime.groups.routing import (
     PENDING,
     HeldCommand,
@@ -67,10 +53,23 @@ from ringleader.runtime.groups.routing import (
     Origin,
     ReplyWaiter,
 )
-from ringleader.runtime.groups.splits import SplitRouting
-from ringleader.runtime.groups.waits import ReplicationWaits
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.peer import Responder
+from ringleader.runtime.routing import freshness, nearest, pipelines
+from ringleader.runtime.routing.leader_cache import LeaderCache, PeerCalls
+from ringleader.runtime.routing.leader_calls import LeaderCalls
+from ringleader.runtime.routing.parking import Parking
+from ringleader.runtime.routing.pending import (
+    REMOVED,
+    UNANSWERED,
+    UNCERTAIN,
+    PendingCommand,
+    PendingPipeline,
+)
+from ringleader.runtime.routing.pipelines import PipelineWaiter, ServedPipeline
+from ringleader.runtime.routing.relay import NO_SHARD, RemoteWaiter, StreamRelay
+from ringleader.runtime.routing.requests import PatientWaiter, Requests
+from ringleader.runtime.routing.splits import SplitRouting
 
 Mode: TypeAlias = Literal["write", "read", "ordered"]
 
@@ -87,7 +86,7 @@ _GENERATION_SHIFT = 48
 _SLEEP_MS_MAX = 1500 * POLL_PERIOD_S
 
 
-class Router(LeaderCache):
+class Router:
     """Routes commands to the leaders of their shards, and retries them when leaders change.
 
     The module's docstring states the guarantees.
@@ -104,10 +103,14 @@ class Router(LeaderCache):
             and pipelines as one request. By default they do not.
 
     Attributes:
+        leaders: knows where each shard's replicas and leader are.
+        nodes_of_shard, local_replicas, known_leader: those of `leaders`.
         shard_count, slot_shards, shard_of_database: see `CommandRouter`.
         uncertain: the number of commands that were answered with UNCERTAIN.
         forwarded: the number of commands that were sent to other nodes.
         pipelined_count: the number of unanswered commands that were forwarded in pipelines.
+        follower_watchers: the functions of services that wait for followers to catch up. Each is
+            called at every tick. While there is one, no follower's entries are delayed.
     """
 
     def __init__(
@@ -122,7 +125,11 @@ class Router(LeaderCache):
         scheduler: Scheduler | None = None,
         level: Level | None = None,
     ) -> None:
-        super().__init__(name, nodes_of_shard, peers)
+        self.name = name
+        self.peers = peers
+        self.leaders = leaders = LeaderCache(name, nodes_of_shard, peers)
+        self.nodes_of_shard, self.local_replicas = leaders.nodes_of_shard, leaders.local_replicas
+        self.known_leader = leaders.known_leader
         self._splits = SplitRouting(shard_of_slot, len(nodes_of_shard), self.local_replicas)
         # `_splits` changes these three lists in place, so a command reads them directly.
         self.shard_of_slot = self._splits.shard_of_slot
@@ -135,9 +142,9 @@ class Router(LeaderCache):
         self.timeout_s = timeout_s
         self.scheduler = scheduler or Scheduler()
         self.relay = StreamRelay(peers.call, peers.connected, clock.now_s, self.scheduler, level)
-        self.nearest = nearest.NearestReads(self, commands, self.relay.pack)
-        self.leader_calls = LeaderCalls(self)
-        self._refresher = freshness.Refresher(self)
+        self.nearest = nearest.NearestReads(leaders, commands, self.relay.pack)
+        self.leader_calls = LeaderCalls(leaders)
+        self._refresher = freshness.Refresher(leaders)
         rules: Any = getattr(commands, "REQUEST_RULES", None)
         self.requests = Requests(self, rules)
         #: The commands and the shards whose writes get a request id.
@@ -145,7 +152,6 @@ class Router(LeaderCache):
         self._once_shards: set[int] = set()
         self._has_rules = rules is not None
         self._attachments = Attachments()
-        self.expiry = KeyExpiry(self.scheduler)
         #: Whether the local shards have reached the memory limit.
         self.is_full = False
         #: The reply to writes that add data, for each shard that lacks memory or disk space.
@@ -169,9 +175,7 @@ class Router(LeaderCache):
         #: The time of the last tick, and the gap before it.
         self._ticked_s = clock.now_s()
         self._tick_gap_s = 0.0
-        self.waits = ReplicationWaits(
-            self.nodes_of_shard, self.shard_of_database, self.local_replicas, clock
-        )
+        self.follower_watchers: list[Callable[[], None]] = []
 
     # --- changes of the map and replicas --------------------------------------------------------
 
@@ -188,13 +192,11 @@ class Router(LeaderCache):
         splits. The new table of hash slots takes effect once the split shards have no commands in
         flight. `shard_of_database` has the open databases.
         """
-        self._has_map = True
-        self.nodes_of_shard[:] = [tuple(names) for names in nodes_of_shard]
-        self.local_replicas += [None] * (len(nodes_of_shard) - len(self.local_replicas))
+        self.leaders.use_map(nodes_of_shard)
         self.shard_of_database.update(shard_of_database or {})
         opened = self.shard_of_database.values()
         self._once_shards = set(opened) if self._has_rules else set()
-        self._unopened = self._splits.begin(shard_of_slot, generations, opened)
+        self.leaders.unopened = self._splits.begin(shard_of_slot, generations, opened)
         for number in self._splits.draining:
             self._parked.setdefault(number, [])
         if self._splits.draining:
@@ -202,11 +204,8 @@ class Router(LeaderCache):
 
     def add(self, replica: Replica) -> None:
         """Route the commands of a shard to this local replica from now on, whenever it leads."""
-        number = replica.number
-        self.local_replicas += [None] * (number + 1 - len(self.local_replicas))
-        self.local_replicas[number] = replica
-        self._unaware.add(number)
-        replica.generation = self._splits.generation_of(number)
+        self.leaders.add(replica)
+        replica.generation = self._splits.generation_of(replica.number)
 
     def remove(self, replica: Replica) -> None:
         """Stop using a local replica that has failed or was dropped. Commands go to other nodes."""
@@ -320,7 +319,7 @@ class Router(LeaderCache):
                     if reply is PENDING:
                         origin.pending[number] = replica.projected_sequence
                     return reply
-            if origin.readonly and not command.is_write and self.is_readable(replica):
+            if origin.readonly and not command.is_write and self.leaders.is_readable(replica):
                 stale = replica.stale
                 reply = stale.read(args, waiter, origin.lag_max_s, origin)
                 if reply is PENDING and self.clock.now_s() - stale.fresh_s <= origin.lag_max_s:
@@ -413,10 +412,6 @@ class Router(LeaderCache):
         self._forward(pending, leader, pipelines.pack_commands(commands))
         return True
 
-    def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: ReplyWaiter) -> Any:
-        """Execute WAIT: return how many followers hold a connection's writes, or `PENDING`."""
-        return self.waits.execute(origin, count, timeout_ms, waiter)
-
     def _send(self, pending: PendingCommand) -> None:
         """Send a command to its shard's leader, which may be the local replica, or hold it back.
 
@@ -427,7 +422,7 @@ class Router(LeaderCache):
         number = pending.number
         replica = self.local_replicas[number]
         command, origin = pending.command, pending.origin
-        is_local = replica is not None and pending.is_local and self.is_readable(replica)
+        is_local = replica is not None and pending.is_local and self.leaders.is_readable(replica)
         if replica is not None and is_local and not (replica.leads and replica.driver.reads_now()):
             reply = replica.stale.read(pending.args, pending.waiter, origin.lag_max_s, origin)
             if reply is not PENDING:
@@ -494,7 +489,7 @@ class Router(LeaderCache):
         replica = self.local_replicas[number]
         in_flight, last_peer, epoch = origin.remote.get(number, _NONE_IN_FLIGHT)
         after = origin.pending.get(number)
-        leader = self.leader_of(number)
+        leader = self.leaders.leader_of(number)
         if (
             leader is None
             or leader == self.name
@@ -546,12 +541,12 @@ class Router(LeaderCache):
 
     @property
     def needs_ticks(self) -> bool:
-        """Whether any command or split waits for something that `tick` checks."""
-        waiting = self._parked or self._splits.draining or self.waits.pending
+        """Whether any command, split or watcher waits for something that `tick` checks."""
+        waiting = self._parked or self._splits.draining or self.follower_watchers
         return bool(waiting) or any(self.in_flight.values())
 
     def tick(self) -> None:
-        """Retry or time out commands that await a leader, finish shard splits, and check WAITs."""
+        """Retry or time out commands that await a leader, finish splits, and call the watchers."""
         now_s = self.clock.now_s()
         self._tick_gap_s, self._ticked_s = now_s - self._ticked_s, now_s
         for peer, commands in list(self.in_flight.items()):  # a retry may add a peer
@@ -561,8 +556,8 @@ class Router(LeaderCache):
             self._finish_splits()
         if self._parked:
             self._retry()
-        if self.waits.pending:
-            self.waits.check()
+        for watcher in tuple(self.follower_watchers):
+            watcher()
         self.relay.tick(now_s)
         if self.relay.level.active >= nearest.LEVEL:
             self._refresher.tick(now_s)
@@ -570,7 +565,7 @@ class Router(LeaderCache):
     def _give_up(self, peer: str, commands: dict[int, PendingCommand]) -> None:
         """Treat commands forwarded to a silent node as lost, if their shard has a new leader."""
         for pending in list(commands.values()):
-            if self.leader_of(pending.number) not in (None, peer):
+            if self.leaders.leader_of(pending.number) not in (None, peer):
                 pending.answered(pending.attempt, PeerResponse(0, "lost"))
 
     def _retry(self) -> None:
@@ -580,14 +575,14 @@ class Router(LeaderCache):
             if number in self._parking.filling or number not in self._parked:
                 continue
             replica = self.local_replicas[number]
-            leader = self.leader_of(number)
+            leader = self.leaders.leader_of(number)
             is_known = (
                 replica.leads and replica.core.transferee is None
                 if replica is not None and leader == self.name
                 else leader is not None and self.peers.connected(leader)
             )
             if not is_known and replica is None:
-                self._hints[number] = self._next_replica(number, leader)
+                self.leaders.try_next(number, leader)
             is_draining = number in self._splits.draining
             if (is_draining or not is_known) and self._must_all_wait(number, now_s):
                 continue

@@ -84,7 +84,7 @@ class Splitting(NodeGroup):
     def _tick_states(self) -> None:
         if self.level >= 5:  # a coordinator begins nothing on a shard whose leader is unknown
             for node, peer in permutations(self.nodes.values(), 2):
-                node.router.learn_claims(peer.name, peer.router.claims())
+                node.router.leaders.learn_claims(peer.name, peer.router.leaders.claims())
         for state in self.states:
             state.transactions.tick()
             state.blocking.tick()

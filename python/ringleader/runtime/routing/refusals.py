@@ -10,7 +10,7 @@ from enum import Enum
 from typing import Final
 
 from ringleader.runtime.base.replies import ReplyError
-from ringleader.runtime.groups.pending import REMOVED
+from ringleader.runtime.routing.pending import REMOVED
 
 
 class RefusalKind(Enum):

@@ -17,15 +17,15 @@ from ringleader.errors import StorageError
 from ringleader.limits import SHARD_QUEUE_COMMANDS_MAX
 from ringleader.runtime.base.replies import ReplyError, pack
 from ringleader.runtime.groups import replica as replica_module
-from ringleader.runtime.groups.pending import UNCERTAIN
 from ringleader.runtime.groups.replica import BUSY, Replica
 from ringleader.runtime.groups.routing import PENDING, Origin
-from ringleader.runtime.groups.waits import ReplicationWaits
 from ringleader.runtime.observer import shard_status
 from ringleader.runtime.peers.codec import PeerResponse
+from ringleader.runtime.routing.pending import UNCERTAIN
 from ringleader.services.store.machine import internal
 from ringleader.services.store.machine.commands import COMMANDS
 from ringleader.services.store.redis.commands.table import TABLE
+from ringleader.services.store.redis.replication_waits import ReplicationWaits
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.state import ServerState
 
@@ -75,7 +75,7 @@ def test_a_node_without_a_replica_finds_the_leader() -> None:
     read = group["c"].ask("GET", "1")
     group.tick(3)
     assert read == [b"v"]
-    assert group["c"].router.leader_of(1) == "a"
+    assert group["c"].router.leaders.leader_of(1) == "a"
 
 
 def test_claims_of_nodes_without_a_replica_or_of_no_shard_say_nothing() -> None:
@@ -83,17 +83,17 @@ def test_claims_of_nodes_without_a_replica_or_of_no_shard_say_nothing() -> None:
     group.lead("a", 1)
     group.tick()
     router = group["c"].router
-    router.learn_claims("c", [(1, 10**6)])
-    router.learn_claims("b", [(7, 10**6), (-1, 5)])
-    assert router.leader_of(1) == "a"
-    router.learn_claims("b", [(1, 0)])
-    assert router.leader_of(1) == "a", "an older term"
+    router.leaders.learn_claims("c", [(1, 10**6)])
+    router.leaders.learn_claims("b", [(7, 10**6), (-1, 5)])
+    assert router.leaders.leader_of(1) == "a"
+    router.leaders.learn_claims("b", [(1, 0)])
+    assert router.leaders.leader_of(1) == "a", "an older term"
 
 
 def test_who_is_asked_for_a_leader_is_not_yet_one() -> None:
     group = NodeGroup(hosts=(NAMES, ("a", "b")))
     router = group["c"].router
-    assert router.leader_of(1) == "a"
+    assert router.leaders.leader_of(1) == "a"
     assert router.known_leader(1) is None
     group.lead("b", 1)
     group.tick()
@@ -102,9 +102,9 @@ def test_who_is_asked_for_a_leader_is_not_yet_one() -> None:
     assert router.known_leader(1) is None
     group.cuts.clear()
     assert router.known_leader(1) == "b"
-    router.learn_claims("b", [])
+    router.leaders.learn_claims("b", [])
     assert router.known_leader(1) is None
-    assert router.leader_of(1) == "b", "who may know more"
+    assert router.leaders.leader_of(1) == "b", "who may know more"
 
 
 # --- order ------------------------------------------------------------------------------------
@@ -375,7 +375,7 @@ def test_a_pipeline_keeps_its_order_when_this_node_loses_the_lead(group: NodeGro
     group["b"].turn()
     for _ in range(200):
         group.tick()
-        if group["a"].router.claims() or group["c"].router.claims():
+        if group["a"].router.leaders.claims() or group["c"].router.leaders.claims():
             break
     group.cuts.clear()
     second = group["b"].ask("SET", "k", "2")
@@ -907,20 +907,20 @@ def test_wait_counts_replicas(group: NodeGroup) -> None:
     node = group["a"]
     node.ask("SET", "k", "v")
     group.settle()
-    assert node.router.wait(node.origin, 2, 100, Answer()) == 2
+    assert node.waits.execute(node.origin, 2, 100, Answer()) == 2
     group.cut("c")
     node.ask("SET", "k", "w")
     group.settle()
     answer = Answer()
-    assert node.router.wait(node.origin, 2, 100, answer) is PENDING
+    assert node.waits.execute(node.origin, 2, 100, answer) is PENDING
     group.tick(11)
     assert answer.got == [1]
     answer = Answer()
-    assert node.router.wait(node.origin, 2, 0, answer) is PENDING
+    assert node.waits.execute(node.origin, 2, 0, answer) is PENDING
     group.cuts = set()
     group.tick(20)
     assert answer.got == [2]
-    assert node.router.wait(Origin(0.5), 1, 100, Answer()) == 1
+    assert node.waits.execute(Origin(0.5), 1, 100, Answer()) == 1
 
 
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
@@ -933,7 +933,7 @@ def test_a_new_leader_vouches_for_no_replica_before_it_answers(consensus: str) -
     group.settle()
     group.lead("b")
     replica = group.lead("a")
-    assert node.router.wait(node.origin, 2, 100, Answer()) is PENDING
+    assert node.waits.execute(node.origin, 2, 100, Answer()) is PENDING
     assert replica.best_transferee("cb") == "b"
     assert replica.status().lag["c"] > 0
     assert shard_status(replica, "a", ["a", "b", "c"])["lag"] == {"b": 0}
@@ -941,7 +941,7 @@ def test_a_new_leader_vouches_for_no_replica_before_it_answers(consensus: str) -
     assert as_target["lag"] == {"b": 0, "c": replica.core.log.last}
     group.cuts = set()
     group.tick(30)
-    assert node.router.wait(node.origin, 2, 100, Answer()) == 2
+    assert node.waits.execute(node.origin, 2, 100, Answer()) == 2
     assert replica.status().lag == {"b": 0, "c": 0}
 
 
@@ -951,12 +951,12 @@ def test_waits_of_clients_that_have_gone_are_dropped(group: NodeGroup) -> None:
         origin = Origin(0.5)
         node.ask("SET", "k", "v", origin=origin)
         group.settle()
-        assert node.router.wait(origin, 9, 0, Answer()) is PENDING
+        assert node.waits.execute(origin, 9, 0, Answer()) is PENDING
         origin.is_closed = True
     group.tick(2)
-    assert len(node.router.waits.pending) <= 1
+    assert len(node.waits.pending) <= 1
     group.tick(110)
-    assert not node.router.waits.pending
+    assert not node.waits.pending
 
 
 def test_a_session_that_is_closed_waits_for_nothing(group: NodeGroup) -> None:
@@ -966,11 +966,13 @@ def test_a_session_that_is_closed_waits_for_nothing(group: NodeGroup) -> None:
     group.settle()
     session.drain()
     assert session.take() == b"+OK\r\n"
+    watchers = group["a"].router.follower_watchers
     session.receive(b"WAIT 9 0\r\n")
-    assert len(group["a"].router.waits.pending) == 1
+    assert len(session.state.replication_waits.pending) == len(watchers) == 1
     session.close()
     group.tick(110)
-    assert not group["a"].router.waits.pending
+    assert not session.state.replication_waits.pending
+    assert not watchers
 
 
 def test_waits_are_looked_at_when_something_has_happened(
@@ -985,7 +987,7 @@ def test_waits_are_looked_at_when_something_has_happened(
     node.ask("SET", "k", "v")
     group.settle()
     answer = Answer()
-    assert node.router.wait(node.origin, 3, 600, answer) is PENDING
+    assert node.waits.execute(node.origin, 3, 600, answer) is PENDING
     group.tick(50)
     assert len(looks) <= 3
     group.tick(11)

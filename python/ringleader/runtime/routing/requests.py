@@ -30,11 +30,11 @@ from ringleader.limits import (
 from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.replies import Reply, ReplyError
 from ringleader.runtime.groups import request_ids
-from ringleader.runtime.groups.pending import UNCERTAIN, PendingCommand, PendingRouter
-from ringleader.runtime.groups.refusals import RefusalKind, refusal_kind
 from ringleader.runtime.groups.replica import BUSY, Args, Replica
 from ringleader.runtime.groups.request_ids import NONCE, REQUEST_ID, RequestRules
 from ringleader.runtime.groups.routing import CallbackWaiter, HeldCommand, Origin, ReplyWaiter
+from ringleader.runtime.routing.pending import UNCERTAIN, PendingCommand, PendingRouter
+from ringleader.runtime.routing.refusals import RefusalKind, refusal_kind
 
 SKIPPED: Final = ReplyError(
     "TRYAGAIN an earlier command of this connection got no answer: this one was not executed"
@@ -573,7 +573,7 @@ class Requests:
         is_local = shard in request.origin.pending
         for origin, _ in request.members:
             if is_local and shard not in origin.pending:
-                origin.pending[shard] = 0  # WAIT asks the replicas that are listed here
+                origin.pending[shard] = 0  # as if the connection itself had queued it
             self._release(origin)
         try:
             for waiter, reply in zip(request.waiters, replies, strict=True):

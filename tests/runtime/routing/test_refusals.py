@@ -8,8 +8,9 @@ import pytest
 
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.replies import ReplyError
-from ringleader.runtime.groups import pending, reads, replica, router
-from ringleader.runtime.groups.refusals import RefusalKind, refusal_kind
+from ringleader.runtime.groups import reads, replica
+from ringleader.runtime.routing import pending, router
+from ringleader.runtime.routing.refusals import RefusalKind, refusal_kind
 
 TIMEOUT = router.Router.timeout_error(
     SimpleNamespace(timeout_s=5, error_suffix="", shard_of_database={}), 0

@@ -23,11 +23,11 @@ from ringleader.limits import (
     READONLY_REFRESH_SHARDS_MAX,
 )
 from ringleader.runtime.base import replies
-from ringleader.runtime.groups.leader_cache import LeaderCache
-from ringleader.runtime.groups.relay import NO_SHARD
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.peer import Responder
+from ringleader.runtime.routing.leader_cache import LeaderCache
+from ringleader.runtime.routing.relay import NO_SHARD
 
 REQUEST: Final = b"READ.INDEX"
 #: An answer that takes longer than this is given up.
