@@ -22,8 +22,6 @@ from csrc.direct cimport (
 )
 from csrc.keys cimport RL_BLOCK_KEYS, rl_keys, rl_scratch, rl_scratch_free
 
-from functools import update_wrapper
-
 from ringleader.errors import ColumnError, KeyTypeError
 from ringleader.limits import KERNEL_RUN_KEYS
 
@@ -59,6 +57,14 @@ cdef const rl_table_calls *_table_calls(kernel) except NULL:
     return <rl_table_calls *>PyCapsule_GetPointer(kernel._calls, RL_TABLE_CALLS_CAPSULE)
 
 
+cdef object _wrapping(direct, general):
+    """`functools.update_wrapper`, which is slow to import."""
+    for name in ("__module__", "__name__", "__qualname__", "__doc__", "__annotations__"):
+        setattr(direct, name, getattr(general, name))
+    direct.__wrapped__ = general
+    return direct
+
+
 @cython.final
 cdef class DirectPath:
     """The three decorators. The first call that they answer takes its kernels from `kernels`.
@@ -76,13 +82,13 @@ cdef class DirectPath:
         self._kernels = kernels
 
     def lookup(self, general):
-        return update_wrapper(_lookup(self, general), general)
+        return _wrapping(_lookup(self, general), general)
 
     def lookup_names(self, general):
-        return update_wrapper(_lookup_names(self, general), general)
+        return _wrapping(_lookup_names(self, general), general)
 
     def group_keys(self, general):
-        return update_wrapper(_group_keys(self, general), general)
+        return _wrapping(_group_keys(self, general), general)
 
     cdef int _load(self) except -1:
         """Find the kernels' functions. Threads that do so at once store the same addresses."""

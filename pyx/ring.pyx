@@ -1,12 +1,16 @@
-"""A ring's table of points, and the lock-free cell that readers take it from."""
+"""A ring's table of points, and the lock-free cell that readers take it from.
+
+Only the methods that take or return arrays import NumPy.
+"""
 
 cimport cython
+from cpython.mem cimport PyMem_RawFree, PyMem_RawMalloc
 from cpython.object cimport PyTypeObject
 from cpython.pycapsule cimport PyCapsule_GetPointer, PyCapsule_New
 from cpython.ref cimport PyObject
 from libc.stdint cimport UINT32_MAX, uint32_t, uint64_t, uintptr_t
-from libc.stdlib cimport calloc, free
-from libc.string cimport memcpy
+from libc.stdlib cimport calloc, free, qsort
+from libc.string cimport memcpy, memset
 
 from csrc.direct cimport RL_TABLE_CALLS_CAPSULE, rl_table_calls
 from csrc.hash cimport (
@@ -25,8 +29,6 @@ from csrc.tablecell cimport rl_cell_take, rl_names_at, rl_sole_owner
 
 from itertools import count as _counter
 
-import numpy as np
-
 from ringleader.errors import (
     EmptyRingError,
     KeyEncodingError,
@@ -41,6 +43,22 @@ cdef extern from "Python.h":
     # Clips to what fits when the error is NULL, which the declaration in cpython.number forbids.
     Py_ssize_t PyNumber_AsSsize_t(object number, PyObject *overflow_error) except? -1
     bint PyIndex_Check(object number) noexcept
+
+cdef extern from *:
+    """
+    #if defined(__linux__)
+    #include <sys/mman.h>
+    #endif
+    /* Lookups in a large table miss the TLB, unless it lies in huge pages. */
+    static void rl_advise_huge_pages(void *memory, size_t size) {
+    #if defined(MADV_HUGEPAGE)
+        const size_t skipped = 4096 - (uintptr_t)memory % 4096;
+        if (size >= (size_t)1 << 22)
+            (void)madvise((char *)memory + skipped, size - skipped, MADV_HUGEPAGE);
+    #endif
+    }
+    """
+    void rl_advise_huge_pages(void *memory, size_t size) noexcept
 
 rl_pykey_init(KeyTypeError, KeyRangeError, KeyEncodingError)
 rl_simd()  # decided here, under the import lock, and then only read
@@ -71,6 +89,58 @@ cdef inline uint64_t _hash(const rl_hasher *hasher, object key) except? 0:
     cdef uint64_t value = rl_hash_bytes(hasher, span.data, span.size)
     rl_key_release(&room)
     return value
+
+
+@cython.final
+@cython.auto_pickle(False)
+cdef class _Buffer:
+    """Memory for a typed view of unsigned integers of 4 or 8 bytes. It is not initialised."""
+
+    cdef void *_memory
+    cdef Py_ssize_t _count, _width
+
+    def __dealloc__(self):
+        PyMem_RawFree(self._memory)
+
+    def __getbuffer__(self, Py_buffer *view, int flags):
+        view.obj, view.buf, view.len = self, self._memory, self._count * self._width
+        view.readonly, view.ndim, view.itemsize = False, 1, self._width
+        view.shape, view.strides, view.suboffsets = &self._count, &self._width, NULL
+        view.internal = NULL
+        if self._width == 4:
+            view.format = b"I"
+        elif sizeof(long) == 8:
+            view.format = b"L"
+        else:
+            view.format = b"Q"
+
+
+cdef _Buffer _empty(size_t count, size_t width):
+    cdef _Buffer buffer = _Buffer.__new__(_Buffer)
+    buffer._memory = PyMem_RawMalloc(count * width)
+    if buffer._memory == NULL:
+        raise MemoryError()
+    rl_advise_huge_pages(buffer._memory, count * width)
+    buffer._count, buffer._width = <Py_ssize_t>count, <Py_ssize_t>width
+    return buffer
+
+
+cdef _Buffer _zeros(size_t count, size_t width):
+    cdef _Buffer buffer = _empty(count, width)
+    memset(buffer._memory, 0, count * width)
+    return buffer
+
+
+cdef _Buffer _copied(const uint32_t[::1] old):
+    cdef _Buffer buffer = _empty(<size_t>old.shape[0], 4)
+    if old.shape[0]:
+        memcpy(buffer._memory, &old[0], <size_t>old.shape[0] * 4)
+    return buffer
+
+
+cdef int _ascending(const void *a, const void *b) noexcept nogil:
+    cdef uint64_t first = (<const uint64_t *>a)[0], second = (<const uint64_t *>b)[0]
+    return (first > second) - (first < second)
 
 
 cdef inline bint _bits_suit(uint32_t bits, uint32_t if_fewer, uint32_t if_more) noexcept:
@@ -125,6 +195,7 @@ cdef class Table:
     def __init__(
         self, uint32_t kind, uint64_t seed, uint64_t seed_hi, tuple nodes, counts, tokens=None
     ):
+        cdef Py_ssize_t position
         if rl_hasher_init(&self._hasher, kind, seed, seed_hi) != 0:
             raise ValueError(f"unknown hash kind {kind}")
         if self.nodes is not None:
@@ -132,10 +203,13 @@ cdef class Table:
         if len(counts) != len(nodes):
             raise ValueError(f"{len(counts)} counts for {len(nodes)} nodes")
         self.nodes = nodes
-        self._counts = np.array(counts, dtype=np.uint32)
+        self._counts = _empty(<size_t>len(nodes), 4)
+        for position in range(len(nodes)):
+            self._counts[position] = counts[position]
         if tokens is None:
             self._build()
         else:
+            import numpy as np
             self.has_given_tokens = True
             given = np.array(tokens, dtype=np.uint64)
             if given.ndim != 1 or len(given) != int(np.sum(self._counts, dtype=np.uint64)):
@@ -150,12 +224,13 @@ cdef class Table:
         cdef uint32_t count
         cdef uint64_t name_hash
         self._serial = next(_serials)
-        self._ids = np.arange(node_count, dtype=np.uint32)
+        self._ids = _empty(<size_t>node_count, 4)
         self._ranks = self._ids
         self._ids_are_positions = True
         self._names_by_id = self._names = tuple([node.name for node in self.nodes])
         self.live_count = 0
         for position in range(node_count):
+            self._ids[position] = <uint32_t>position
             total += self._counts[position]
             self.live_count += self._counts[position] != 0
         self._ring.count = total
@@ -172,7 +247,7 @@ cdef class Table:
         if self._ring.slice_bits and <size_t>self._slices.shape[0] >= total:
             tokens = self._slices
         else:
-            tokens = np.empty(total, dtype=np.uint64)
+            tokens = _empty(total, 8)
         for position in range(node_count):
             count = self._counts[position]
             if count == 0:
@@ -188,14 +263,13 @@ cdef class Table:
     cdef int _take_room(self, size_t count, uint32_t start_bits, uint32_t slice_bits) except -1:
         # An eighth more than needed, so that the next tables can reuse the buffers.
         cdef size_t room = count + count // 8 + RL_OWNERS_PAD
-        self._tokens = np.empty(room, dtype=np.uint64)
-        self._owners = np.empty(room, dtype=np.uint32)
-        self._starts = np.empty((<size_t>1 << start_bits) + 1, dtype=np.uint32)
+        self._tokens = _empty(room, 8)
+        self._owners = _empty(room, 4)
+        self._starts = _empty((<size_t>1 << start_bits) + 1, 4)
         if slice_bits:
             # One extra, to align them to their size.
-            self._slices = np.empty(
-                ((<size_t>1 << slice_bits) + 1) * (sizeof(rl_slice) // sizeof(uint64_t)),
-                dtype=np.uint64,
+            self._slices = _empty(
+                ((<size_t>1 << slice_bits) + 1) * (sizeof(rl_slice) // sizeof(uint64_t)), 8
             )
         self._point_ring(start_bits, slice_bits)
         return 0
@@ -236,7 +310,7 @@ cdef class Table:
             table._counts = _deleted(counts, position)
         else:
             table._ids = self._ids
-            table._counts = np.array(counts)
+            table._counts = _copied(counts)
         table._names_by_id = tuple(names)
         table._ranks = _ranks_of(table._ids, len(names))
         return table
@@ -328,13 +402,13 @@ cdef class Table:
             table._build()
             return table
         name = holder.nodes[position].name
-        cdef uint64_t[::1] changes = np.empty(change_count, dtype=np.uint64)
+        cdef uint64_t[::1] changes = _empty(change_count, 8)
         cdef uint64_t *points = &changes[0] if change_count else NULL
         if change_count:
             name_hash = _hash(&self._hasher, name)
             with nogil:
                 rl_ring_node_tokens(&self._hasher, name_hash, first, change_count, points)
-            np.asarray(changes).sort()
+                qsort(points, change_count, sizeof(uint64_t), _ascending)
         cdef bint reuses = table._follow(self, spare, total, changes)
         with nogil:  # nobody else sees the new table yet, and the spare has no reader
             if count > old:
@@ -356,7 +430,8 @@ cdef class Table:
     ):
         """The successor that `RingBase._patch` describes, or None if it has to be built."""
         cdef size_t gone_count = <size_t>gone.shape[0], added_count = <size_t>tokens.shape[0], i, at
-        cdef uint32_t[::1] counts = np.array(self._counts), ids = np.array(owners)
+        import numpy as np
+        cdef uint32_t[::1] counts = _copied(self._counts), ids = _copied(owners)
         cdef Py_ssize_t most = max(len(nodes), len(self.nodes))
         cdef bint fits = (
             owners.shape[0] == tokens.shape[0]
@@ -424,18 +499,27 @@ cdef class Table:
                 total += self._slices.nbytes
         return total
 
+    def points_at(self, Py_ssize_t position):
+        """The number of points of the node at `position`."""
+        if not 0 <= position < len(self.nodes):
+            raise IndexError(f"there is no position {position}")
+        return self._counts[position]
+
     def counts(self):
         """A copy of the points of each node, uint32, by position."""
+        import numpy as np
         return np.array(self._counts) if self.nodes else np.empty(0, dtype=np.uint32)
 
     def tokens(self):
         """A copy of the tokens, ascending, uint64."""
+        import numpy as np
         if self._ring.count == 0:
             return np.empty(0, dtype=np.uint64)
         return np.array(self._tokens[: <Py_ssize_t>self._ring.count])
 
     def owners(self):
         """The position of each token's node, uint32."""
+        import numpy as np
         if self._ring.count == 0:
             return np.empty(0, dtype=np.uint32)
         cdef uint32_t[::1] owners = np.array(self._owners[: <Py_ssize_t>self._ring.count])
@@ -445,8 +529,8 @@ cdef class Table:
     def arcs(self):
         """The exact length of the circle that each node owns; they sum to 2**64."""
         cdef Py_ssize_t id_bound = self._ranks.shape[0], i
-        cdef uint64_t[::1] low = np.zeros(id_bound + 1, dtype=np.uint64)
-        cdef uint64_t[::1] high = np.zeros(id_bound + 1, dtype=np.uint64)
+        cdef uint64_t[::1] low = _zeros(<size_t>id_bound + 1, 8)
+        cdef uint64_t[::1] high = _zeros(<size_t>id_bound + 1, 8)
         if self._ring.count:
             with nogil:
                 rl_ring_arcs(&self._ring, &low[0], &high[0])
@@ -569,16 +653,14 @@ cdef class Table:
         if wanted <= RL_WALK_LINEAR:
             rl_ring_walk(&self._ring, value, <size_t>wanted, few, NULL)
             return rl_names_at(self._names_by_id, few, wanted)
-        many = np.empty(wanted, dtype=np.uint32)
-        seen = np.zeros(self._ranks.shape[0] // 64 + 1, dtype=np.uint64)
+        many = _empty(<size_t>wanted, 4)
+        seen = _zeros(<size_t>self._ranks.shape[0] // 64 + 1, 8)
         rl_ring_walk(&self._ring, value, <size_t>wanted, &many[0], &seen[0])
         return rl_names_at(self._names_by_id, &many[0], wanted)
 
 
-# Small arrays, rewritten by plain loops: NumPy's calls would cost more than the ring's own work.
-
 cdef uint32_t[::1] _inserted(uint32_t[::1] old, Py_ssize_t position, uint32_t value):
-    cdef uint32_t[::1] new = np.empty(old.shape[0] + 1, dtype=np.uint32)
+    cdef uint32_t[::1] new = _empty(<size_t>old.shape[0] + 1, 4)
     cdef Py_ssize_t i
     for i in range(position):
         new[i] = old[i]
@@ -589,7 +671,7 @@ cdef uint32_t[::1] _inserted(uint32_t[::1] old, Py_ssize_t position, uint32_t va
 
 
 cdef uint32_t[::1] _deleted(uint32_t[::1] old, Py_ssize_t position):
-    cdef uint32_t[::1] new = np.empty(old.shape[0] - 1, dtype=np.uint32)
+    cdef uint32_t[::1] new = _empty(<size_t>old.shape[0] - 1, 4)
     cdef Py_ssize_t i
     for i in range(position):
         new[i] = old[i]
@@ -599,7 +681,7 @@ cdef uint32_t[::1] _deleted(uint32_t[::1] old, Py_ssize_t position):
 
 
 cdef uint32_t[::1] _ranks_of(uint32_t[::1] ids, Py_ssize_t id_bound):
-    cdef uint32_t[::1] ranks = np.empty(id_bound, dtype=np.uint32)
+    cdef uint32_t[::1] ranks = _empty(<size_t>id_bound, 4)
     cdef Py_ssize_t i
     for i in range(id_bound):
         ranks[i] = UINT32_MAX

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import subprocess
 import sys
 from pathlib import Path
@@ -9,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import ringleader
-from ringleader import kernels
+from ringleader import Node, kernels
 
 MAPPED = Path(__file__).parent / "vectors" / "mapped-1.bin"
 #: Code that must run on the compiled kernels without loading NumPy.
@@ -22,6 +23,14 @@ import importlib, pkgutil, ringleader
 for adapter in pkgutil.iter_modules(ringleader.compat.__path__):
     importlib.import_module(f"ringleader.compat.{adapter.name}")
 """,
+    """
+from ringleader import HashRing
+ring = HashRing({f"node-{number}": 1 + number % 2 for number in range(30)})
+ring["key"], ring.get_node(7), ring.get_nodes("key", 20), ring.snapshot()["key"], repr(ring)
+ring.add_node("a"), ring.set_weight("a", 2), ring.update_node("a", zone="z"), ring.remove_node("a")
+assert ring.copy() == ring
+""",
+    "from ringleader import hashing; hashing.xxh3_64('key')",
     "from ringleader import kernels; kernels.simd()",
     "from ringleader import Snapshot, capi, get_include; capi._capsule(); get_include()",
     f"from ringleader import open_mapped; open_mapped({str(MAPPED)!r}).get_nodes('key', 2)",
@@ -51,6 +60,35 @@ def test_the_import_loads_six_modules_and_nothing_slow() -> None:
 def test_numpy_is_not_loaded_before_it_is_needed() -> None:
     checked = [f"{step}\nassert 'numpy' not in sys.modules, {step!r}" for step in WITHOUT_NUMPY]
     assert output_of(*checked, "print('done')") == "done"
+
+
+@needs_kernels
+def test_a_ring_loads_nothing_slow_before_its_first_array() -> None:
+    said = output_of(
+        "old = {*sys.modules}",
+        "from ringleader import HashRing",
+        "ring = HashRing({'a': 1, 'b': 2.5}); ring['key']",
+        "slow = {'typing', 're', 'dataclasses', 'inspect', 'threading', 'decimal', 'numpy'}",
+        "print(slow & {*sys.modules} - old, ring.lookup(['key']).dtype)",
+    )
+    assert said == "set() uint32"
+
+
+def test_a_node_is_a_dataclass_all_the_same() -> None:
+    @dataclasses.dataclass(frozen=True)
+    class Server(Node):
+        port: int = 80
+
+    node = Node("a", 2, tags={"x": "y"})
+    assert dataclasses.astuple(node) == ("a", 2.0, "", "", "", {"x": "y"})
+    assert dataclasses.replace(node, zone="z") == Node("a", 2, zone="z", tags={"x": "y"}) != node
+    assert repr(node) == "Node(name='a', weight=2.0, dc='', zone='', address='', tags={'x': 'y'})"
+    assert hash(node) == hash(Node("a", 2))
+    assert Server("a", port=81).with_weight(3) == Server("a", 3.0, port=81) != Node("a", 3)
+    with pytest.raises(dataclasses.FrozenInstanceError):
+        node.weight = 3  # type: ignore[misc]
+    with pytest.raises(dataclasses.FrozenInstanceError):
+        del node.weight
 
 
 def test_modules_and_names_are_attributes() -> None:

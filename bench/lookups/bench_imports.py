@@ -41,10 +41,11 @@ def importing(title: str, kind: Kind, module: str, folder: Path) -> Contestant:
 def test_adapter(compare: Compare, tmp_path: Path) -> None:
     (tmp_path / "ringleader").symlink_to(Path(ringleader.__file__).parent)
     reason, peer = peers.missing("uhashring"), "uhashring"
+    own = "ringleader, its own `HashRing`"
     contestants = [
         importing("ringleader", "ours", "ringleader.compat.uhashring", tmp_path),
-        importing("ringleader, its own `HashRing`, with NumPy", "ours", "ringleader", tmp_path),
+        importing(own, "ours", "ringleader", tmp_path),
         Absent(peer, reason) if reason else importing(peer, "peer", peer, tmp_path),
     ]
     title = "Import the replacement for uhashring's `HashRing`"
-    compare(Case(title, "import", contestants, [Within(2, peer)]))
+    compare(Case(title, "import", contestants, [Within(2, peer), Within(2, peer, own)]))

@@ -7,26 +7,24 @@ every `Lock`, and the child starts with whole objects and new locks.
 
 from __future__ import annotations
 
-import functools
 import os
-import threading
 import time
 import warnings
-from collections.abc import Callable
-from contextlib import nullcontext
-from weakref import WeakKeyDictionary
+from _thread import RLock, allocate_lock  # `threading` and `weakref` are slow to import
+from _weakref import ref
 
 from ringleader import limits
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from typing import Any
 
 __all__ = ["Lock", "cached_property"]
 
 #: Held by the thread that forks. It guards the two below.
-_forking = threading.RLock()
-_locks: WeakKeyDictionary[Lock, None] = WeakKeyDictionary()  # oldest first
+_forking = RLock()
+_locks: dict[ref[Lock], None] = {}  # oldest first; a lock that is freed leaves at any time
 _taken: list[Lock] = []
 
 
@@ -38,10 +36,10 @@ class Lock:
     def __init__(self) -> None:
         self._renew()
         with _forking:
-            _locks[self] = None
+            _locks[ref(self, _locks.pop)] = None
 
     def _renew(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = allocate_lock()
         self._is_wanted = False
 
     # Properties, so that `with` calls C. Ctrl-C in a Python method could leave the lock held.
@@ -57,11 +55,15 @@ class Lock:
         return self._lock.__exit__
 
 
+def _living() -> list[Lock]:
+    return [lock for each in _locks.copy() if (lock := each()) is not None]
+
+
 def _before_fork() -> None:
     _forking.acquire()
     # The wait has an end: the holder may be this thread, or wait for it.
     deadline = time.monotonic() + limits.FORK_WAIT_S_MAX
-    locks = list(_locks)
+    locks = _living()
     for lock in reversed(locks):
         lock._is_wanted = True
         if lock._lock.acquire(timeout=max(0.0, deadline - time.monotonic())):
@@ -84,9 +86,9 @@ def _in_parent() -> None:
 
 def _in_child() -> None:
     global _forking
-    _forking = threading.RLock()
+    _forking = RLock()
     _taken.clear()
-    for lock in _locks:
+    for lock in _living():
         lock._renew()
 
 
@@ -97,9 +99,13 @@ if TYPE_CHECKING:
     from functools import cached_property
 else:
 
-    class cached_property(functools.cached_property):
-        """Without the lock that Python 3.11 shares among all instances."""
+    class cached_property:
+        """That of `functools`, without the lock that Python 3.11 shares among all instances."""
 
         def __init__(self, func: Callable[[Any], Any]) -> None:
-            super().__init__(func)
-            self.lock = nullcontext()
+            self.func, self.__doc__ = func, func.__doc__
+
+        def __get__(self, instance: Any, owner: type | None = None) -> Any:
+            if instance is None:
+                return self
+            return vars(instance).setdefault(self.func.__name__, self.func(instance))

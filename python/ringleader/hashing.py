@@ -32,15 +32,21 @@ for NumPy and Arrow, but not for a list of Python objects.
 
 from __future__ import annotations
 
-from operator import index
-from typing import Final
-
-import numpy as np
-from numpy.typing import NDArray
-
-from ringleader.errors import SettingError, SettingTypeError, nearest
+from ringleader._internal.hashes import HASHES, resolve_hash
+from ringleader._internal.lazy import LazyModule
 from ringleader.kernels import hashing as _kernel
-from ringleader.keys import Column, KeyColumn, compute
+
+TYPE_CHECKING = False  # `typing` is slow to import
+if TYPE_CHECKING:
+    from typing import Final
+
+    import numpy as np
+    from numpy.typing import NDArray
+
+    from ringleader import keys as columns
+    from ringleader.keys import Column, KeyColumn
+else:
+    np, columns = LazyModule("numpy"), LazyModule("ringleader.keys")
 
 __all__ = [
     "HASHES",
@@ -82,44 +88,6 @@ siphash13 = _kernel.siphash13
 xxh3_64 = _kernel.xxh3_64
 xxh64 = _kernel.xxh64
 
-#: Names of the hash functions for rings. Saved rings contain the numbers.
-HASHES: Final = {"xxh3": 0, "xxh64": 1, "murmur3": 2, "siphash13": 3}
-
-_SEED_BITS: Final = {"xxh3": 64, "xxh64": 64, "murmur3": 32, "siphash13": 128}
-
-
-def resolve_hash(name: str, seed: int) -> tuple[int, int, int]:
-    """Convert the name of a hash function and its seed to the numbers that the kernels use.
-
-    Args:
-        name: one of `HASHES`.
-        seed: 0 ... 2**64-1 for xxh3 and xxh64; 0 ... 2**32-1 for murmur3; 0 ... 2**128-1 for
-            siphash13, whose 16-byte key is this number in little-endian order.
-
-    Returns:
-        The number of the hash function, and the low and high 64 bits of the seed.
-
-    Raises:
-        SettingError: `name` is unknown, or `seed` is out of range.
-        SettingTypeError: `name` is not a str, or `seed` is not an int.
-    """
-    if not isinstance(name, str):
-        raise SettingTypeError(f"hash must be a str, not {type(name).__name__}")
-    if name not in HASHES:
-        raise SettingError(
-            f"hash {name!r} is not one of {', '.join(HASHES)}{nearest(name, HASHES)}"
-        )
-    if isinstance(seed, bool):
-        raise SettingTypeError("seed must be an int, not bool")
-    try:
-        seed = index(seed)
-    except TypeError:
-        raise SettingTypeError(f"seed must be an int, not {type(seed).__name__}") from None
-    bits = _SEED_BITS[name]
-    if not 0 <= seed < 2**bits:
-        raise SettingError(f"seed is outside 0 ... 2**{bits}-1, the seeds of {name}")
-    return HASHES[name], seed % 2**64, seed >> 64
-
 
 def hash_column(
     keys: KeyColumn,
@@ -151,7 +119,7 @@ def hash_column(
     def kernel(column: Column, result: NDArray[np.uint64], lo: int, hi: int) -> None:
         _kernel.hash_column(column, kind, low, high, result, lo, hi)
 
-    return compute(keys, kernel, np.uint64, out=out, threads=threads)
+    return columns.compute(keys, kernel, np.uint64, out=out, threads=threads)
 
 
 def xxh3_64_column(
@@ -219,7 +187,7 @@ def murmur3_x64_128_column(
     def kernel(column: Column, result: NDArray[np.uint64], lo: int, hi: int) -> None:
         _kernel.murmur3_x64_128_column(column, seed, result, lo, hi)
 
-    return compute(keys, kernel, np.uint64, width=2, out=out, threads=threads)
+    return columns.compute(keys, kernel, np.uint64, width=2, out=out, threads=threads)
 
 
 def murmur3_x86_32_column(
@@ -245,7 +213,7 @@ def murmur3_x86_32_column(
     def kernel(column: Column, result: NDArray[np.uint32], lo: int, hi: int) -> None:
         _kernel.murmur3_x86_32_column(column, seed, result, lo, hi)
 
-    return compute(keys, kernel, np.uint32, out=out, threads=threads)
+    return columns.compute(keys, kernel, np.uint32, out=out, threads=threads)
 
 
 def siphash13_column(
@@ -293,7 +261,7 @@ def md5_column(
     def kernel(column: Column, result: NDArray[np.uint8], lo: int, hi: int) -> None:
         _kernel.md5_column(column, result, lo, hi)
 
-    return compute(keys, kernel, np.uint8, width=16, out=out, threads=threads)
+    return columns.compute(keys, kernel, np.uint8, width=16, out=out, threads=threads)
 
 
 def crc16_xmodem_column(
@@ -316,12 +284,12 @@ def crc16_xmodem_column(
     def kernel(column: Column, result: NDArray[np.uint16], lo: int, hi: int) -> None:
         _kernel.crc16_xmodem_column(column, result, lo, hi)
 
-    return compute(keys, kernel, np.uint16, out=out, threads=threads)
+    return columns.compute(keys, kernel, np.uint16, out=out, threads=threads)
 
 
 #: Number of Cassandra's hash in csrc/hash.h. It returns tokens with the sign bit flipped.
 _CASSANDRA: Final = 6
-_SIGN: Final = np.uint64(1 << 63)
+_SIGN: Final = 1 << 63
 
 
 def cassandra_token_column(
@@ -346,7 +314,7 @@ def cassandra_token_column(
         _kernel.hash_column(column, _CASSANDRA, 0, 0, words, lo, hi)
         np.bitwise_xor(words[lo:hi], _SIGN, out=words[lo:hi])
 
-    return compute(keys, kernel, np.int64, out=out, threads=threads)
+    return columns.compute(keys, kernel, np.int64, out=out, threads=threads)
 
 
 def redis_slot_column(
@@ -369,7 +337,7 @@ def redis_slot_column(
     def kernel(column: Column, result: NDArray[np.uint16], lo: int, hi: int) -> None:
         _kernel.redis_slot_column(column, result, lo, hi)
 
-    return compute(keys, kernel, np.uint16, out=out, threads=threads)
+    return columns.compute(keys, kernel, np.uint16, out=out, threads=threads)
 
 
 def crc32_column(
@@ -395,7 +363,7 @@ def crc32_column(
     def kernel(column: Column, result: NDArray[np.uint32], lo: int, hi: int) -> None:
         _kernel.crc32_column(column, value, result, lo, hi)
 
-    return compute(keys, kernel, np.uint32, out=out, threads=threads)
+    return columns.compute(keys, kernel, np.uint32, out=out, threads=threads)
 
 
 def crc32c_column(
@@ -421,4 +389,4 @@ def crc32c_column(
     def kernel(column: Column, result: NDArray[np.uint32], lo: int, hi: int) -> None:
         _kernel.crc32c_column(column, value, result, lo, hi)
 
-    return compute(keys, kernel, np.uint32, out=out, threads=threads)
+    return columns.compute(keys, kernel, np.uint32, out=out, threads=threads)

@@ -133,7 +133,7 @@ def test_snapshots_and_mapped_rings_do_not_take_the_general_path(
 
 
 def test_plain_containers_do_not_take_the_general_path(monkeypatch: pytest.MonkeyPatch) -> None:
-    for general in ("compute", "named", "grouped"):
+    for general in ("columns", "owners"):
         monkeypatch.delattr(located, general)
     for locator in (changed_ring(), JumpHash(5), KetamaRing(NAMES, int_keys="text")):
         for keys in (["a", 1], ("a", 1), np.arange(2)):

@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 
 from ringleader import HashRing, Node, Replicas, errors, hashing, kernels, limits
 from ringleader.placement import points, topology
-from ringleader.placement.located import PlacerLocator
+from ringleader.placement.placers import PlacerLocator
 from ringleader.placement.ranges import Space
 
 VECTORS = Path(__file__).parents[1] / "vectors" / "replicas.json"

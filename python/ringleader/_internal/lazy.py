@@ -1,4 +1,4 @@
-"""Lets a package import its modules, and the names that it exports, on first use (PEP 562)."""
+"""Imports on first use: the modules and names that a package exports, and slow modules."""
 
 from __future__ import annotations
 
@@ -10,6 +10,19 @@ TYPE_CHECKING = False  # importing `typing` would take longer than all of `impor
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from typing import Any
+
+
+class LazyModule:
+    """Stands for a module, and imports it when one of its attributes is first read."""
+
+    def __init__(self, name: str) -> None:
+        self._module_name = name
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("__"):  # doctest and inspect look at every global of a module
+            raise AttributeError(name)
+        value = vars(self)[name] = getattr(import_module(self._module_name), name)
+        return value
 
 
 def lazy_exports(

@@ -101,6 +101,11 @@ class Table:
     def nbytes(self) -> int:
         return 16 * len(self._tokens)
 
+    def points_at(self, position: int) -> int:
+        if not 0 <= position < len(self.nodes):
+            raise IndexError(f"there is no position {position}")
+        return self._counts[position]
+
     def counts(self) -> NDArray[np.uint32]:
         return np.array(self._counts, dtype=np.uint32)
 

@@ -41,7 +41,8 @@ from ringleader.errors import (
 )
 from ringleader.keys import Key, KeyColumn, as_column, compute
 from ringleader.limits import BOUND_MAX
-from ringleader.placement.locator import Locator, TableLocator
+from ringleader.placement.bases import TableLocator
+from ringleader.placement.locator import Locator
 from ringleader.placement.node import Node
 from ringleader.placement.values import decimal_as_float
 

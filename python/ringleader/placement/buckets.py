@@ -18,8 +18,8 @@ from ringleader import forks, kernels, limits
 from ringleader.errors import FormatError, VersionError, WeightError
 from ringleader.hashing import resolve_hash
 from ringleader.placement import saved
+from ringleader.placement.bases import CopyMixin
 from ringleader.placement.located import (
-    SampledLocator,
     checked_names,
     found_position,
     heading,
@@ -27,8 +27,8 @@ from ringleader.placement.located import (
     position_of,
     swapped,
 )
-from ringleader.placement.locator import CopyMixin
 from ringleader.placement.node import Node, as_node, sorted_nodes
+from ringleader.placement.placers import SampledLocator
 
 Self = TypeVar("Self", bound="BucketLocator")
 

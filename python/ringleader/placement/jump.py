@@ -36,9 +36,10 @@ from ringleader.errors import (
 )
 from ringleader.hashing import resolve_hash
 from ringleader.placement import saved
-from ringleader.placement.located import PlacerLocator, checked_names, heading
-from ringleader.placement.locator import CopyMixin
+from ringleader.placement.bases import CopyMixin
+from ringleader.placement.located import checked_names, heading
 from ringleader.placement.node import Node, as_node
+from ringleader.placement.placers import PlacerLocator
 from ringleader.placement.stats import RingStats
 from ringleader.placement.values import checked_int
 

@@ -1,17 +1,15 @@
-"""`Located`: the base class of all locators."""
+"""`Located`: the base class of all locators.
+
+Looking up one key needs neither NumPy nor `typing`, so this module imports neither before its time.
+"""
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
-from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar, overload
-
-import numpy as np
-from numpy.typing import NDArray
 
 from ringleader import forks, kernels, limits
+from ringleader._internal.lazy import LazyModule
 from ringleader.errors import (
     DuplicateNode,
     LimitError,
@@ -20,50 +18,47 @@ from ringleader.errors import (
     SettingError,
     SpaceError,
 )
-from ringleader.keys import Column, Kernel, Key, KeyColumn, compute
-from ringleader.placement.locator import TableLocator
-from ringleader.placement.node import Node
-from ringleader.placement.owners import Library, Nulls, grouped, named, with_nulls
-from ringleader.placement.snapshot import DIRECT, Snapshot
-from ringleader.placement.stats import SampledStats, ideal_shares
-from ringleader.placement.topology import Replicas, closeness
+from ringleader.placement.bases import DIRECT, TableLocator
+from ringleader.placement.node import Node, replaced
 from ringleader.placement.values import checked_int as checked_int
 
+TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
+    from functools import partial
+    from typing import Any, overload
+
+    import numpy as np
+    from numpy.typing import NDArray
+
+    from ringleader import keys as columns
+    from ringleader.keys import Kernel, Key, KeyColumn
+    from ringleader.placement import owners, snapshot, topology
+    from ringleader.placement.locator import Placing as Placing
+    from ringleader.placement.locator import Table as Table
     from ringleader.placement.movement import Movement
+    from ringleader.placement.owners import Library, Nulls
+    from ringleader.placement.snapshot import Snapshot
+    from ringleader.placement.topology import Replicas
+else:
+    from _functools import partial  # `functools` is slow to import
 
-Self = TypeVar("Self", bound="Located")
+    np, columns = LazyModule("numpy"), LazyModule("ringleader.keys")
+    owners = LazyModule("ringleader.placement.owners")
+    snapshot = LazyModule("ringleader.placement.snapshot")
+    topology = LazyModule("ringleader.placement.topology")
 
+    #: Classes that programs may import from here, and the modules that define them.
+    _ELSEWHERE = {
+        "Placing": "locator",
+        "Table": "locator",
+        "PlacerLocator": "placers",
+        "SampledLocator": "placers",
+    }
 
-class Table(Protocol):
-    """The state of a locator. It is immutable; a change of the locator publishes a new table."""
-
-    @property
-    def nodes(self) -> tuple[Any, ...]: ...
-    @property
-    def names(self) -> tuple[str, ...]: ...
-    @property
-    def live_count(self) -> int: ...
-    @property
-    def nbytes(self) -> int: ...
-    @property
-    def policies(self) -> dict[Any, Any]: ...
-    def check_wanted(self, wanted: int) -> int: ...
-    def lookup(self, column: Column, out: NDArray[np.uint32], lo: int, hi: int) -> None: ...
-    def lookup_replicas(
-        self, column: Column, out: NDArray[np.uint32], lo: int, hi: int
-    ) -> None: ...
-
-
-class Placing(Protocol):
-    """A policy applied to one table. Each call gets the table again (pyx/replicas.pyx says why)."""
-
-    @property
-    def nbytes(self) -> int: ...
-    def names(self, table: Any, key: Key) -> list[str]: ...
-    def lookup(
-        self, table: Any, column: Column, out: NDArray[np.uint32], lo: int, hi: int
-    ) -> None: ...
+    def __getattr__(name):
+        if name not in _ELSEWHERE:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return getattr(LazyModule(f"ringleader.placement.{_ELSEWHERE[name]}"), name)
 
 
 class _NodeNames(Sequence[str]):
@@ -175,7 +170,7 @@ class Located(TableLocator):
 
     def _update(self, name: str, changes: dict[str, Any]) -> None:
         old = self.node(name)
-        new = replace(old, **changes)
+        new = replaced(old, **changes)
         if new.weight != old.weight:
             self._swap(new)
         elif new != old:
@@ -218,7 +213,7 @@ class Located(TableLocator):
         table.check_wanted(1)
         nodes, choice = table.nodes, None if ints is None else ints.choice
         names = _NodeNames(nodes) if isinstance(nodes, tuple) else table.names
-        return Snapshot(table, names, choice, ints if choice is None else None)
+        return snapshot.Snapshot(table, names, choice, ints if choice is None else None)
 
     def _keyed(self, kernel: Kernel) -> Kernel:
         """`kernel`, with int keys hashed as `int_keys` says."""
@@ -266,12 +261,12 @@ class Located(TableLocator):
         table = self.table
         table.check_wanted(1)
         if nulls != "refuse":
-            return with_nulls(partial(self._lookup_in, table, threads), keys, nulls, out)
-        return compute(keys, self._keyed(table.lookup), np.uint32, None, out, threads)
+            return owners.with_nulls(partial(self._lookup_in, table, threads), keys, nulls, out)
+        return columns.compute(keys, self._keyed(table.lookup), np.uint32, None, out, threads)
 
     def _lookup_in(self, table: Table, threads: int, keys: KeyColumn) -> NDArray[np.uint32]:
         table.check_wanted(1)
-        return compute(keys, self._keyed(table.lookup), np.uint32, None, None, threads)
+        return columns.compute(keys, self._keyed(table.lookup), np.uint32, None, None, threads)
 
     @DIRECT.lookup_names
     def lookup_names(
@@ -301,7 +296,7 @@ class Located(TableLocator):
             MissingExtra: the library is not installed.
         """
         table = self.table
-        return named(partial(self._lookup_in, table, threads), table.names, keys, to, nulls)
+        return owners.named(partial(self._lookup_in, table, threads), table.names, keys, to, nulls)
 
     @DIRECT.group_keys
     def group_keys(
@@ -324,7 +319,9 @@ class Located(TableLocator):
                 the values that belong to the keys, or to put the nodes' replies back in order.
         """
         table = self.table
-        return grouped(partial(self._lookup_in, table, threads), table.names, keys, rows, nulls)
+        return owners.grouped(
+            partial(self._lookup_in, table, threads), table.names, keys, rows, nulls
+        )
 
     def lookup_replicas(
         self,
@@ -350,14 +347,16 @@ class Located(TableLocator):
         """
         if nulls != "refuse":
             lookup = partial(self.lookup_replicas, n=n, threads=threads)
-            return with_nulls(lambda rows: lookup(rows.keys), keys, nulls, out)
+            return owners.with_nulls(lambda rows: lookup(rows.keys), keys, nulls, out)
         table = self.table
-        if isinstance(n, Replicas):
+        if isinstance(n, topology.Replicas):
             placing = self._replicas(table, n)
             kernel = partial(placing.lookup, table)
-            return compute(keys, self._keyed(kernel), np.uint32, n.total, out, threads)
+            return columns.compute(keys, self._keyed(kernel), np.uint32, n.total, out, threads)
         n = table.check_wanted(n)
-        return compute(keys, self._keyed(self._walks(table, n, keys)), np.uint32, n, out, threads)
+        return columns.compute(
+            keys, self._keyed(self._walks(table, n, keys)), np.uint32, n, out, threads
+        )
 
     def handoffs(self, key: Key, n: int | Replicas, limit: int | None = None) -> list[str]:
         """Return the names of the nodes to try, in order, when replicas of the key have failed.
@@ -383,25 +382,28 @@ class Located(TableLocator):
         table = self.table
         if limit is not None and (limit := checked_int("limit", limit)) < 0:
             raise SettingError(f"limit={limit} is negative")
-        if isinstance(n, Replicas):
+        if isinstance(n, topology.Replicas):
             self._replicas(table, n)  # raises PolicyError if the nodes cannot satisfy it
         else:
             n = table.check_wanted(n)
         found = np.empty((1, table.live_count), dtype=np.uint32)
-        self._keyed(table.lookup_replicas)(Column([key]), found, 0, 1)
+        self._keyed(table.lookup_replicas)(columns.Column([key]), found, 0, 1)
         order = [table.nodes[position] for position in found[0].tolist()]
-        if isinstance(n, Replicas):
+        if isinstance(n, topology.Replicas):
             return [node.name for node in n.handoffs(order, limit)]
         return [node.name for node in order[n:][:limit]]
 
-    @overload
-    def local_first(
-        self, replicas: NDArray[np.uint32], dc: str, zone: str | None = None
-    ) -> NDArray[np.uint32]: ...
-    @overload
-    def local_first(
-        self, replicas: Sequence[str], dc: str, zone: str | None = None
-    ) -> list[str]: ...
+    if TYPE_CHECKING:
+
+        @overload
+        def local_first(
+            self, replicas: NDArray[np.uint32], dc: str, zone: str | None = None
+        ) -> NDArray[np.uint32]: ...
+        @overload
+        def local_first(
+            self, replicas: Sequence[str], dc: str, zone: str | None = None
+        ) -> list[str]: ...
+
     def local_first(
         self, replicas: Sequence[str] | NDArray[np.uint32], dc: str, zone: str | None = None
     ) -> list[str] | NDArray[np.uint32]:
@@ -432,7 +434,7 @@ class Located(TableLocator):
                 )
             if replicas.ndim == 0:
                 raise NodeTypeError("local_first takes rows of positions, not one position")
-            ranks = closeness(nodes, dc, zone)
+            ranks = topology.closeness(nodes, dc, zone)
             if replicas.size and (most := int(replicas.max())) >= len(nodes):
                 raise NodeNotFound(f"no node has position {most}; there are {len(nodes)} nodes")
             if replicas.size == 0:
@@ -443,7 +445,10 @@ class Located(TableLocator):
             raise NodeTypeError("local_first takes a list of names, not one name")
         names = list(replicas)
         some = [nodes[self._position(nodes, name)] for name in names]
-        return [names[at] for at in np.argsort(closeness(some, dc, zone), kind="stable").tolist()]
+        return [
+            names[at]
+            for at in np.argsort(topology.closeness(some, dc, zone), kind="stable").tolist()
+        ]
 
     def _position(self, nodes: Any, name: str) -> int:
         """The position of the node of this name in a table's nodes, or NodeNotFound."""
@@ -451,7 +456,7 @@ class Located(TableLocator):
 
     def _replicas(self, table: Any, policy: Any) -> Placing:
         """The policy applied to this table. Computed once per table, then cached."""
-        if not isinstance(policy, Replicas):
+        if not isinstance(policy, topology.Replicas):
             table.check_wanted(policy)  # raises the error
         placing: Placing | None = table.policies.get(policy)
         return self._keep(table, policy, policy) if placing is None else placing
@@ -526,50 +531,6 @@ class Located(TableLocator):
         return (kind.from_bytes, (kind.to_bytes(self),))
 
 
-class PlacerLocator(Located, kernels.placer.PlacerBase):
-    """A locator whose tables are placers (csrc/placer.h)."""
-
-    if TYPE_CHECKING:
-
-        @property
-        def table(self) -> kernels.placer.Placer: ...
-
-        def get_nodes(self, key: Key, n: int | Replicas) -> list[str]:
-            """The names of the key's replicas, owner first (`PlacerBase`)."""
-
-    def _placing(self, table: Any, policy: Replicas) -> Placing:
-        table.check_wanted(1)
-        live = set(kernels.replicas.live(table))
-        rule = policy.rule(table.nodes, (at in live for at in range(len(table.nodes))))
-        return kernels.replicas.PlacerReplicas(table, rule)
-
-
-class SampledLocator(PlacerLocator):
-    """A locator whose exact shares cannot be computed. They are measured with keys."""
-
-    def stats(self, samples: int = 2**20) -> SampledStats:
-        """Measure how evenly the keys 0 ... samples - 1 are spread, by looking them up.
-
-        Raises:
-            SettingError, SettingTypeError: `samples` is not an int in 1 ... 2**32.
-        """
-        samples = checked_int("samples", samples)
-        if not 1 <= samples <= 2**32:
-            raise SettingError(f"samples={samples} is not in 1 ... 2**32")
-        table = self.table
-        nodes: tuple[Node, ...] = table.nodes  # type: ignore[assignment]
-        weights = np.array([node.weight for node in nodes], dtype=np.float64)
-        counts = np.zeros(len(nodes), dtype=np.int64)
-        if table.live_count == 0:
-            samples = 0
-        for lo in range(0, samples, limits.KERNEL_RUN_KEYS):
-            keys = np.arange(lo, min(lo + limits.KERNEL_RUN_KEYS, samples), dtype=np.uint64)
-            found = compute(keys, table.lookup, np.uint32)
-            counts += np.bincount(found, minlength=len(nodes))
-        share = counts / max(1, samples)
-        return SampledStats(table.names, weights, samples, share, ideal_shares(weights))
-
-
 def heading(locator: object, names: Sequence[str]) -> str:
     """Start of a locator's repr: its class, and up to 6 names of nodes."""
     shown = [repr(name) for name in (names if len(names) <= 6 else names[:3])]
@@ -631,7 +592,7 @@ def check_owners_only(n: object, what: str) -> None:
         SpaceError: `n` requests more than the owner.
         SettingTypeError: `n` is neither an int nor a policy.
     """
-    if isinstance(n, Replicas) or checked_int("n", n) != 1:
+    if isinstance(n, topology.Replicas) or checked_int("n", n) != 1:
         raise SpaceError(
             f"keys of {what} have the same owner, but not the same replicas, so replicas have no "
             "ranges; use ringleader.placement.moved(a, b, keys, policy) to see which keys move"

@@ -1,18 +1,18 @@
-"""`Locator`: the methods that all placement algorithms have, and two small base classes."""
+"""`Locator`: the methods that all placement algorithms have, and those of their tables."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar, runtime_checkable
+from typing import Any, Protocol, runtime_checkable
 
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader.keys import Kernel, Key, KeyColumn
+from ringleader.keys import Column, Key, KeyColumn
+from ringleader.placement.bases import CopyMixin as CopyMixin
+from ringleader.placement.bases import TableLocator as TableLocator
 from ringleader.placement.node import Node
 from ringleader.placement.topology import Replicas
-
-Self = TypeVar("Self", bound="CopyMixin")
 
 
 @runtime_checkable
@@ -65,29 +65,32 @@ class Locator(Protocol):
         """Save the locator, with a version and a checksum. Equal on all platforms."""
 
 
-class TableLocator:
-    """Marks a locator that keeps its state in a `table`, as all subclasses of `Located` do.
+class Table(Protocol):
+    """The state of a locator. It is immutable; a change of the locator publishes a new table."""
 
-    Code that `Located` itself calls tests for this class. Testing for an attribute would also match
-    a user's locator whose `table` means something else.
-    """
+    @property
+    def nodes(self) -> tuple[Any, ...]: ...
+    @property
+    def names(self) -> tuple[str, ...]: ...
+    @property
+    def live_count(self) -> int: ...
+    @property
+    def nbytes(self) -> int: ...
+    @property
+    def policies(self) -> dict[Any, Any]: ...
+    def check_wanted(self, wanted: int) -> int: ...
+    def lookup(self, column: Column, out: NDArray[np.uint32], lo: int, hi: int) -> None: ...
+    def lookup_replicas(
+        self, column: Column, out: NDArray[np.uint32], lo: int, hi: int
+    ) -> None: ...
 
-    if TYPE_CHECKING:
 
-        @property
-        def table(self) -> Any: ...
-        def _keyed(self, kernel: Kernel) -> Kernel: ...
+class Placing(Protocol):
+    """A policy applied to one table. Each call gets the table again (pyx/replicas.pyx says why)."""
 
-
-class CopyMixin:
-    """Makes `copy.copy` and `copy.deepcopy` call `copy()`, which shares the immutable tables."""
-
-    if TYPE_CHECKING:
-
-        def copy(self: Self) -> Self: ...
-
-    def __copy__(self: Self) -> Self:
-        return self.copy()
-
-    def __deepcopy__(self: Self, memo: dict[int, Any]) -> Self:
-        return self.copy()
+    @property
+    def nbytes(self) -> int: ...
+    def names(self, table: Any, key: Key) -> list[str]: ...
+    def lookup(
+        self, table: Any, column: Column, out: NDArray[np.uint32], lo: int, hi: int
+    ) -> None: ...

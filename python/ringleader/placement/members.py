@@ -9,16 +9,10 @@ from typing import Any, ClassVar, TypeVar
 
 from ringleader import forks, kernels
 from ringleader.hashing import resolve_hash
-from ringleader.placement.located import (
-    PlacerLocator,
-    checked_names,
-    found_position,
-    heading,
-    joined,
-    swapped,
-)
-from ringleader.placement.locator import CopyMixin
+from ringleader.placement.bases import CopyMixin
+from ringleader.placement.located import checked_names, found_position, heading, joined, swapped
 from ringleader.placement.node import Node, as_node, sorted_nodes
+from ringleader.placement.placers import PlacerLocator
 
 Self = TypeVar("Self", bound="MemberPlacer")
 

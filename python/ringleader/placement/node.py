@@ -2,17 +2,25 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
 from itertools import pairwise
-from numbers import Real
-from typing import Any
+from operator import attrgetter
 
 from ringleader import limits
 from ringleader.errors import DuplicateNode, LimitError, NodeError, NodeTypeError, WeightError
 from ringleader.placement.values import decimal_as_float, read_only
 
+TYPE_CHECKING = False  # `typing` is slow to import
+if TYPE_CHECKING:
+    from dataclasses import dataclass
+    from typing import Any, NoReturn
+else:
+
+    def dataclass(**options):  # `Node` spells out what this would generate
+        return lambda cls: cls
+
+
+_INFINITY = float("inf")
 #: Text fields, and their longest length in bytes.
 _TEXTS = (
     ("name", limits.NODE_NAME_BYTES_MAX),
@@ -24,20 +32,23 @@ _TEXTS = (
 _NO_TAGS: Mapping[str, str] = read_only({})
 
 
-def checked_weight(weight: object, name: str) -> float:
+def checked_weight(weight: Any, name: str) -> float:
     """Convert `weight` to a float. If it is invalid, the error names the node."""
-    if type(weight) is float and 0.0 < weight < math.inf:
+    if type(weight) is float and 0.0 < weight < _INFINITY:
         return weight
     weight = decimal_as_float(weight)
-    if isinstance(weight, bool) or not isinstance(weight, Real):
-        raise NodeTypeError(
-            f"the weight of node {name!r} must be a number, not {type(weight).__name__}"
-        )
+    if type(weight) not in (int, float):
+        from numbers import Real
+
+        if isinstance(weight, bool) or not isinstance(weight, Real):
+            raise NodeTypeError(
+                f"the weight of node {name!r} must be a number, not {type(weight).__name__}"
+            )
     try:
         value = float(weight)
     except OverflowError:
-        value = math.inf
-    if not math.isfinite(value) or value < 0:
+        value = _INFINITY
+    if not 0 <= value < _INFINITY:
         raise WeightError(
             f"the weight of node {name!r} is {value}; it must be finite and not negative "
             "(0 drains the node)"
@@ -66,7 +77,30 @@ def _checked_text(value: object, field_name: str, bytes_max: int) -> str:
     return value
 
 
-@dataclass(frozen=True, slots=True)
+class _DataclassAttribute:
+    """An attribute by which `dataclasses` knows a dataclass. It is made on its first use.
+
+    Importing `dataclasses` takes longer than importing `HashRing`.
+    """
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._name = name
+
+    def __get__(self, instance: object, owner: type) -> Any:
+        from dataclasses import field, make_dataclass
+
+        fields: list[Any] = [
+            ("name", "str"),
+            ("weight", "float", 1.0),
+            *((name, "str", "") for name in ("dc", "zone", "address")),
+            ("tags", "Mapping[str, str]", field(default_factory=lambda: _NO_TAGS, hash=False)),
+        ]
+        value = getattr(make_dataclass("Node", fields, frozen=True, slots=True), self._name)
+        setattr(Node, self._name, value)
+        return value
+
+
+@dataclass(frozen=True, init=False)
 class Node:
     """A node of a ring: its name, weight and location.
 
@@ -91,11 +125,46 @@ class Node:
     """
 
     name: str
-    weight: float = 1.0
-    dc: str = ""
-    zone: str = ""
-    address: str = ""
-    tags: Mapping[str, str] = field(default_factory=lambda: _NO_TAGS, hash=False)
+    weight: float
+    dc: str
+    zone: str
+    address: str
+    tags: Mapping[str, str]
+
+    if not TYPE_CHECKING:
+        __slots__ = __match_args__ = ("name", "weight", "dc", "zone", "address", "tags")
+        __dataclass_fields__ = _DataclassAttribute()
+        __dataclass_params__ = _DataclassAttribute()
+
+        def __setattr__(self, name: str, value: object) -> None:
+            if type(self) is Node or name in Node.__slots__:
+                _refuse(f"cannot assign to field {name!r}")
+            super().__setattr__(name, value)
+
+        def __delattr__(self, name: str) -> None:
+            if type(self) is Node or name in Node.__slots__:
+                _refuse(f"cannot delete field {name!r}")
+            super().__delattr__(name)
+
+        def __replace__(self, /, **changes: Any) -> Node:
+            return replaced(self, **changes)
+
+    def __init__(
+        self,
+        name: str,
+        weight: float = 1.0,
+        dc: str = "",
+        zone: str = "",
+        address: str = "",
+        tags: Mapping[str, str] = _NO_TAGS,
+    ) -> None:
+        _set_name(self, name)
+        _set_weight(self, weight)
+        _set_dc(self, dc)
+        _set_zone(self, zone)
+        _set_address(self, address)
+        _set_tags(self, tags)
+        self.__post_init__()
 
     def __post_init__(self) -> None:
         for field_name, bytes_max in _TEXTS:
@@ -124,18 +193,46 @@ class Node:
         }
         object.__setattr__(self, "tags", read_only(tags))
 
+    def __eq__(self, other: object) -> bool:
+        if other.__class__ is not self.__class__:
+            return NotImplemented
+        return _values(self) == _values(other)
+
+    def __hash__(self) -> int:
+        return hash((self.name, self.weight, self.dc, self.zone, self.address))
+
+    def __repr__(self) -> str:
+        fields = (f"{name}={getattr(self, name)!r}" for name in Node.__match_args__)
+        return f"{type(self).__qualname__}({', '.join(fields)})"
+
     def __reduce__(self) -> tuple[Any, ...]:  # the constructor makes the tags read-only again
         fields = (self.name, self.weight, self.dc, self.zone, self.address, dict(self.tags))
         return (type(self), fields)
 
     def with_weight(self, weight: float) -> Node:
         """Copy the node with another weight."""
-        return replace(self, weight=weight)
+        return replaced(self, weight=weight)
 
 
 _set_name, _set_weight, _set_dc, _set_zone, _set_address, _set_tags = (
     vars(Node)[name].__set__ for name in Node.__match_args__
 )
+_values = attrgetter(*Node.__match_args__)
+
+
+def _refuse(message: str) -> NoReturn:
+    from dataclasses import FrozenInstanceError
+
+    raise FrozenInstanceError(message)
+
+
+def replaced(node: Node, /, **changes: Any) -> Node:
+    """`dataclasses.replace`, which is imported only for a subclass with fields of its own."""
+    if type(node) is Node:
+        return Node(**dict(zip(Node.__match_args__, _values(node), strict=True)) | changes)
+    from dataclasses import replace
+
+    return replace(node, **changes)
 
 
 def _named(name: str) -> Node:

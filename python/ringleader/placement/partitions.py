@@ -44,14 +44,8 @@ from ringleader.errors import (
 from ringleader.hashing import hash_column, resolve_hash
 from ringleader.keys import Key, KeyColumn
 from ringleader.placement import partition_plan, saved
-from ringleader.placement.located import (
-    PlacerLocator,
-    checked_names,
-    found_position,
-    heading,
-    swapped,
-)
-from ringleader.placement.locator import CopyMixin
+from ringleader.placement.bases import CopyMixin
+from ringleader.placement.located import checked_names, found_position, heading, swapped
 from ringleader.placement.node import Node, as_node, sorted_nodes
 from ringleader.placement.partition_format import read_table, write_table
 from ringleader.placement.partition_plan import Topology
@@ -78,6 +72,7 @@ from ringleader.placement.partition_table import (
     with_weight,
     without_node,
 )
+from ringleader.placement.placers import PlacerLocator
 from ringleader.placement.ranges import Ranges, Space
 from ringleader.placement.stats import RingStats
 from ringleader.placement.topology import Replicas

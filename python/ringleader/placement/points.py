@@ -3,23 +3,36 @@
 from __future__ import annotations
 
 from collections.abc import Sized
-from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
-
-import numpy as np
-from numpy.typing import NDArray
 
 from ringleader import kernels, limits
+from ringleader._internal.lazy import LazyModule
 from ringleader.errors import PolicyError
-from ringleader.keys import Kernel, Key, KeyColumn
+from ringleader.placement.bases import CopyMixin
 from ringleader.placement.located import Located
-from ringleader.placement.locator import CopyMixin
-from ringleader.placement.node import Node
-from ringleader.placement.ranges import Ranges, Space
-from ringleader.placement.stats import RingStats
-from ringleader.placement.topology import Replicas
 
-Self = TypeVar("Self", bound="PointRing")
+TYPE_CHECKING = False  # `typing` is slow to import
+if TYPE_CHECKING:
+    from functools import partial
+    from typing import Any, TypeVar
+
+    import numpy as np
+    from numpy.typing import NDArray
+
+    from ringleader.keys import Kernel, Key, KeyColumn
+    from ringleader.placement import ranges, stats, topology
+    from ringleader.placement.node import Node
+    from ringleader.placement.ranges import Ranges, Space
+    from ringleader.placement.stats import RingStats
+    from ringleader.placement.topology import Replicas
+
+    Self = TypeVar("Self", bound="PointRing")
+else:
+    from _functools import partial  # `functools` is slow to import
+
+    np = LazyModule("numpy")
+    ranges = LazyModule("ringleader.placement.ranges")
+    stats = LazyModule("ringleader.placement.stats")
+    topology = LazyModule("ringleader.placement.topology")
 
 
 class PointRing(CopyMixin, Located, kernels.ring.RingBase):
@@ -77,13 +90,13 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
         return self._ranges(self.table, n)
 
     def _ranges(self, table: kernels.ring.Table, n: int | Replicas) -> Ranges:
-        if isinstance(n, Replicas):
+        if isinstance(n, topology.Replicas):
             table.check_wanted(1)
             owners = self._rows(table, n)
         elif (n := table.check_wanted(n)) == 1:
             owners = table.owners()[:, np.newaxis]
         elif n <= limits.REPLICAS_MAX:
-            owners = self._rows(table, Replicas(n))
+            owners = self._rows(table, topology.Replicas(n))
         else:
             raise PolicyError(f"{n} replicas; at most {limits.REPLICAS_MAX} are possible")
         tokens = table.tokens()
@@ -92,7 +105,7 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
         if not first.all():
             tokens, owners = tokens[first], owners[first]
         nodes: tuple[Node, ...] = table.nodes  # type: ignore[assignment]
-        return Ranges(self.space, nodes, tokens, owners)
+        return ranges.Ranges(self.space, nodes, tokens, owners)
 
     def _walks(self, table: Any, n: int, keys: KeyColumn) -> Kernel:
         # Walking the ring is fast, because neighbours mostly have different nodes. A table of
@@ -106,7 +119,7 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
             # The ring's own slices give three nodes faster still, unless a node often repeats.
             if n <= 3 and table.counts().max() <= table.point_count // 16:
                 return kernel
-            placing = self._keep(table, n, Replicas(n))
+            placing = self._keep(table, n, topology.Replicas(n))
         return partial(placing.lookup, table)
 
     def _rows(self, table: kernels.ring.Table, policy: Replicas) -> NDArray[np.uint32]:
@@ -136,6 +149,5 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
         nodes: tuple[Node, ...] = table.nodes  # type: ignore[assignment]
         weights = np.array([node.weight for node in nodes], dtype=np.float64)
         if policy is not None:
-            ranges = self.ranges(policy)
-            return RingStats.of_replicas(ranges, weights, table.counts(), policy)
-        return RingStats.of(table.names, weights, table.counts(), table.arcs())
+            return stats.RingStats.of_replicas(self.ranges(policy), weights, table.counts(), policy)
+        return stats.RingStats.of(table.names, weights, table.counts(), table.arcs())

@@ -29,8 +29,8 @@ from ringleader.errors import (
 )
 from ringleader.hashing import resolve_hash
 from ringleader.placement import foreign, saved
+from ringleader.placement.bases import CopyMixin
 from ringleader.placement.located import (
-    SampledLocator,
     checked_names,
     found_position,
     heading,
@@ -38,8 +38,8 @@ from ringleader.placement.located import (
     position_of,
     swapped,
 )
-from ringleader.placement.locator import CopyMixin
 from ringleader.placement.node import Node, as_node, sorted_nodes
+from ringleader.placement.placers import SampledLocator
 from ringleader.placement.values import checked_int
 
 Self = TypeVar("Self", bound="Rendezvous")

@@ -17,22 +17,17 @@ history.
 
 from __future__ import annotations
 
-import math
 import operator
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, ClassVar, TypeVar
-
-import numpy as np
 
 from ringleader import forks, kernels, limits
+from ringleader._internal.hashes import resolve_hash
+from ringleader._internal.lazy import LazyModule
 from ringleader.errors import (
     LimitError,
     PolicyTypeError,
     SettingError,
     SettingTypeError,
 )
-from ringleader.hashing import resolve_hash
-from ringleader.placement import balanced, saved
 from ringleader.placement.located import (
     checked_names,
     found_position,
@@ -43,14 +38,29 @@ from ringleader.placement.located import (
 )
 from ringleader.placement.node import Node, as_node, sorted_nodes
 from ringleader.placement.points import PointRing
-from ringleader.placement.ranges import Space
-from ringleader.placement.topology import Replicas
 from ringleader.placement.values import checked_int
+
+TYPE_CHECKING = False  # `typing` is slow to import
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+    from typing import Any, ClassVar, TypeVar
+
+    import numpy as np
+
+    from ringleader.placement import balanced, ranges, saved, topology
+    from ringleader.placement.ranges import Space
+    from ringleader.placement.topology import Replicas
+
+    Self = TypeVar("Self", bound="HashRing")
+else:
+    np = LazyModule("numpy")
+    balanced = LazyModule("ringleader.placement.balanced")
+    ranges = LazyModule("ringleader.placement.ranges")
+    saved = LazyModule("ringleader.placement.saved")
+    topology = LazyModule("ringleader.placement.topology")
 
 #: How a ring's points get their tokens.
 PLACEMENTS = ("hashed", "balanced")
-
-Self = TypeVar("Self", bound="HashRing")
 
 
 def points_of(node: Node, vnodes: int) -> int:
@@ -63,7 +73,7 @@ def points_of(node: Node, vnodes: int) -> int:
             f"node {node.name!r} of weight {node.weight} would get more than "
             f"{limits.POINTS_MAX} points at vnodes={vnodes}; use smaller weights"
         )
-    return max(1, math.floor(exact))
+    return max(1, int(exact))
 
 
 def _counts_of(nodes: Sequence[Node], vnodes: int) -> list[int]:
@@ -90,7 +100,7 @@ def _check_placement(placement: object, replicas: object) -> None:
         raise SettingError(f"placement={placement!r} is not one of {', '.join(PLACEMENTS)}")
     if replicas is None:
         return
-    if not isinstance(replicas, Replicas):
+    if not isinstance(replicas, topology.Replicas):
         raise PolicyTypeError(f"replicas must be a Replicas, not {type(replicas).__name__}")
     if placement != "balanced":
         raise SettingError(
@@ -248,7 +258,7 @@ class HashRing(PointRing):
     @property
     def space(self) -> Space:
         """The hash space that the ring divides into ranges."""
-        return Space("hash", self.hash, self.seed)
+        return ranges.Space("hash", self.hash, self.seed)
 
     # --- changes --------------------------------------------------------------------------------
 
@@ -360,7 +370,7 @@ class HashRing(PointRing):
         table = self.table
         position = found_position(table.nodes, node.name)
         count = points_of(node, self.vnodes)
-        _checked_points(table.point_count - int(table.counts()[position]) + count)
+        _checked_points(table.point_count - table.points_at(position) + count)
         if self._placement == "hashed":
             self._set(position, node, count)
         else:

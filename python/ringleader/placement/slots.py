@@ -36,8 +36,8 @@ from ringleader.errors import (
 )
 from ringleader.keys import Key, KeyColumn, compute
 from ringleader.placement import foreign, saved
+from ringleader.placement.bases import CopyMixin
 from ringleader.placement.located import (
-    PlacerLocator,
     check_owners_only,
     checked_names,
     found_position,
@@ -46,8 +46,8 @@ from ringleader.placement.located import (
     position_of,
     swapped,
 )
-from ringleader.placement.locator import CopyMixin
 from ringleader.placement.node import Node, as_node, sorted_nodes
+from ringleader.placement.placers import PlacerLocator
 from ringleader.placement.ranges import Ranges, Space
 from ringleader.placement.slot_replies import cluster_ranges
 from ringleader.placement.stats import RingStats

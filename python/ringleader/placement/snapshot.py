@@ -10,6 +10,7 @@ from functools import partial
 
 from ringleader import kernels, limits
 from ringleader.errors import NodeTypeError
+from ringleader.placement.bases import DIRECT
 
 TYPE_CHECKING = False  # importing `typing` would take longer than all the rest
 if TYPE_CHECKING:
@@ -20,9 +21,6 @@ if TYPE_CHECKING:
 
     from ringleader.keys import Kernel, KeyColumn
     from ringleader.placement.owners import Library, Nulls
-
-#: Answers for exact lists, tuples and arrays in compiled code. The decorated method does the rest.
-DIRECT = kernels.lookups.DirectPath(kernels)
 
 
 class Snapshot(kernels.snapshot.SnapshotBase):

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-import math
 import operator
-from collections.abc import Mapping
-from decimal import Decimal
-from typing import Any, NoReturn, TypeVar
+import sys
 
 from ringleader.errors import SettingTypeError
 
-Value = TypeVar("Value")
+TYPE_CHECKING = False  # `typing` is slow to import
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from typing import Any, NoReturn, TypeVar
+
+    Value = TypeVar("Value")
 
 
-class _ReadOnly(dict[str, Any]):
+class _ReadOnly(dict[str, "Any"]):
     """Unlike a mapping proxy, it passes `dataclasses.asdict` and `json`. Copies are plain dicts."""
 
     __slots__ = ()
@@ -38,10 +40,11 @@ def read_only(items: Mapping[str, Value]) -> Mapping[str, Value]:
     return made
 
 
-def decimal_as_float(value: object) -> object:
+def decimal_as_float(value: Any) -> object:
     """Convert a `Decimal`, as databases give it, to a float. Other values stay as they are."""
-    if isinstance(value, Decimal):
-        return math.nan if value.is_nan() else float(value)
+    decimal = sys.modules.get("decimal")  # it is slow to import, and whoever has a Decimal has it
+    if issubclass(type(value), getattr(decimal, "Decimal", ())):
+        return float("nan") if value.is_nan() else float(value)
     return value
 
 

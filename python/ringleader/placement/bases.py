@@ -1,0 +1,44 @@
+"""What locators build on: two small base classes, and the direct path of their lookups."""
+
+from __future__ import annotations
+
+from ringleader import kernels
+
+TYPE_CHECKING = False  # `typing` is slow to import
+if TYPE_CHECKING:
+    from typing import Any, TypeVar
+
+    from ringleader.keys import Kernel
+
+    Self = TypeVar("Self", bound="CopyMixin")
+
+#: Answers for exact lists, tuples and arrays in compiled code. The decorated method does the rest.
+DIRECT = kernels.lookups.DirectPath(kernels)
+
+
+class TableLocator:
+    """Marks a locator that keeps its state in a `table`, as all subclasses of `Located` do.
+
+    Code that `Located` itself calls tests for this class. Testing for an attribute would also match
+    a user's locator whose `table` means something else.
+    """
+
+    if TYPE_CHECKING:
+
+        @property
+        def table(self) -> Any: ...
+        def _keyed(self, kernel: Kernel) -> Kernel: ...
+
+
+class CopyMixin:
+    """Makes `copy.copy` and `copy.deepcopy` call `copy()`, which shares the immutable tables."""
+
+    if TYPE_CHECKING:
+
+        def copy(self: Self) -> Self: ...
+
+    def __copy__(self: Self) -> Self:
+        return self.copy()
+
+    def __deepcopy__(self: Self, memo: dict[int, Any]) -> Self:
+        return self.copy()
