@@ -10,6 +10,7 @@ from services.store.redis.fake_router import FakeRouter
 from services.store.redis.nodes import Client, Cluster
 from support.node_group import NAMES
 
+from ringleader.runtime.groups.replica import Replica
 from ringleader.limits import MSETNX_KEYS_MAX
 from ringleader.runtime.base.replies import CommandError, ReplyError
 from ringleader.runtime.datadir.level import Level
@@ -49,6 +50,18 @@ def test_a_watch_on_any_shard_stops_all_of_the_transaction(cluster: Cluster, cha
     cluster.ask(f"SET {changed} theirs")
     expected = [[OK, OK], b"mine"] if changed == "other" else [None, None]
     assert client.ask("EXEC;GET Z") == expected
+
+
+@pytest.mark.parametrize("begin", ["READONLY;GET X;WATCH X", "WATCH X;READONLY;GET X"])
+def test_no_read_is_stale_while_keys_are_watched(
+    cluster: Cluster, monkeypatch: Any, begin: str
+) -> None:
+    client = Client(cluster, "c")
+    monkeypatch.setattr(Replica, "read_stale", lambda *args: b"stale")
+    cluster.ask("SET X new")
+    client.ask(begin)
+    replies = client.ask("GET X;MULTI;SET Y 1;EXEC;GET X")
+    assert replies == [b"new", OK, QUEUED, [OK], b"stale"]
 
 
 def test_scripts_run_in_their_shards_and_messages_are_sent_once() -> None:

@@ -471,6 +471,28 @@ class TestTransactions:
         assert talk.line("DISCARD") == b"OK"
         assert not talk.session.can_resume
 
+    @pytest.mark.parametrize("refuser", ["a shard", "a limit", "a redirect"])
+    @pytest.mark.parametrize("end", ["MULTI;EXEC", "MULTI;DISCARD", "UNWATCH", "RESET"])
+    def test_a_refused_watch_fails_one_transaction(self, refuser: str, end: str) -> None:
+        router: Any = FakeRouter()
+        talk, key = Talk(router), "x" * 70_000 if refuser == "a limit" else "a"
+        redirects = talk.state.redirects.first
+        redirects.addresses, router.known_leader = {"far": "far:1"}, lambda number: "far"
+
+        def watch_in_vain() -> None:
+            if refuser == "a shard":
+                router.refusing = dict.fromkeys(range(4), ReplyError("CLUSTERDOWN no leader"))
+            elif refuser == "a redirect":
+                redirects.shards = dict.fromkeys(range(4), "")
+            assert isinstance(talk.line(f"WATCH {key}"), Error)
+            router.refusing, redirects.shards = {}, {}
+
+        watch_in_vain()
+        lines = "WATCH b", "MULTI", "SET a 1", "EXEC", "GET a"
+        assert [*map(talk.line, lines)][-2:] == [None, None]
+        watch_in_vain()
+        assert [*map(talk.line, (*end.split(";"), *lines))][-2:] == [[b"OK"], b"1"]
+
     def test_what_waits_for_nothing_is_a_fault(self, talk: Talk) -> None:
         talk.session.watches_in_flight = 1
         with pytest.raises(MisuseError, match="waits for earlier commands"):

@@ -30,6 +30,8 @@ cdef class RedisSession:
     cdef public Py_ssize_t watches_in_flight
     cdef public bint is_authenticated
     cdef public bint is_plain
+    cdef public bint is_readonly
+    cdef public bint has_refused_watch
     cdef public bint replying
     cdef public bint skips_next
     cdef public bint evictable

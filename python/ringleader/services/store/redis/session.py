@@ -149,13 +149,15 @@ class RedisSession:
         protocol: the version of RESP, 2 or 3.
         database: the number that SELECT has chosen.
         shards: the shard of each slot in that database (`databases.py`).
-        origin: the router's record of this connection, which has its READONLY settings.
+        origin: the router's record of this connection.
+        is_readonly: True after READONLY. `origin.readonly` is the same, but False after a WATCH.
         is_authenticated: True if the client has given the password, or needs none.
         is_plain: True if commands may take the fast path; see `update_is_plain`.
         transaction: the open MULTI, or None.
         watched: the watched keys, each with the version that its WATCH returned.
         watched_database: the database of the watched keys.
         watches_in_flight: the number of WATCH commands that are not answered yet.
+        has_refused_watch: True if a WATCH has got an error, so that EXEC must fail.
         subscriber: the connection's subscriptions, or None if it has none.
         replying: False after CLIENT REPLY OFF.
         skips_next: True if the next reply is left out, after CLIENT REPLY SKIP.
@@ -204,12 +206,14 @@ class RedisSession:
         "created_s",
         "database",
         "evictable",
+        "has_refused_watch",
         "id",
         "is_authenticated",
         "is_awake",
         "is_full",
         "is_on_second_port",
         "is_plain",
+        "is_readonly",
         "is_throttled",
         "last_command",
         "last_s",
@@ -252,6 +256,7 @@ class RedisSession:
         self.transaction: OpenTransaction | None = None
         self.watched: dict[bytes, int] = {}
         self.watches_in_flight = 0
+        self.has_refused_watch = self.is_readonly = False
         self.subscriber: Subscriber | None = None
         self.database = self.watched_database = 0
         self.shards: Sequence[int] = state.router.shard_of_slot
@@ -585,16 +590,28 @@ class RedisSession:
     def reset(self) -> None:
         """Return the connection's settings to those of a new connection, for RESET."""
         self.transaction = None
-        self.watched = {}
+        self.is_readonly = False
+        self.forget_watches()
         self.replying = True
         self.skips_next = False
         self.protocol = 2
-        self.origin.readonly = False
         self.origin.lag_max_s = self.state.lag_max_s
         self.name = b""
         self.evictable = self.touches = True
         self.select(0)
         self._require_password()
+
+    @property
+    def may_forget_watches(self) -> bool:
+        """Return whether no command in flight depends on the watches. Otherwise EXEC, DISCARD and
+        UNWATCH must return BLOCKED."""
+        is_suspended = self.is_readonly and not self.origin.readonly
+        return not (self.watches_in_flight or (is_suspended and self._pending))
+
+    def forget_watches(self) -> None:
+        """End all watches, the refused ones too, and let READONLY apply again."""
+        self.watched, self.has_refused_watch = {}, False
+        self.origin.readonly = self.is_readonly
 
     def enable_replies(self) -> None:
         """Send replies again, for CLIENT REPLY ON."""
@@ -1010,6 +1027,8 @@ class RedisSession:
             self.state.errors_count += 1
             if transaction is not None and not (local is not None and local.is_immediate):
                 transaction.failed = True
+            elif transaction is None and len(args) > 1 and args[0].upper() == b"WATCH":
+                self.has_refused_watch = True
             return error.reply
 
     def await_database(self, creates: bool) -> bool:

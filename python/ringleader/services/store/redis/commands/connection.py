@@ -103,14 +103,14 @@ def readonly(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> R
         lag_max_s = lag_ms / 1000
     elif len(args) != 1:
         raise CommandError(SYNTAX)
-    session.origin.readonly = True
+    session.is_readonly, session.origin.readonly = True, not session.watched
     session.origin.lag_max_s = lag_max_s
     return OK
 
 
 def readwrite(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run READWRITE: make this connection's reads linearizable again, after READONLY."""
-    session.origin.readonly = False
+    session.is_readonly = session.origin.readonly = False
     session.origin.lag_max_s = session.state.lag_max_s
     return OK
 
@@ -256,7 +256,7 @@ def _line(session: RedisSession) -> str:
     """Return the line that describes a connection in CLIENT LIST and CLIENT INFO."""
     now_s = session.state.clock_s()
     transaction, subscriber = session.transaction, session.subscriber
-    flags = "x" if transaction is not None else "r" if session.origin.readonly else ""
+    flags = "x" if transaction is not None else "r" if session.is_readonly else ""
     fields = {
         "id": session.id,
         "addr": session.address,

@@ -27,7 +27,7 @@ from ringleader.limits import (
     TRANSACTION_LOCAL_COMMANDS,
     TRANSACTION_MESSAGES_MAX,
 )
-from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
+from ringleader.runtime.base.replies import NULL_ARRAY, OK, CommandError, Reply, ReplyError
 from ringleader.runtime.base.scheduler import DeferredReply, Steps
 from ringleader.runtime.base.streams import held_bytes, too_large
 from ringleader.runtime.config.slots import slot_of
@@ -226,6 +226,8 @@ class Transaction:
         session = self._session
         watched = session.watched
         check_watched_database(session)
+        if session.has_refused_watch:
+            return NULL_ARRAY
         if self._message_count and session.is_waiting:
             return BLOCKED  # a message must not overtake earlier writes to another shard
         needs_shard = session.shards is NO_SHARDS and (self._data or self._planned)
@@ -366,7 +368,7 @@ def exec_(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
     transaction = session.transaction
     if transaction is None:
         raise CommandError("ERR EXEC without MULTI")
-    if session.watches_in_flight:
+    if not session.may_forget_watches:
         return BLOCKED
     reply: Reply = None
     try:
@@ -383,7 +385,7 @@ def discard(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Re
     """Run DISCARD: drop the open transaction and the connection's watches."""
     if session.transaction is None:
         raise CommandError("ERR DISCARD without MULTI")
-    if session.watches_in_flight:
+    if not session.may_forget_watches:
         return BLOCKED
     _forget(session)
     return OK
@@ -392,7 +394,7 @@ def discard(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Re
 def _forget(session: RedisSession) -> None:
     """Drop the session's transaction and watches."""
     session.transaction = None
-    session.watched = {}
+    session.forget_watches()
     session.update_is_plain()
 
 

@@ -3,6 +3,9 @@
 WATCH goes through the log of each shard of its keys, and returns a version. EXEC carries that
 version, and does nothing if a watched key was modified since. So a watch survives a change of
 leader, and a split.
+
+A watch must never let a transaction overwrite what its client has not seen. So EXEC also does
+nothing after a WATCH that got an error, and READONLY does not apply while keys are watched.
 """
 
 from __future__ import annotations
@@ -40,9 +43,9 @@ def check_watched_database(session: RedisSession) -> None:
 
 def unwatch(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run UNWATCH: forget the connection's watched keys, once earlier watches are answered."""
-    if session.watches_in_flight:
+    if not session.may_forget_watches:
         return BLOCKED
-    session.watched = {}
+    session.forget_watches()
     return OK
 
 
@@ -50,6 +53,8 @@ def watch(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
     """Run WATCH: register keys with their shards, so that EXEC fails if one is modified first."""
     if session.transaction is not None:
         raise CommandError("ERR WATCH inside MULTI is not allowed")
+    if session.origin.readonly and session.is_waiting:
+        return BLOCKED  # the router retries a read with the current settings
     check_watched_database(session)
     keys, shards = args[1:], session.shards
     if len(session.watched) + len(keys) > CLIENT_WATCHED_KEYS_MAX:
@@ -63,6 +68,7 @@ def watch(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
     mapped = MappedWaiter(waiter, partial(_watching, session, keys))
     session.watched_database = session.database
     session.watches_in_flight += 1
+    session.origin.readonly = False
     return mapped.answer(send_watch(session, keys, mapped))
 
 
@@ -81,6 +87,7 @@ def _watching(session: RedisSession, keys: list[bytes], versions: Reply) -> Repl
     client's reply. Keys that were watched already keep their older version."""
     session.watches_in_flight -= 1
     if versions.__class__ is not list:
+        session.has_refused_watch = True
         return versions
     for key, version in zip(keys, versions, strict=True):
         session.watched.setdefault(key, version)
