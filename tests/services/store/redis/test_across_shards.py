@@ -7,14 +7,17 @@ from typing import Any
 import pytest
 from services.store.redis.conversation import Talk
 from services.store.redis.fake_router import FakeRouter
-from services.store.redis.nodes import Client, Cluster
+from services.store.redis.nodes import KEYS, Client, Cluster
 from support.node_group import NAMES
 
-from ringleader.runtime.groups.replica import Replica
 from ringleader.limits import MSETNX_KEYS_MAX
 from ringleader.runtime.base.replies import CommandError, ReplyError
+from ringleader.runtime.base.scheduler import DeferredReply
+from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.datadir.level import Level
+from ringleader.runtime.groups.replica import BUSY
 from ringleader.runtime.groups.routing import PENDING
+from ringleader.runtime.groups.stale_reads import StaleReads
 from ringleader.services.store.machine import scripts, two_phase
 from ringleader.services.store.machine.commands import COMMANDS, divided
 from ringleader.services.store.machine.cross_shard import CROSSSLOT, SPLIT_MEANWHILE
@@ -57,7 +60,7 @@ def test_no_read_is_stale_while_keys_are_watched(
     cluster: Cluster, monkeypatch: Any, begin: str
 ) -> None:
     client = Client(cluster, "c")
-    monkeypatch.setattr(Replica, "read_stale", lambda *args: b"stale")
+    monkeypatch.setattr(StaleReads, "read", lambda *args: b"stale")
     cluster.ask("SET X new")
     client.ask(begin)
     replies = client.ask("GET X;MULTI;SET Y 1;EXEC;GET X")
@@ -171,8 +174,10 @@ def test_competing_moves_each_get_an_element_of_their_own(cluster: Cluster) -> N
     assert cluster.ask("LRANGE Y 0 -1;EXISTS X") == [elements, 0]
 
 
-@pytest.mark.parametrize("line", ["LMOVE X Y RIGHT LEFT", "RPOPLPUSH X Y", "BRPOPLPUSH X Y 0"])
-def test_a_move_that_is_always_overtaken_times_out_and_changes_nothing(
+@pytest.mark.parametrize(
+    "line", ["LMOVE X Y RIGHT LEFT", "RPOPLPUSH X Y", "BRPOPLPUSH X Y 0", "BRPOPLPUSH X Y 0.1"]
+)
+def test_a_move_that_is_always_overtaken_times_out_or_waits_again(
     cluster: Cluster, monkeypatch: Any, line: str
 ) -> None:
     state, delayed = cluster.states["c"], []
@@ -190,14 +195,56 @@ def test_a_move_that_is_always_overtaken_times_out_and_changes_nothing(
         assert execute(*delayed.pop()) is PENDING
         cluster.until(lambda: delayed or not state.last_on_slot)
     assert state.router.clock.now_s() >= deadline_s
-    if line.startswith("B"):
-        cluster.tick()
-        assert (client.data, client.session.closing) == (b"", True)
-    else:
-        assert client.replies()[0].startswith("TRYAGAIN")
     assert cluster.ask("LRANGE X 0 -1;EXISTS Y") == [pushed, 0]
+    monkeypatch.undo()
+    for args in delayed:
+        execute(*args)
+    (reply,) = client.replies()
+    assert reply == pushed[-1] if line.startswith("B") else reply.startswith("TRYAGAIN")
     assert (state.blocking.commands, state.blocking.unsettled_count) == ({}, 0)
     cluster.until(cluster.is_clean)
+
+
+def test_blocked_moves_keep_their_places_in_a_long_line(cluster: Cluster) -> None:
+    state, earlier = cluster.states["c"], DeferredReply()
+    cluster.ask("RPUSH X 0 1 2 3")
+    state.last_on_slot[slot_of(KEYS["X"])] = earlier
+    first, gone, last = (Client(cluster, "c").send("BLMOVE X Y LEFT RIGHT 0") for _ in range(3))
+    late_s = state.router.clock.now_s() + 2 * state.router.timeout_s
+    cluster.until(lambda: state.router.clock.now_s() > late_s, 2000)
+    gone.session.close()
+    earlier.resolve(None)
+    assert first.replies() + last.replies() == [b"0", b"1"]
+    assert cluster.ask("LRANGE X 0 -1") == [[b"2", b"3"]]
+
+
+def test_an_outage_closes_a_whole_line_of_blocked_moves(cluster: Cluster) -> None:
+    cluster.ask("RPUSH X 0 1 2 3")
+    state = cluster.states["a"]
+    state.transactions.sender.has_leader = lambda shard: shard != 1  # type: ignore[method-assign]
+    clients = [Client(cluster, "a").send("BLMOVE X Y LEFT RIGHT 0") for _ in range(4)]
+    late_s = state.router.clock.now_s() + 2.5 * state.router.timeout_s
+    cluster.until(lambda: state.router.clock.now_s() > late_s, 2000)
+    assert [(it.data, it.session.closing) for it in clients] == [(b"", True)] * 4
+
+
+@pytest.mark.parametrize(
+    ("line", "write", "reply"),
+    [
+        ("BLPOP X 0", "RPUSH X e", [KEYS["X"], b"e"]),
+        ("XREAD BLOCK 0 STREAMS X 0", "XADD X 1-1 f v", [[KEYS["X"], [[b"1-1", [b"f", b"v"]]]]]),
+    ],
+)
+def test_a_blocking_command_outlasts_a_full_queue(
+    cluster: Cluster, monkeypatch: Any, line: str, write: str, reply: Any
+) -> None:
+    cluster.ask(write)
+    refused, blocking = [], cluster.states["c"].blocking
+    monkeypatch.setattr(blocking, "execute", lambda *it: refused.append(it[4].resolve(BUSY)))
+    client = Client(cluster, "c").send(line)
+    cluster.until(lambda: len(refused) == 3)
+    monkeypatch.undo()
+    assert client.replies() == [reply]
 
 
 def test_a_move_to_a_key_of_another_type_changes_nothing(cluster: Cluster) -> None:

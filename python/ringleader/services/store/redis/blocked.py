@@ -12,6 +12,8 @@ Rules:
     B3  If a pop's reply was not sent whole, its element is pushed back. A move is never undone.
     B4  If no leader answers in time, the connection is closed. Workers reconnect, but many exit
         after an error reply.
+    B5  Contention is no outage. After an attempt that got TRYAGAIN, the command begins again. A
+        move across shards does so even after its timeout, because of B1.
 
 Nothing here does I/O. The node calls `BlockedCommands.flush` and `BlockedCommands.tick`.
 """
@@ -404,8 +406,17 @@ class BlockedCommand:
             self._begin_round()
         elif is_error and reply.text == CROSSSLOT and self._kind != key_waits.STREAM:
             self._begin_round(is_first=True)  # a split has come between the keys
+        elif is_error and reply.text.startswith("TRYAGAIN ") and self._may_begin_again():
+            self._answered_s = now_s = owner.timers.now_s()
+            self._set_timer(now_s + BLOCKING_RETRY_SECONDS, self.start)
         else:
             self._finish(reply)
+
+    def _may_begin_again(self) -> bool:
+        """Return whether rule B5 applies. A pop that is refused beyond its timeout has met a lock
+        or a full queue that does not end."""
+        is_in_time = self._owner.timers.now_s() < self._deadline_s
+        return (is_in_time or self._move_across is not None) and not self._owner.is_stopping
 
     def _finish(self, reply: Reply) -> None:
         self._end()

@@ -42,9 +42,6 @@ from ringleader.services.store.transactions.coordinator import ROUTE_AGAIN
 
 #: Stands in place of a reply if a command's keys are in several shards.
 SEVERAL_SHARDS: Final = ReplyError(CROSSSLOT)
-_CROWDED: Final = (
-    "TRYAGAIN too many commands across shards wait for the same keys: this one was not executed"
-)
 #: Each watched key, with its version or a condition (`machine/conditions.py`).
 Watched: TypeAlias = Mapping[bytes, int | bytes]
 #: Says where a command's reply is: at one shard, or in several replies that a function merges.
@@ -145,20 +142,13 @@ def in_one_shard(
 
 def in_order(session: RedisSession, slots: Collection[int], steps: Steps[Reply]) -> Steps[Reply]:
     """Run an optimistic command after this node's earlier ones on the same slots. If they ran
-    together, all but one would have to begin again.
-
-    Raises:
-        CommandError: the earlier ones have taken longer than the router's timeout.
-    """
-    router, last = session.state.router, session.state.last_on_slot
-    deadline_s = router.clock.now_s() + router.timeout_s
+    together, all but one would have to begin again."""
+    last = session.state.last_on_slot
     earlier = [last[slot] for slot in slots if slot in last]
     own = {slot: DeferredReply() for slot in slots}
     last.update(own)
     try:
         yield from earlier
-        if router.clock.now_s() > deadline_s:
-            raise CommandError(_CROWDED)
         return (yield from steps)
     finally:
         for slot, ended in own.items():

@@ -134,8 +134,23 @@ def _run(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply
 
 def attempt_move(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> None:
     """Run BLMOVE or BRPOPLPUSH across shards without waiting, and pass the reply to `waiter`."""
-    steps = _move(session, args[:-1], set(map(slot_of, args[1:3])))
-    session.state.router.scheduler.add(atomic.answering(session, steps, waiter))
+    router = session.state.router
+    steps = _blocked_move(session, args[:-1], router.clock.now_s() + router.timeout_s)
+    steps = atomic.in_order(session, [slot_of(args[1])], steps)
+    router.scheduler.add(atomic.answering(session, steps, waiter))
+
+
+def _blocked_move(session: RedisSession, args: list[bytes], overdue_s: float) -> Steps[Reply]:
+    """Run a blocking move whose turn has come on this node. Its time begins only now, so that it
+    keeps its place in a long line. After `overdue_s`, it waits for no leader any more."""
+    state, slots = session.state, set(map(slot_of, args[1:3]))
+    if session.origin.is_closed or state.blocking.is_stopping:
+        return _TOO_SLOW
+    now_s = state.router.clock.now_s()
+    for shard in map(session.shards.__getitem__, slots):
+        if now_s > overdue_s and not state.transactions.sender.has_leader(shard):
+            return state.transactions.router.timeout_error(shard)
+    return (yield from _moving(session, args, slots, now_s + state.router.timeout_s))
 
 
 COMMANDS: Final = tuple(
