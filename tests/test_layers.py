@@ -284,6 +284,17 @@ def test_the_runtime_deals_in_reserved_groups_in_general() -> None:
             assert not found, f"runtime/{name} names {found[0]}: add a rule to `Reservation`"
 
 
+def test_the_runtime_leaves_messages_and_metrics_about_protocols_to_the_services() -> None:
+    """The exceptions describe settings of the cluster file, or say what to do about them."""
+    runtime, exceptions = PACKAGE / "runtime", ("base/reserved.py", "config/", "planner/decide.py")
+    for path in runtime.rglob("*.py"):
+        nodes = list(ast.walk(parsed(path)))
+        docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+        texts = [it.value for it in nodes if isinstance(it, ast.Constant) and it not in docstrings]
+        found = [text for text in texts if re.search("Redis|ZooKeeper", str(text))]
+        assert not found or any(it in path.as_posix() for it in exceptions), (path, found)
+
+
 @pytest.mark.parametrize("path", sorted((ROOT / "csrc").iterdir()), ids=lambda path: path.name)
 def test_c_knows_nothing_of_python(path: Path) -> None:
     assert not C_MAY_KNOW_PYTHON.search(path.read_text("utf-8"))

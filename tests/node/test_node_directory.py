@@ -369,6 +369,17 @@ def test_a_log_is_kept_while_the_other_stops_or_has_failed(tmp_path: Path) -> No
     asyncio.run(look())
 
 
+def test_a_waiting_node_has_the_metrics_of_its_services(tmp_path: Path) -> None:
+    async def page() -> bytes:
+        node = {"name": "n1", "host": "127.0.0.1"}
+        locked = parse_config(
+            {"name": "orchard", "shards": 1, "replicas": 1, "nodes": [node], "locks": {}}
+        )
+        return RefetchWaiter(locked, "n1", tmp_path / "n1", replicated_services()).metrics.page()
+
+    assert b"\nringleader_locks_ready 0" in asyncio.run(page())
+
+
 def test_no_way_back_is_promised_once_the_log_is_gone(used: Path) -> None:
     async def waiting() -> str:
         return str(RefetchWaiter(config(), "n1", used, replicated_services()).waiting)

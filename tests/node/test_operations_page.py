@@ -10,10 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from ringleader.node.node import replicated_services
 from ringleader.runtime.config.cluster import Limits, Locks
 from ringleader.runtime.config.parse import load_config, parse_config
 from ringleader.runtime.monitor.health import TransactionsStatus
 from ringleader.runtime.monitor.metrics import Metrics
+from ringleader.runtime.service_set import ServiceSet
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 
@@ -92,7 +94,8 @@ def test_metrics_of_the_table_exist(page: str) -> None:
         **dict.fromkeys(("refuses_writes", "certificate_left_s"), 1),
         "wal": {"batches": 1, "bytes": 1, "syncs": 1, "segments": 1},
     }
-    told = Metrics(lambda: status).page().decode()  # type: ignore[arg-type,return-value]
+    services = ServiceSet(replicated_services())
+    told = Metrics(lambda: status, services.metrics).page().decode()  # type: ignore[arg-type,return-value]
     rows = re.findall(r"^\| (`ringleader_[^|]+) \|", page, re.MULTILINE)
     assert len(rows) > 15
     for row in rows:

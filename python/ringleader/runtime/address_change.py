@@ -28,7 +28,6 @@ from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.map.effective import ADDRESS, config_at_start, stored_map
 from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.monitor.logs import Logger
-from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.refetch_wait import RefetchWaiter
 from ringleader.runtime.runtime import Runtime
 from ringleader.runtime.service import Service
@@ -109,7 +108,7 @@ async def _listen(
     """
     own, peers = node.own, node.peers
     peers.only_dials_back = True
-    health = HealthServer(node.status, Metrics(node.status).page, host=peers.host)
+    health = HealthServer(node.status, node.metrics.page, host=peers.host)
     async with contextlib.AsyncExitStack() as stack:
         if (directory / "log").is_dir():
             stack.enter_context(peers.host.lock_log(directory / "log"))

@@ -72,6 +72,7 @@ class RefetchWaiter:
         self.own = config.node(name)
         self.started_s = host.wall_s()
         self._services = ServiceSet(services)
+        self.metrics = Metrics(self.status, self._services.metrics)
         self._services.check_groups(config)
         config.check_identity(directory, name, host.random_bytes)
         self._services.open(written, name, directory)
@@ -221,7 +222,7 @@ async def wait(
     waiter = RefetchWaiter(config, name, directory, services, host)
     if not await name_wait.wait(waiter.own, logger, stop):
         return False
-    health = HealthServer(waiter.status, Metrics(waiter.status).page, host=host)
+    health = HealthServer(waiter.status, waiter.metrics.page, host=host)
     async with contextlib.AsyncExitStack() as stack:
         if waiter.has_log:
             stack.enter_context(host.lock_log(directory / "log"))

@@ -156,7 +156,7 @@ class Runtime:
         self.loop = asyncio.get_running_loop()
         self.level = admission.level
         incarnation = admission.refetch.incarnation
-        self.metrics = Metrics(self.status)
+        self.metrics = Metrics(self.status, self.services.metrics)
         self.metrics.set_datacenters({node.name: node.dc for node in config.nodes})
         self.health = HealthServer(
             self.status, self.metrics.page, layout=lambda: outline.encode(self.config), host=host

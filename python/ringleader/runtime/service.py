@@ -38,7 +38,7 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -58,6 +58,7 @@ from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
 from ringleader.runtime.membership.splitter import Reports, Splitter
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.logs import Logger
+from ringleader.runtime.monitor.metrics import Metric
 from ringleader.runtime.net.tls import TlsContexts
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.routing.router import Router
@@ -223,6 +224,10 @@ class Service:
         """
         return LocalNodeStatus()
 
+    def metrics(self, status: LocalNodeStatus) -> Iterable[Metric]:
+        """Return the service's metrics. They come from `status` alone, as the node may not run."""
+        return ()
+
 
 class GroupOwner(Service, ABC):
     """A service that has consensus groups: a `ShardOwner` or a `ReservedGroupOwner`.
@@ -300,7 +305,7 @@ class ReservedGroupOwner(GroupOwner):
 
         The log is not open yet, and this method must change nothing. `written` holds the settings
         as they were given, without the cluster map. A node that waits for a refetch or at a new
-        address calls nothing else of a service, and later starts with new service objects.
+        address calls only this and `metrics`, and later starts with new service objects.
         """
 
 

@@ -10,6 +10,8 @@ from ringleader.errors import MisuseError, SettingError
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir.identity import describe_service
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, title
+from ringleader.runtime.monitor.health import LocalNodeStatus
+from ringleader.runtime.monitor.metrics import Metric
 from ringleader.runtime.routing.claims import FIRST_BYTES
 from ringleader.runtime.service import (
     ClusterListener,
@@ -97,6 +99,10 @@ class ServiceSet:
     def hello(self) -> dict[str, Any]:
         """Return the fields that the services add to this node's handshake (HELLO) with peers."""
         return self.reserved_group.hello() if self.reserved_group else {}
+
+    def metrics(self, status: LocalNodeStatus) -> list[Metric]:
+        """Return the metrics that the services read from the node's status."""
+        return [metric for service in self.all for metric in service.metrics(status)]
 
     def overrides(self, hook: Callable[[Worker], _T]) -> list[Callable[[], _T]]:
         """Return the bound methods of those services that override this hook of `Worker`.

@@ -12,7 +12,7 @@ from __future__ import annotations
 import math
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 from prometheus_client import CollectorRegistry, PlatformCollector, ProcessCollector
@@ -22,8 +22,8 @@ from prometheus_client.metrics_core import (
     GaugeMetricFamily,
     HistogramMetricFamily,
     InfoMetricFamily,
-    Metric,
 )
+from prometheus_client.metrics_core import Metric as Metric
 
 from ringleader.limits import METRICS_SECONDS_MIN, REASONS_MAX, SHARDS_MAX
 from ringleader.runtime.host import resident_bytes
@@ -53,6 +53,9 @@ _DATABASE_GAUGES = {
     "has_majority": "1 if this node is connected to a majority of the database's replicas.",
     "survives": "How many more nodes, zones or datacenters the database can lose.",
 }
+
+#: The values of a sample's labels, and then its value.
+Row = tuple[Any, ...]
 
 #: Bounds of a histogram: 2**0 ... 2**25 us, which is 33 seconds, and infinity.
 BUCKETS = 27
@@ -95,11 +98,17 @@ class Metrics:
 
     Args:
         status: returns the node's current status, from which most metrics are read.
+        of_services: returns the metrics of the node's services in such a status.
     """
 
-    def __init__(self, status: Callable[[], LocalNodeStatus]) -> None:
+    def __init__(
+        self,
+        status: Callable[[], LocalNodeStatus],
+        of_services: Callable[[LocalNodeStatus], Iterable[Metric]] = lambda status: (),
+    ) -> None:
         self.registry = CollectorRegistry(auto_describe=False)
         self._status = status
+        self._of_services = of_services
         self._dc_of: dict[str, str] = {}
         self._latencies = {kind: Latencies() for kind in KINDS}
         # Prometheus misses the first increase of a counter that does not start at 0.
@@ -170,52 +179,40 @@ class _Collector:
         yield from self._commands(status)
         yield from self._shards(status)
         yield from self._databases(status)
-        yield from self._transactions(status)
-        yield from self._locks(status)
-        yield from self._objects(status)
+        yield from self._metrics._of_services(status)
         yield from self._peers(status)
         yield from self._clients(status)
         yield from self._wal(status)
 
     def _node(self, status: LocalNodeStatus) -> Iterator[Metric]:
         """Yield the metrics of the process, the active feature level and the cluster map."""
-        about = InfoMetricFamily(
-            "ringleader_node", "The node's name, datacenter, release and algorithm."
-        )
-        labels = ("name", "dc", "version", "consensus")
-        about.add_metric([], {key: str(status.get(key, "")) for key in labels})
-        yield about
-        yield _gauge("failed", "1 if the node has stopped for good.", bool(status.get("failed")))
-        yield _gauge(
+        about = {key: str(status.get(key, "")) for key in ("name", "dc", "version", "consensus")}
+        yield info("node", "The node's name, datacenter, release and algorithm.", [about])
+        yield gauge("failed", "1 if the node has stopped for good.", bool(status.get("failed")))
+        yield gauge(
             "waiting",
             "1 if the node does not vote in all its shards yet.",
             bool(status.get("waiting")),
         )
-        yield _gauge(
+        yield gauge(
             "timing_unsuitable",
             "1 if the election timeout is too short for the measured round trips.",
             bool(status.get("timing_warning")),
         )
-        yield _gauge("level", "The active feature level on the node.", status.get("level", 1))
-        yield _gauge("epoch", "The epoch of the node's cluster map.", status.get("epoch", 0))
-        yield _gauge("moves", "Replicas being moved in the cluster.", status.get("moves", 0))
-        yield _gauge("memory_bytes", "Resident memory of the process.", resident_bytes())
+        yield gauge("level", "The active feature level on the node.", status.get("level", 1))
+        yield gauge("epoch", "The epoch of the node's cluster map.", status.get("epoch", 0))
+        yield gauge("moves", "Replicas being moved in the cluster.", status.get("moves", 0))
+        yield gauge("memory_bytes", "Resident memory of the process.", resident_bytes())
         for key, name, words in (
             ("cgroup_memory_bytes", "memory_limit_bytes", "The cgroup's memory limit, or 0."),
             ("data_bytes", "data_bytes", "Size of the data that counts towards memory_bytes_max."),
             ("memory_bytes_max", "data_limit_bytes", "The limit memory_bytes_max, or 0."),
         ):
-            yield _gauge(name, words, value if isinstance(value := status.get(key), int) else 0)
-        yield CounterMetricFamily(
-            "ringleader_slow_turns",
-            "Iterations of the event loop that took more than 50 ms.",
-            status.get("slow_turns", 0),
-        )
-        yield CounterMetricFamily(
-            "ringleader_slow_turns_seconds",
-            "Total duration of the event loop's iterations above 50 ms.",
-            status.get("slow_turns_s", 0),
-        )
+            yield gauge(name, words, value if isinstance(value := status.get(key), int) else 0)
+        words = "Iterations of the event loop that took more than 50 ms."
+        yield counter("slow_turns", words, status.get("slow_turns", 0))
+        words = "Total duration of the event loop's iterations above 50 ms."
+        yield counter("slow_turns_seconds", words, status.get("slow_turns_s", 0))
 
     def _health(self, status: LocalNodeStatus) -> Iterator[Metric]:
         """Yield the results of the health probes, and the counts of replicas with faults."""
@@ -228,17 +225,11 @@ class _Collector:
                 Severity.UNHEALTHY,
             ),
         ):
-            yield _gauge(name, words, not verdict.probe(own, lags, least))
+            yield gauge(name, words, not verdict.probe(own, lags, least))
         faults = verdict.own_faults(own, lags)
         counts = Counter(fault.kind for fault in faults.values())
-        family = GaugeMetricFamily(
-            "ringleader_replica_faults",
-            "The node's replicas with a fault, those of the map and the lock service included.",
-            labels=["kind"],
-        )
-        for kind in state.KINDS:
-            family.add_metric([kind], counts[kind])
-        yield family
+        words = "The node's replicas with a fault, those of the map and the lock service included."
+        yield gauges("replica_faults", words, ["kind"], [(it, counts[it]) for it in state.KINDS])
         counts = Counter(
             fault.kind for n, fault in faults.items() if n < SHARDS_MAX and n not in own.databases
         )
@@ -246,7 +237,7 @@ class _Collector:
             (state.LEADERLESS, "Shards of the node whose leader it does not know."),
             (state.FAILED, "Shards of the node that have stopped for good."),
         ):
-            yield _gauge(f"shards_{kind}", words, counts[kind])
+            yield gauge(f"shards_{kind}", words, counts[kind])
 
     def _room(self, status: LocalNodeStatus) -> Iterator[Metric]:
         """Yield the metrics of free disk space, refused writes and the certificate's expiry."""
@@ -262,17 +253,13 @@ class _Collector:
             ),
         ):
             if isinstance(value := status.get(key), int | float):
-                yield _gauge(name, words, value)
+                yield gauge(name, words, value)
 
     def _commands(self, status: LocalNodeStatus) -> Iterator[Metric]:
         """Yield the counts and latencies of client commands, and the counts of invalid input."""
         metrics = self._metrics
-        outcomes = CounterMetricFamily(
-            "ringleader_commands", "Commands of clients.", labels=["kind", "outcome"]
-        )
-        for (kind, outcome), count in sorted(metrics._outcomes.items()):
-            outcomes.add_metric([kind, outcome], count)
-        yield outcomes
+        outcomes = [(*labels, count) for labels, count in sorted(metrics._outcomes.items())]
+        yield counters("commands", "Commands of clients.", ["kind", "outcome"], outcomes)
         seconds = HistogramMetricFamily(
             "ringleader_command_seconds",
             "Latency of commands that go through the log, at the leader: from the proposal of a "
@@ -282,13 +269,9 @@ class _Collector:
         for kind, each in metrics._latencies.items():
             seconds.add_metric([kind], each.buckets(), each.seconds)
         yield seconds
-        refused = CounterMetricFamily(
-            "ringleader_refused", "Invalid input from clients and peers.", labels=["reason"]
-        )
         reasons = metrics._refused + Counter(status.get("refused", {}))
-        for reason, count in sorted(reasons.most_common(REASONS_MAX)):
-            refused.add_metric([reason], count)
-        yield refused
+        most = sorted(reasons.most_common(REASONS_MAX))
+        yield counters("refused", "Invalid input from clients and peers.", ["reason"], most)
 
     def _shards(self, status: LocalNodeStatus) -> Iterator[Metric]:
         """Yield the log positions, sizes and replication lag of the node's shards."""
@@ -298,7 +281,7 @@ class _Collector:
             ("shards", "Shards of which the node has a replica.", shards),
             ("shards_led", "Shards that the node leads.", led),
         ):
-            yield _gauge(name, words, sum("database" not in shard for shard in some))
+            yield gauge(name, words, sum("database" not in shard for shard in some))
         for key, words in (
             ("term", "The term, or ballot, of the shard's group."),
             ("commit", "Index of the last committed log entry."),
@@ -306,31 +289,18 @@ class _Collector:
             ("keys", "Keys in the shard."),
             ("bytes", "Approximate size of the shard's keys and values."),
         ):
-            family = GaugeMetricFamily(f"ringleader_shard_{key}", words, labels=["shard"])
-            for shard in shards:
-                if isinstance(value := shard.get(key), int | float):
-                    family.add_metric([_label(shard)], value)
-            yield family
-        lags = GaugeMetricFamily(
-            "ringleader_shard_lag_entries",
-            "Log entries that a replica lacks, according to the leader.",
-            labels=["shard", "node", "dc"],
-        )
-        worst: dict[str, int] = {}
+            values = [(_label(it), it.get(key)) for it in shards]
+            yield gauges(f"shard_{key}", words, ["shard"], values)
+        lags, worst = [], dict[str, int]()
         for shard in led:
             for node, behind in shard.get("lag", {}).items():
                 dc = self._metrics._dc_of.get(node, "")
-                lags.add_metric([_label(shard), node, dc], behind)
+                lags.append((_label(shard), node, dc, behind))
                 worst[dc] = max(worst.get(dc, 0), behind)
-        yield lags
-        by_dc = GaugeMetricFamily(
-            "ringleader_lag_entries",
-            "The most log entries that a replica in a datacenter lacks, among shards led here.",
-            labels=["dc"],
-        )
-        for dc, behind in sorted(worst.items()):
-            by_dc.add_metric([dc], behind)
-        yield by_dc
+        words = "Log entries that a replica lacks, according to the leader."
+        yield gauges("shard_lag_entries", words, ["shard", "node", "dc"], lags)
+        words = "The most log entries that a replica in a datacenter lacks, among shards led here."
+        yield gauges("lag_entries", words, ["dc"], sorted(worst.items()))
 
     def _databases(self, status: LocalNodeStatus) -> Iterator[Metric]:
         """Yield the metrics of the databases from 1 on. Every node reports every database."""
@@ -367,120 +337,29 @@ class _Collector:
             add("survives", survives.dcs, database=database, loss="datacenter")
         yield from families.values()
 
-    def _transactions(self, status: LocalNodeStatus) -> Iterator[Metric]:
-        """Yield the metrics of transactions across shards, if this node hosts the store."""
-        counts: dict[str, Any] = dict(status.get("transactions") or {})
-        if not counts:
-            return
-        for key, words in (
-            ("committed", "Transactions across shards of this node's clients that committed."),
-            ("retried", "Attempts of those transactions that were aborted and repeated."),
-            ("recovered", "Prepared transactions that this node's leaders resolved by queries."),
-        ):
-            yield CounterMetricFamily(f"ringleader_transactions_{key}", words, counts[key])
-        for key, name, words in (
-            ("open", "open", "Unfinished transactions across shards of this node's clients."),
-            ("prepared", "prepared", "Transactions prepared on the shards that this node leads."),
-            ("oldest_s", "oldest_seconds", "Time for which the oldest of them has been prepared."),
-        ):
-            yield _gauge(f"transactions_{name}", words, counts[key])
-
-    def _locks(self, status: LocalNodeStatus) -> Iterator[Metric]:
-        """Yield the metrics of the lock service, if this node has a replica of it."""
-        locks: dict[str, Any] = dict(status.get("locks") or {})
-        if not locks:
-            return
-        serves = bool(locks.get("leader")) and not locks.get("failed")
-        yield _gauge("locks_ready", "1 if the replica works and knows a leader.", serves)
-        for key, words in (
-            ("zxid", "The zxid of the last write applied on this node."),
-            ("znodes", "Znodes of the cell."),
-            ("bytes", "Size of the cell's paths, data and ACLs."),
-            ("sessions", "Sessions of the cell."),
-            ("connections", "Connections of this node's ZooKeeper clients."),
-            ("watches", "Watches of this node's ZooKeeper clients."),
-        ):
-            yield _gauge(f"locks_{key}", words, locks.get(key, 0))
-        yield CounterMetricFamily(
-            "ringleader_locks_requests", "Requests of ZooKeeper clients.", locks.get("requests", 0)
-        )
-        for key, words in (
-            ("closed", "Connections of ZooKeeper clients that the node ended."),
-            ("refused", "Requests and connections refused by a limit of the lock service."),
-        ):
-            family = CounterMetricFamily(f"ringleader_locks_{key}", words, labels=["reason"])
-            for reason, count in sorted(locks.get(key, {}).items()):
-                family.add_metric([reason], count)
-            yield family
-
-    def _objects(self, status: LocalNodeStatus) -> Iterator[Metric]:
-        """Yield the metrics of replicated objects by method and by shard, if this node has any."""
-        if (objects := status.get("objects")) is None:
-            return
-        methods: dict[str, Any] = objects["methods"]
-        for key, words in (
-            ("calls", "Commands and queries that this node's replicas have run."),
-            ("errors", "Commands and queries that raised on this node's replicas."),
-            ("seconds", "Total duration of the commands and queries on this node's replicas."),
-        ):
-            by_method = CounterMetricFamily(f"ringleader_object_{key}", words, labels=["method"])
-            for name, counters in sorted(methods.items()):
-                by_method.add_metric([name], counters[key])
-            yield by_method
-        yield _gauge("object_pending_calls", "This process's open calls.", objects["pending"])
-        yield CounterMetricFamily(
-            "ringleader_object_retries", "Requests that were repeated.", objects["retries"]
-        )
-        shards: list[Any] = objects["shards"]
-        for key, words in (
-            ("sessions", "Client sessions of the shard."),
-            ("diverged", "The log index since which this replica differs from the others, or 0."),
-            ("disputed", "The log index at which no checksum had a majority, or 0."),
-        ):
-            by_shard = GaugeMetricFamily(f"ringleader_object_{key}", words, labels=["shard"])
-            for shard in shards:
-                by_shard.add_metric([str(shard["id"])], shard[key] or 0)
-            yield by_shard
-        versions = InfoMetricFamily("ringleader_object_version", "The active class of the shard.")
-        for shard in shards:
-            versions.add_metric([], {"shard": str(shard["id"]), "version": shard["version"] or ""})
-        yield versions
-
     def _peers(self, status: LocalNodeStatus) -> Iterator[Metric]:
         """Yield the state and the counters of the connection to each other node."""
-        peers = status.get("peers", {})
-        connected = GaugeMetricFamily(
-            "ringleader_peer_connected", "1 if the peer is connected.", labels=["peer", "dc"]
-        )
-        rtt = GaugeMetricFamily(
-            "ringleader_peer_rtt_seconds", "Round trip to the peer.", labels=["peer", "dc"]
-        )
-        counters: dict[str, CounterMetricFamily | GaugeMetricFamily] = {}
-        for name, peer in sorted(peers.items()):
+        columns: dict[str, list[Row]] = {"connected": [], "rtt_ms": []}
+        for name, peer in sorted(status.get("peers", {}).items()):
             dc = self._metrics._dc_of.get(name, "")
-            connected.add_metric([name, dc], bool(peer.get("connected")))
+            columns["connected"].append((name, dc, bool(peer.get("connected"))))
             if (rtt_ms := peer.get("rtt_ms")) is not None:
-                rtt.add_metric([name, dc], rtt_ms / 1000)
+                columns["rtt_ms"].append((name, dc, rtt_ms / 1000))
             for key, value in peer.items():
-                if key in _NO_COUNTERS or not _is_count(value):
-                    continue
-                if key not in counters:
-                    made = GaugeMetricFamily if key in _PEER_GAUGES else CounterMetricFamily
-                    counters[key] = made(
-                        f"ringleader_peer_{key}",
-                        f"{key.replace('_', ' ')}, of one peer.".capitalize(),
-                        labels=["peer", "dc"],
-                    )
-                counters[key].add_metric([name, dc], value)
-        yield connected
-        yield rtt
-        yield from counters.values()
+                if key not in _NO_COUNTERS and _is_count(value):
+                    columns.setdefault(key, []).append((name, dc, value))
+        by = "peer", "dc"
+        yield gauges("peer_connected", "1 if the peer is connected.", by, columns.pop("connected"))
+        yield gauges("peer_rtt_seconds", "Round trip to the peer.", by, columns.pop("rtt_ms"))
+        for key, rows in columns.items():
+            words = f"{key.replace('_', ' ')}, of one peer.".capitalize()
+            yield (gauges if key in _PEER_GAUGES else counters)(f"peer_{key}", words, by, rows)
 
     def _clients(self, status: LocalNodeStatus) -> Iterator[Metric]:
-        """Yield the metrics of the connections of Redis clients."""
+        """Yield the metrics of the connections of clients."""
         clients = status.get("clients", {})
-        yield _gauge("clients", "Connections of clients.", clients.get("connected", 0))
-        yield _gauge(
+        yield gauge("clients", "Connections of clients.", clients.get("connected", 0))
+        yield gauge(
             "clients_held_bytes",
             "Memory held for clients: pending commands and unread replies.",
             clients.get("held_bytes", 0),
@@ -488,14 +367,10 @@ class _Collector:
         for key, value in clients.items():
             if key not in ("connected", "held_bytes") and _is_count(value):
                 words = f"{key.replace('_', ' ')}, of all clients.".capitalize()
-                yield CounterMetricFamily(f"ringleader_clients_{key}", words, value=value)
+                yield counter(f"clients_{key}", words, value)
         if isinstance(refused := clients.get("refused"), dict):
-            family = CounterMetricFamily(
-                "ringleader_clients_refused", "Connections refused or closed.", labels=["reason"]
-            )
-            for reason, count in sorted(refused.items())[:REASONS_MAX]:
-                family.add_metric([str(reason)], count)
-            yield family
+            most = sorted(refused.items())[:REASONS_MAX]
+            yield counters("clients_refused", "Connections refused or closed.", ["reason"], most)
 
     def _wal(self, status: LocalNodeStatus) -> Iterator[Metric]:
         """Yield the metrics of the write-ahead log, the disk and the clock."""
@@ -507,19 +382,19 @@ class _Collector:
             ("sync_seconds", "Total duration of the syncs of the write-ahead log."),
         ):
             if _is_count(value := wal.get(key)):
-                yield CounterMetricFamily(f"ringleader_wal_{key}", words, value=value)
-        yield _gauge(
+                yield counter(f"wal_{key}", words, value)
+        yield gauge(
             "disk_silent_seconds",
             "Seconds for which the disk has had work and completed none of it.",
             status.get("disk_silent_s", 0.0),
         )
-        yield _gauge("wal_segments", "Files of the write-ahead log.", wal.get("segments", 0))
+        yield gauge("wal_segments", "Files of the write-ahead log.", wal.get("segments", 0))
         syncs = HistogramMetricFamily(
             "ringleader_wal_sync_duration_seconds", "Duration of each sync of the write-ahead log."
         )
         syncs.add_metric([], self._metrics._syncs.buckets(), self._metrics._syncs.seconds)
         yield syncs
-        yield _gauge(
+        yield gauge(
             "clock_ahead_seconds",
             "How far the system's clock is ahead of the cluster's time.",
             status.get("clock_ahead_s", 0.0),
@@ -531,9 +406,39 @@ def _label(shard: ShardStatus) -> str:
     return group_label(shard.get("id", -1), shard.get("database", 0))
 
 
-def _gauge(name: str, words: str, value: float) -> Metric:
+def gauge(name: str, words: str, value: float) -> Metric:
     """Return a gauge without labels, whose name gets the prefix `ringleader_`."""
     return GaugeMetricFamily(f"ringleader_{name}", words, value=float(value))
+
+
+def counter(name: str, words: str, value: Any) -> Metric:
+    """Return a counter without labels."""
+    return counters(name, words, [], [(value,)])
+
+
+def gauges(name: str, words: str, labels: Sequence[str], rows: Iterable[Row]) -> Metric:
+    """Return a gauge with a sample for each row that has a value."""
+    return _filled(GaugeMetricFamily(f"ringleader_{name}", words, labels=labels), rows)
+
+
+def counters(name: str, words: str, labels: Sequence[str], rows: Iterable[Row]) -> Metric:
+    """Return a counter with a sample for each row that has a value."""
+    return _filled(CounterMetricFamily(f"ringleader_{name}", words, labels=labels), rows)
+
+
+def info(name: str, words: str, samples: Iterable[dict[str, str]]) -> Metric:
+    """Return a metric whose samples consist of labels."""
+    family = InfoMetricFamily(f"ringleader_{name}", words)
+    for sample in samples:
+        family.add_metric([], sample)
+    return family
+
+
+def _filled(family: GaugeMetricFamily | CounterMetricFamily, rows: Iterable[Row]) -> Metric:
+    for *labels, value in rows:
+        if value is not None:
+            family.add_metric([str(it) for it in labels], value)
+    return family
 
 
 def _is_count(value: Any) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
 
@@ -18,6 +18,7 @@ from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas, skip_lease_wait
 from ringleader.runtime.membership.splitter import Reports
 from ringleader.runtime.monitor.health import LocalNodeStatus
+from ringleader.runtime.monitor.metrics import Metric, counter, gauge
 from ringleader.runtime.service import ClusterListener, ServiceContext, ShardOwner, Worker
 from ringleader.runtime.start import listen
 from ringleader.services.store import views
@@ -278,6 +279,24 @@ class StoreService(ShardOwner, Worker, ClusterListener):
             transactions=views.transactions(state.transactions),
             refused={"client: no RESP": state.protocol_errors},
         )
+
+    def metrics(self, status: LocalNodeStatus) -> Iterator[Metric]:
+        """Yield the metrics of transactions across shards."""
+        counts: dict[str, Any] = dict(status.get("transactions") or {})
+        if not counts:
+            return
+        for key, words in (
+            ("committed", "Transactions across shards of this node's clients that committed."),
+            ("retried", "Attempts of those transactions that were aborted and repeated."),
+            ("recovered", "Prepared transactions that this node's leaders resolved by queries."),
+        ):
+            yield counter(f"transactions_{key}", words, counts[key])
+        for key, name, words in (
+            ("open", "open", "Unfinished transactions across shards of this node's clients."),
+            ("prepared", "prepared", "Transactions prepared on the shards that this node leads."),
+            ("oldest_s", "oldest_seconds", "Time for which the oldest of them has been prepared."),
+        ):
+            yield gauge(f"transactions_{name}", words, counts[key])
 
     def topology(self) -> Topology:
         """Return the cluster's nodes, shards and leaders as this node sees them, for CLUSTER."""

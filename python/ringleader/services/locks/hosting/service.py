@@ -12,10 +12,11 @@ import asyncio
 import os
 import resource
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 from ringleader.consensus.driver import Transport
 from ringleader.consensus.message import Message
@@ -28,6 +29,7 @@ from ringleader.runtime.datadir.replica_ids import node_of
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.monitor.health import LocalNodeStatus, LocksStatus
+from ringleader.runtime.monitor.metrics import Metric, counter, counters, gauge
 from ringleader.runtime.monitor.state import describe_error
 from ringleader.runtime.service import ClusterListener, ReservedGroupOwner, ServiceContext, Worker
 from ringleader.runtime.start import listen
@@ -336,6 +338,29 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
     def status(self) -> LocalNodeStatus:
         """Return the field `locks` of the node's status: None if the node holds no replica."""
         return LocalNodeStatus(locks=self._replica_status() if self.is_member else None)
+
+    def metrics(self, status: LocalNodeStatus) -> Iterator[Metric]:
+        """Yield the metrics of the lock service, if this node has a replica of it."""
+        locks: dict[str, Any] = dict(status.get("locks") or {})
+        if not locks:
+            return
+        serves = bool(locks.get("leader")) and not locks.get("failed")
+        yield gauge("locks_ready", "1 if the replica works and knows a leader.", serves)
+        for key, words in (
+            ("zxid", "The zxid of the last write applied on this node."),
+            ("znodes", "Znodes of the cell."),
+            ("bytes", "Size of the cell's paths, data and ACLs."),
+            ("sessions", "Sessions of the cell."),
+            ("connections", "Connections of this node's ZooKeeper clients."),
+            ("watches", "Watches of this node's ZooKeeper clients."),
+        ):
+            yield gauge(f"locks_{key}", words, locks.get(key, 0))
+        yield counter("locks_requests", "Requests of ZooKeeper clients.", locks.get("requests", 0))
+        for key, words in (
+            ("closed", "Connections of ZooKeeper clients that the node ended."),
+            ("refused", "Requests and connections refused by a limit of the lock service."),
+        ):
+            yield counters(f"locks_{key}", words, ["reason"], sorted(locks.get(key, {}).items()))
 
     def _replica_status(self) -> LocksStatus:
         """Return the state and counters of this node's replica, or why it has not started."""

@@ -8,9 +8,10 @@ import platform
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from time import monotonic
+from typing import Any
 
 from ringleader.errors import Unavailable, VersionError
 from ringleader.limits import (
@@ -23,6 +24,7 @@ from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.planner.goal import planned_nodes
 from ringleader.runtime.monitor.health import LocalNodeStatus, MethodStatus, ObjectsStatus
+from ringleader.runtime.monitor.metrics import Metric, counter, counters, gauge, gauges, info
 from ringleader.runtime.service import ClusterListener, ServiceContext, ShardOwner, Worker
 from ringleader.services.objects import entries
 from ringleader.services.objects.hosting import messages, status
@@ -301,3 +303,28 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
             service_problems=status.problems(calls.machines),
             service_warnings=[self._platform_warning] if self._platform_warning else [],
         )
+
+    def metrics(self, status: LocalNodeStatus) -> Iterator[Metric]:
+        """Yield the metrics of the objects, by method and by shard."""
+        objects: dict[str, Any] = dict(status.get("objects") or {})
+        if not objects:
+            return
+        for key, words in (
+            ("calls", "Commands and queries that this node's replicas have run."),
+            ("errors", "Commands and queries that raised on this node's replicas."),
+            ("seconds", "Total duration of the commands and queries on this node's replicas."),
+        ):
+            rows = [(name, it[key]) for name, it in sorted(objects["methods"].items())]
+            yield counters(f"object_{key}", words, ["method"], rows)
+        yield gauge("object_pending_calls", "This process's open calls.", objects["pending"])
+        yield counter("object_retries", "Requests that were repeated.", objects["retries"])
+        shards = objects["shards"]
+        for key, words in (
+            ("sessions", "Client sessions of the shard."),
+            ("diverged", "The log index since which this replica differs from the others, or 0."),
+            ("disputed", "The log index at which no checksum had a majority, or 0."),
+        ):
+            rows = [(it["id"], it[key] or 0) for it in shards]
+            yield gauges(f"object_{key}", words, ["shard"], rows)
+        versions = [{"shard": str(it["id"]), "version": it["version"] or ""} for it in shards]
+        yield info("object_version", "The active class of the shard.", versions)
