@@ -81,7 +81,7 @@ def test_a_stray_node_stops_no_cluster_that_others_have_confirmed(tmp_path: Path
         async with life(config, tmp_path / name) as node:
             if has_map:
                 node.agent_host.agent.adopt(map_of(config, node.admission.disks.id, 1))
-            node.peers.on_prior_cluster("n9 saw another disk", False)
+            node.peers.hello.on_prior_cluster("n9 saw another disk", False)
             return identity.PRIOR_CLUSTER in identity.read(tmp_path / name)
 
     assert asyncio.run(stops(file(1), "a", has_map=True))

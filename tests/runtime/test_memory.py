@@ -26,9 +26,10 @@ class Leader:
         self.silent: set[str] = set()
         self.announced: list[int] = []
         self.logged: list[str] = []
-        peers: Any = SimpleNamespace(name="a", memory=0, abouts=lambda: self.abouts)
+        peers: Any = SimpleNamespace(name="a", abouts=lambda: self.abouts)
+        peers.hello = SimpleNamespace(memory=0)
         peers.silent = self.silent.__contains__
-        peers.announce = lambda: self.announced.append(peers.memory)
+        peers.announce = lambda: self.announced.append(peers.hello.memory)
         spec = SimpleNamespace(number=0, database=1, replicas="abc", memory_bytes=database_limit)
         config: Any = SimpleNamespace(
             limits=SimpleNamespace(memory_bytes_max=node_limit),

@@ -107,7 +107,7 @@ async def _listen(
     Return False if `stop` is set, or if `ringleader readdress` has changed the recorded addresses.
     """
     own, peers = node.own, node.peers
-    peers.only_dials_back = True
+    peers.dialer.only_dials_back = True
     health = HealthServer(node.status, node.metrics.page, host=peers.host)
     async with contextlib.AsyncExitStack() as stack:
         if (directory / "log").is_dir():

@@ -148,7 +148,7 @@ class Admission:
         """
         self._registry, self._peers, self._on_failure = registry, registry.peers, on_failure
         self.premap = PremapReplicas(registry, self.logger, self._on_rebuilt)
-        self._peers.on_prior_cluster = self._on_prior_cluster
+        self._peers.hello.on_prior_cluster = self._on_prior_cluster
         if registry.wal.groups and self.disks.state == disks.NEW and not self.disks.restored:
             self.disks.admit()  # meanwhile, a release without disk ids has used this directory
         self._start_replicas(self.specs.values())

@@ -140,8 +140,8 @@ class MemoryGuard:
 
     def _announce(self) -> None:
         """Tell the peers how full this node is, if that has changed."""
-        if self._peers.memory != self.state:
-            self._peers.memory = self.state
+        if self._peers.hello.memory != self.state:
+            self._peers.hello.memory = self.state
             self._peers.announce()
 
     def _measure(self) -> bool:

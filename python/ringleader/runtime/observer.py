@@ -145,14 +145,14 @@ class NodeObserver:
         disk would harm clients more than a dead node does.
         """
         peers = self.peers
-        if peers.no_room != (self.space.is_short or has_failed):
-            peers.no_room = not peers.no_room
+        if peers.hello.no_room != (self.space.is_short or has_failed):
+            peers.hello.no_room = not peers.hello.no_room
             peers.announce()
         no_room = {
             name: about.no_room
             for name, about in peers.abouts().items()
             if about is not None and about.state not in (disks.NEW, disks.LOST)
-        } | {peers.name: peers.no_room}
+        } | {peers.name: peers.hello.no_room}
         refusals = {}
         for spec in self._shards if any(no_room.values()) else ():
             voters = [name for name in spec.replicas if name in no_room]

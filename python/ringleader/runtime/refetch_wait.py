@@ -23,7 +23,6 @@ from ringleader.runtime import name_wait
 from ringleader.runtime.admission import QUIET_WAIT_S, has_other_copies, unfetchable_group
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import disks, identity, level
-from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
 from ringleader.runtime.host import SYSTEM, Host
@@ -36,22 +35,15 @@ from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.net import tls
 from ringleader.runtime.peers.auth import Credentials
 from ringleader.runtime.peers.codec import PeerRequest
-from ringleader.runtime.peers.peer import Peer, Responder
+from ringleader.runtime.peers.peer import Responder
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.routing.claims import decode_claims, encode_claims
 from ringleader.runtime.service import Service, is_shard
 from ringleader.runtime.service_set import ServiceSet
 from ringleader.runtime.start import listen, listen_http
 
-
-class _NonVotingPeers(Peers):
-    """Peer connections whose handshake says that this node has no data and does not vote."""
-
-    def _about(self, peer: Peer) -> About:
-        """Return the state for the handshake with a peer, which says that the data is lost."""
-        return msgspec.structs.replace(
-            super()._about(peer), state=disks.LOST, refetched=True, made_at=level.FIRST
-        )
+#: The fields of the handshake which say that this node has no data and does not vote.
+_WITHOUT_DATA = {"state": disks.LOST, "refetched": True, "made_at": level.FIRST}
 
 
 class RefetchWaiter:
@@ -88,7 +80,7 @@ class RefetchWaiter:
         self._has_begun = bool(Refetch(directory, starts_over=True).shards)
         #: The shards that each connected peer leads.
         self._led: dict[str, list[int]] = {}
-        self.peers = _NonVotingPeers(
+        self.peers = Peers(
             config,
             name,
             asyncio.get_running_loop(),
@@ -98,15 +90,15 @@ class RefetchWaiter:
             on_peer=self._on_peer,
             level=identity.level(directory),
             credentials=Credentials.of(config, directory, refetches=True),
+            more_about=lambda: self._services.hello() | _WITHOUT_DATA,
+            dials_back=True,
             server_ssl=tls.peer_port(config.tls),
             client_ssl=tls.peer_dial(config.tls),
             verify_names=config.tls.peers,
             host=host,
         )
         self.peers.auth.credentials.set_key(map.head.key if map else b"")
-        self.peers.dials_back = True
-        self.peers.service_fields = self._services.hello
-        self.peers.restored = identity.restored(directory)
+        self.peers.hello.restored = identity.restored(directory)
 
     def _on_requests(self, peer: str, requests: Sequence[PeerRequest], respond: Responder) -> None:
         """Refuse every command that a peer forwards, because no replica runs here."""
@@ -237,6 +229,6 @@ async def wait(
                 logger.warning("this node votes in no shard", who=name, why=why)
                 logged = why
             await asyncio.sleep(rejoin.PERIOD_S)
-    if not stop.is_set() and (restore_id := waiter.peers.restored):
+    if not stop.is_set() and (restore_id := waiter.peers.hello.restored):
         identity.update(directory, {identity.RESTORED: restore_id.hex()})
     return not stop.is_set()

@@ -83,7 +83,7 @@ class ReplicaRegistry:
         self._unquiesced: dict[int, Driver] = {}
         #: The longest lease in ms that each peer protects, as of its last HELLO.
         self._leases_ms: dict[str, int] = {}
-        peers.lease_ms, peers.on_lease = config.lease_ms, self._limit_leases
+        peers.hello.lease_ms, peers.hello.on_lease = config.lease_ms, self._limit_leases
         self.quiescence = NodeQuiescence(
             clock,
             config.election_ticks,

@@ -171,21 +171,21 @@ class Runtime:
             on_data=self._on_data,
             on_peer=self._on_peer,
             on_call=self.wake,
+            on_bulk_frame=self._allow_for_large_frame,
             scheduler=Scheduler(self.loop.call_soon, self.wake, host.budget_s),
             level=self.level,
             disks=admission.disks,
             credentials=Credentials.of(config, directory, refetches=bool(incarnation)),
+            clock=self.clock,
+            more_about=self.services.hello,
+            dials_back=True,
+            has_own_timer=False,
             queue_bytes_max=config.limits.peer_queue_bytes_max,
             server_ssl=self.contexts.peers,
             client_ssl=self.contexts.dial,
             verify_names=config.tls.peers,
             host=host,
         )
-        self.peers.dials_back = True
-        self.peers.has_own_timer = False
-        self.peers.service_fields = self.services.hello
-        self.peers.clock = self.clock
-        self.peers.on_bulk_frame = self._allow_for_large_frame
         self.router = Router(
             name,
             [shard.replicas for shard in config.layout.shards],

@@ -273,7 +273,8 @@ def test_an_unauthenticated_node_at_the_address_of_a_peer_is_neither_told_nor_be
         async with cluster("eu-1", "us-1") as made, answering(made, "us-1", answer) as heard:
             signs: list[Any] = []
             node = await made.start("eu-1", **settings("right", level=1, is_new=True))
-            node.on_prior_cluster = node.on_map_mismatch = lambda *evidence: signs.append(evidence)
+            hello = node.hello
+            hello.on_prior_cluster = hello.on_map_mismatch = lambda *sign: signs.append(sign)
             await until(lambda: [kind for kind, _ in heard].count(c.CHALLENGE) > 1)
             assert {kind for kind, _ in heard} <= {c.CHALLENGE, c.PROOF, c.BYE}
             assert not any(name in repr(heard) for name in ("eu-1", "us-1", "orders"))
@@ -314,7 +315,7 @@ def test_no_connection_ends_when_the_level_rises(run: Any, level: int) -> None:
         async with cluster("eu-1", "us-1") as made:
             nodes = [await made.start(name, **settings("a", level=level)) for name in made.names]
             await made.connected()
-            links = [link for node in nodes for link in node._links]
+            links = [link for node in nodes for link in node.dialer.links]
             await until(lambda: all(link.is_authenticated for link in links))
             assert nodes[0].auth.level_blockers(auth.LEVEL) == []
             nodes[0].raise_level(auth.LEVEL)
@@ -332,8 +333,8 @@ def test_a_node_that_missed_the_rise_of_the_level_can_call_its_peers_back(
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
             late = await made.start("eu-1", **settings(*passwords, key=b"k", level=4))
-            late.dials_back = True
-            (await made.start("us-1", **settings("a", key=b"k"))).dials_back = True
+            late.hello.dials_back = True
+            (await made.start("us-1", **settings("a", key=b"k"))).hello.dials_back = True
             await made.connected()
             assert late.level.active == auth.LEVEL
 
@@ -350,7 +351,7 @@ def test_a_peer_without_the_password_is_named_and_then_shut_out_by_the_level(run
             assert node.auth.level_blockers(4) == []
             assert "us-1 has not proved the password" in node.auth.level_blockers(auth.LEVEL)[0]
             node.raise_level(auth.LEVEL)
-            assert not any(link.ready for link in node._links)
+            assert not any(link.ready for link in node.dialer.links)
             other.auth.credentials.set_passwords("wrong", "right")
             await until(lambda: other.level.active == auth.LEVEL)
             await made.connected()

@@ -30,7 +30,7 @@ from ringleader.errors import FormatError, RefusedError, UnreachableError
 from ringleader.limits import CELL_GROUP
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.datadir.replica_ids import REPLICA_ID_MAX
-from ringleader.runtime.peers import admin, connections
+from ringleader.runtime.peers import admin, peers
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.messages import replica_id_bits
@@ -76,7 +76,7 @@ def test_a_peer_comes_and_goes(run: Any, fast: None) -> None:
             alone = only(made.config(), "eu-1")
             eu, us = await made.start("eu-1", alone), await made.start("us-1")
             estranged: list[Any] = []
-            us.on_map_mismatch = estranged.append
+            us.hello.on_map_mismatch = estranged.append
             await until(lambda: eu.refused["unknown"] and estranged)
             eu.use(made.config(), epoch=2, disks={})
             await made.connected()
@@ -95,7 +95,7 @@ def test_a_peer_comes_and_goes(run: Any, fast: None) -> None:
 
 @on_uvloop
 def test_a_removed_peer_is_answered_for_a_while(run: Any, fast: None, monkeypatch: Any) -> None:
-    monkeypatch.setattr(connections, "CLIENT_DRAIN_SECONDS", 1.0)
+    monkeypatch.setattr(peers, "CLIENT_DRAIN_SECONDS", 1.0)
 
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
@@ -124,7 +124,7 @@ def test_a_peer_with_an_old_address_is_noticed_and_dials_the_new_one(run: Any, f
             eu = await made.start("eu-1", replace(new, nodes=(new.nodes[0], moved)))
             us = await made.start("us-1", new)
             estranged: list[Any] = []
-            us.on_map_mismatch = estranged.append
+            us.hello.on_map_mismatch = estranged.append
             await until(lambda: estranged)
             eu.use(new, epoch=2, disks={})
             await made.connected()

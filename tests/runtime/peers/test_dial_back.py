@@ -29,9 +29,7 @@ from ringleader.runtime.peers import dial_back
 
 
 async def start(made: Cluster, name: str, **settings: Any) -> CutPeers:
-    node = await made.start(name, **settings)
-    node.dials_back = True
-    return node
+    return await made.start(name, dials_back=True, **settings)
 
 
 def test_two_nodes_that_call_each_other_back_connect_without_a_refusal(run: Any) -> None:

@@ -138,10 +138,12 @@ class CutPeers(Peers):
     def __init__(self, *args: Any, **settings: Any) -> None:
         super().__init__(*args, **settings)
         self.lost: set[str] = set()
+        self.hello._on_hello = partial(self._on_hello, self.hello._on_hello)
+        self.dialer._connect = partial(self._connect, self.dialer._connect)
 
     def cut(self, names: list[str]) -> None:
         """From the peers named, or those of datacenters named."""
-        for peer in self._peers.values():
+        for peer in self.dialer.peers.values():
             if peer.name in names or peer.node.dc in names:
                 self.lost.add(peer.name)
                 for link in (peer.out, peer.incoming):
@@ -161,16 +163,16 @@ class CutPeers(Peers):
         if not link.ready or link.peer.name not in self.lost:
             super().on_frame(link, kind, value)
 
-    def _on_hello(self, link: Any, hello: c.Hello) -> None:
+    def _on_hello(self, real: Any, link: Any, hello: c.Hello) -> None:
         if hello.name in self.lost:
             link.abort()
         else:
-            super()._on_hello(link, hello)
+            real(link, hello)
 
-    async def _connect(self, peer: Peer) -> Any:
+    async def _connect(self, real: Any, peer: Peer) -> Any:
         if peer.name not in self.lost:
-            return await super()._connect(peer)
-        link = link_module.Link(self, self._codec, peer)
+            return await real(peer)
+        link = link_module.Link(self.dialer, self.dialer.codec, peer)
         link.connection_lost(OSError("cut off"))
         return link
 
@@ -239,7 +241,7 @@ class Cluster:
     async def connected(self) -> None:
         await until(
             lambda: all(
-                node.connected(peer) and node._peers[peer].incoming is not None
+                node.connected(peer) and node.dialer.peers[peer].incoming is not None
                 for node in self.nodes.values()
                 for peer in node.names
                 if peer in self.nodes
@@ -873,7 +875,7 @@ def test_unidentified_connections_are_bounded(
                 with suppress(ConnectionError):
                     assert await reader.read() == b""
             # The others are told to go when they have said nothing for too long.
-            await until(lambda: eu.refused["timeout"] >= 3 and not eu._unidentified)
+            await until(lambda: eu.refused["timeout"] >= 3 and not eu.dialer.unidentified)
             for _, writer in pairs:
                 writer.close()
                 await asyncio.gather(writer.wait_closed(), return_exceptions=True)
@@ -1145,7 +1147,7 @@ def test_half_frames_and_silence(run: Callable[[Test], None], fast: None) -> Non
             async with ByHand.to(made.addresses["eu-1"]) as half:
                 half.say(hello() + hello()[:10])
                 await half.next()
-            await until(lambda: eu._peers["us-1"].incoming is None)
+            await until(lambda: eu.dialer.peers["us-1"].incoming is None)
 
     run(test)
 
@@ -1163,7 +1165,7 @@ def test_a_peer_that_dies_amid_a_frame(run: Callable[[Test], None]) -> None:
                 us.say(hello() + first + second[:-1])
                 await until(lambda: made.messages["eu-1"])
                 us.writer.transport.abort()
-            await until(lambda: eu._peers["us-1"].incoming is None)
+            await until(lambda: eu.dialer.peers["us-1"].incoming is None)
             async with ByHand.to(made.addresses["eu-1"]) as us:
                 us.say(hello() + second)
                 await until(lambda: len(made.messages["eu-1"]) == 2)
@@ -1180,7 +1182,7 @@ def test_damage_on_the_way_costs_one_connection(
     async def test() -> None:
         async with cluster("+eu-1", "+us-1") as made:
             eu, us = made.nodes["eu-1"], made.nodes["us-1"]
-            link = eu._peers["us-1"].out
+            link = eu.dialer.peers["us-1"].out
             assert link is not None
             data = bytearray(c.frame(c.PING, c.Ping(1)))
             data[-1] ^= 1
@@ -1227,7 +1229,7 @@ def test_a_second_process_of_one_name(run: Callable[[Test], None], second: int) 
                 again.hello(incarnation=7)
                 assert await again.next() is not None
                 assert await new.next() is None
-            await until(lambda: eu._peers["us-1"].incoming is None)
+            await until(lambda: eu.dialer.peers["us-1"].incoming is None)
             # With the first one gone, the order of their clocks does not matter.
             async with ByHand.to(made.addresses["eu-1"]) as old:
                 old.hello(incarnation=second)
@@ -1263,7 +1265,7 @@ def test_an_address_that_cannot_be_looked_up(run: Callable[[Test], None], fast: 
             nodes[0] = made.config().nodes[0]
             eu = await made.start("eu-1", replace(made.config(), nodes=tuple(nodes)))
             await until(lambda: eu.counters("us-1").failures >= 3)  # tried again
-            assert all(not task.done() for task in eu._dialling.values())
+            assert all(not task.done() for task in eu.dialer._dialling.values())
             assert eu.status()[0]["trouble"]
 
     run(test)
@@ -1357,9 +1359,11 @@ def test_every_reason_is_in_the_documents() -> None:
     section = page[page.index("### Nodes that refuse each other") :].split("\n## ")[0]
     told = set(re.findall(r"`(\w+)`", "".join(re.findall(r"^\| (`.*?) \|", section, re.MULTILINE))))
     folder = root / "python" / "ringleader" / "runtime" / "peers"
-    source = "".join((folder / name).read_text("utf-8") for name in ("dial.py", "connections.py"))
+    source = "".join(
+        (folder / name).read_text("utf-8") for name in ("dial.py", "hello.py", "peers.py")
+    )
     used = set(re.findall(r'return "(\w+)", f?"', source))
-    used |= set(re.findall(r'_refuse\(link, "(\w+)"', source)) | {"version", "format"}
+    used |= set(re.findall(r'refuse\(link, "(\w+)"', source)) | {"version", "format"}
     assert told == used
 
 
@@ -1571,7 +1575,7 @@ def test_whatever_happens(run: Callable[[Test], None], fast: None, seed: int) ->
                     case 2 | 3:
                         made.nodes[name].heal()
                     case 4:
-                        for link in list(made.nodes[name]._links)[:1]:
+                        for link in list(made.nodes[name].dialer.links)[:1]:
                             link.abort()
                 await asyncio.sleep(chance.choice([0, 0, 0.002, 0.02]))
             for node in made.nodes.values():

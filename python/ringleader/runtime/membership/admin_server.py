@@ -143,7 +143,7 @@ class AdminServer:
             if self._recent_keys:
                 self._peers.loop.call_later(_WATCH_S, self._recent_keys.pop, 0)
             self._recent_keys += current
-        self._peers.on_map_mismatch = self._on_map_mismatch
+        self._peers.hello.on_map_mismatch = self._on_map_mismatch
         self._peers.rpc_handlers = self._unmapped | {
             _MAP: RpcHandler(first, self._serve_map, _WRONG_KEY, is_for_peers=True)
         }

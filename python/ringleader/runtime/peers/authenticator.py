@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from typing import Any, Final
 
 from ringleader.errors import FormatError
 from ringleader.runtime.datadir.level import FIRST, Level
-from ringleader.runtime.monitor import logs
 from ringleader.runtime.peers import auth
 from ringleader.runtime.peers import codec as c
+from ringleader.runtime.peers.dial import Dialer
 from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.peer import Peer
 from ringleader.runtime.peers.rpc import PeerCheck
@@ -27,29 +27,23 @@ class Authenticator:
     """Authenticates a node's peer connections by password or admin key, where that is required.
 
     Args:
-        name: this node's name.
-        peers: returns the node's present peers.
-        refuse: closes a connection, with a one-word reason and a sentence for the operator.
         send_hello: sends the frame that identifies this node (HELLO) on a connection that it has
             dialled.
     """
 
     def __init__(
         self,
-        name: str,
+        dialer: Dialer,
         credentials: auth.Credentials,
         level: Level,
-        peers: Callable[[], Collection[Peer]],
-        refuse: Callable[[Link[Peer], str, str], None],
         send_hello: Callable[[Peer, Link[Peer]], None],
     ) -> None:
         self.credentials = credentials
-        self._name = name
+        self._name = dialer.name
         self._level = level
-        self._peers = peers
-        self._refuse = refuse
+        self._dialer = dialer
+        self._refuse = dialer.refuse
         self._send_hello = send_hello
-        self._log = logs.get_logger("ringleader.peers").bind(node=name)
         #: Challenges that wait for their answer; oldest first.
         self._challenges: deque[tuple[Link[Peer], c.Challenge]] = deque()
         #: Peers whose address was last answered by a release that cannot authenticate.
@@ -73,9 +67,9 @@ class Authenticator:
             return True
         if not credentials.is_new or level.active > FIRST or level.is_old:
             return False
-        if credentials.refetches and 2 * len(self._older) > len(self._peers()):
+        if credentials.refetches and 2 * len(self._older) > len(self._dialer.peers):
             return False
-        heard = [peer.about for peer in self._peers() if peer.incarnation >= 0]
+        heard = [peer.about for peer in self._dialer.peers.values() if peer.incarnation >= 0]
         return not any(it.old or (it.made_at < auth.LEVEL and not it.refetched) for it in heard)
 
     def _begins_with_challenge(self, name: str) -> bool:
@@ -111,7 +105,7 @@ class Authenticator:
             return []
         return [
             f"{peer.name} has not proved the password of {self._name}: give both the same password"
-            for peer in self._peers()
+            for peer in self._dialer.peers.values()
             if peer.out is not None and not peer.out.is_authenticated
         ]
 
@@ -199,7 +193,7 @@ class Authenticator:
             return
         if handshake.lacks_password and peer is not None:
             event = "a peer has another password, or none"
-            self._log.warning(event, peer=peer.name, advice=_OTHER_PASSWORD)
+            self._dialer.log.warning(event, peer=peer.name, advice=_OTHER_PASSWORD)
         if not self.trusts(link):
             self._refuse(link, "password", auth.NOT_SHARED)
         elif link.dialled and not link.ready:

@@ -5,7 +5,7 @@ A connection that does not identify itself in time is closed, and the number of 
 bounded. A refusal is sent as a `codec.Bye` with the reason, logged and counted. If the reason is
 not likely to pass, the peer is dialled again only after several seconds.
 
-`connections.py` decides which connections to accept.
+`hello.py` decides which connections to accept.
 """
 
 from __future__ import annotations
@@ -14,20 +14,14 @@ import asyncio
 import random
 import socket
 import ssl
-from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, Protocol, final
 
 from ringleader.consensus.paxos.wire import CODEC as PAXOS
 from ringleader.consensus.raft.wire import CODEC as RAFT
-from ringleader.errors import (
-    FormatError,
-    NodeNotFound,
-    SettingError,
-    VersionError,
-)
+from ringleader.errors import FormatError, NodeNotFound, SettingError, VersionError
 from ringleader.limits import (
     PEER_HANDSHAKE_SECONDS,
     PEER_REFUSED_SECONDS,
@@ -39,10 +33,7 @@ from ringleader.runtime.config.names import is_name
 from ringleader.runtime.datadir.identity import Identity
 from ringleader.runtime.host import Host
 from ringleader.runtime.monitor import logs
-from ringleader.runtime.net.handshake import (
-    describe_failure,
-    original_tls_errors,
-)
+from ringleader.runtime.net.handshake import describe_failure, original_tls_errors
 from ringleader.runtime.net.listener import TlsListener, host_of
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.dial_back import DialBack
@@ -99,10 +90,29 @@ class PeerConfig(Protocol):
         """Return the settings that all nodes must share, which determine the cluster id."""
 
 
-class Dialer(ABC):
+@final
+class Dialer:
     """Listens on the peer port, and keeps one outgoing connection open to every other node.
 
-    The subclass `Connections` checks who is at the other end. `Peers` documents the arguments.
+    `Peers` documents the other arguments.
+
+    Args:
+        on_dialled: sends the first frame on a connection that this node has just opened.
+        on_frame, on_bulk: handle what arrives on the connections, as `LinkOwner` describes.
+        on_disconnect: handles the loss of the outgoing connection to a peer, whose `out` is None.
+        on_closed: is called with each connection that has closed.
+
+    Attributes:
+        own: this node's settings.
+        peers: the other nodes, by name.
+        links: the open connections.
+        unidentified: the accepted ones without a HELLO, oldest first.
+        refused: the number of refused connections, by reason.
+        epoch: the version of the cluster map in use, or 0 while the cluster file defines the peers.
+        only_dials_back: whether this node dials a peer only to verify that peer's own call. Set it
+            before `start`.
+        cannot_dial_back: the peers that have refused this node because they do not reach it at its
+            address. They answer each new call before they refuse it, which is not worth logging.
     """
 
     def __init__(
@@ -116,7 +126,16 @@ class Dialer(ABC):
         verify_names: bool,
         listen: socket.socket | None,
         host: Host,
+        on_dialled: Callable[[Peer, Link[Peer]], None],
+        on_frame: Callable[[Link[Peer], int, Any], None],
+        on_bulk: Callable[[Link[Peer] | None, int], None],
+        on_disconnect: Callable[[Peer], None],
+        on_closed: Callable[[Link[Peer]], object],
     ) -> None:
+        self.on_frame, self.on_bulk = on_frame, on_bulk
+        self._on_dialled = on_dialled
+        self._on_disconnect = on_disconnect
+        self._on_closed = on_closed
         self.host = host
         if config.consensus not in CODECS:
             raise SettingError(f"unknown consensus {config.consensus!r}: use raft or paxos")
@@ -128,51 +147,30 @@ class Dialer(ABC):
         self.config = config
         self.name = name
         self.loop = loop
-        #: Connections refused, by reason.
         self.refused: Counter[str] = Counter()
-        #: The version of the cluster map in use; 0 while the cluster file defines the peers.
         self.epoch = 0
-        #: Whether this node dials a peer only to verify that peer's own call. Set it before
-        #: `start`.
         self.only_dials_back = False
-        self._dial_back = DialBack(lambda link, text: self._refuse(link, "address", text))
+        self.dial_back = DialBack(lambda link, text: self.refuse(link, "address", text))
         #: Members inside programs start one by one, and their service says whom they wait for. So
         #: until this time, a peer that has sent nothing yet is no reason for a warning.
         self._quiet_until_s = loop.time() + _REPEAT_SECONDS if config.is_embedded else 0.0
-        self._own = own
-        self._codec = CODECS[config.consensus]
+        self.own = own
+        self.codec = CODECS[config.consensus]
         self._server_ssl = server_ssl
         self._client_ssl = client_ssl
-        self._verify_names = verify_names and server_ssl is not None
+        self.verify_names = verify_names and server_ssl is not None
         self._listen = listen
-        self._peers: dict[object, Peer] = {}
+        self.peers: dict[object, Peer] = {}
         self._add_peers(config.nodes)
-        self._links: dict[Link[Peer], None] = {}
-        #: Accepted links without a HELLO; oldest first.
-        self._unidentified: dict[Link[Peer], None] = {}
+        self.links: dict[Link[Peer], None] = {}
+        self.unidentified: dict[Link[Peer], None] = {}
         self._server: asyncio.AbstractServer | TlsListener | None = None
         self._dialling: dict[Peer, asyncio.Task[None]] = {}
-        self._is_stopping = False
+        self.is_stopping = False
         self._random = random.Random(host.random_bits(64))
-        self._log = logs.get_logger("ringleader.peers").bind(node=name)
-        #: The peers that have refused this node because they do not reach it at its address. They
-        #: answer each new call before they refuse it, which is not worth a line in the log.
-        self._cannot_dial_back: set[str] = set()
+        self.log = logs.get_logger("ringleader.peers").bind(node=name)
+        self.cannot_dial_back: set[str] = set()
         self._logged: dict[tuple[str, str], float] = {}
-
-    # --- implemented by subclasses ---------------------------------------------------------------
-
-    @abstractmethod
-    def _on_dialled(self, peer: Peer, link: Link[Peer]) -> None:
-        """Send the first frame on a connection that this node has just opened to `peer`."""
-
-    @abstractmethod
-    def on_frame(self, link: Link[Peer], kind: int, value: Any) -> None:
-        """Handle a decoded frame that has arrived on a connection, identified or not."""
-
-    @abstractmethod
-    def _on_disconnect(self, peer: Peer) -> None:
-        """Handle the loss of the outgoing connection to a peer. `peer.out` is None already."""
 
     # --- start and stop --------------------------------------------------------------------------
 
@@ -182,8 +180,8 @@ class Dialer(ABC):
         Raises:
             OSError: the address cannot be listened on.
         """
-        accept = partial(Link, self, self._codec, None)
-        host, port = self._own.listen, self._own.listen_port("peer_port")
+        accept = partial(Link, self, self.codec, None)
+        host, port = self.own.listen, self.own.listen_port("peer_port")
         if self._server_ssl is not None:
             self._server = listener = TlsListener(
                 accept,
@@ -200,11 +198,11 @@ class Dialer(ABC):
             self._server = await self.loop.create_server(accept, sock=self._listen)
         else:
             self._server = await self.host.listen(accept, host, port)
-        self._dial_all()
+        self.dial_all()
 
     async def stop(self) -> None:
         """Stop listening and dialling, and close all peer connections with a BYE frame."""
-        self._is_stopping = True
+        self.is_stopping = True
         if self._server is not None:
             self._server.close()
         for task in self._dialling.values():
@@ -213,12 +211,12 @@ class Dialer(ABC):
         for _ in range(_ACCEPT_TURNS):
             await asyncio.sleep(0)
         bye = c.frame(c.BYE, c.Bye("drain"))
-        links = list(self._links)
+        links = list(self.links)
         for link in links:
             link.close(*([bye] if link.ready else []))
         if links:
             await asyncio.wait([link.done for link in links], timeout=_STOP_SECONDS)
-        rest = list(self._links)
+        rest = list(self.links)
         for link in rest:
             link.abort()
         if rest:
@@ -228,38 +226,48 @@ class Dialer(ABC):
 
     # --- peers come and go -----------------------------------------------------------------------
 
+    def use(self, config: PeerConfig, epoch: int, nodes: Mapping[str, PeerNode]) -> list[Peer]:
+        """Take the nodes of a new cluster map, and return the peers that are not among them."""
+        self.config, self.epoch = config, epoch
+        self.own = nodes.get(self.name, self.own)
+        gone = [peer for peer in self.peers.values() if peer.name not in nodes]
+        # A new table, since the caller may be inside a loop over the old one.
+        self.peers = {name: peer for name, peer in self.peers.items() if name in nodes}
+        self._add_peers(nodes.values())
+        return gone
+
     def _add_peers(self, nodes: Collection[PeerNode]) -> None:
         """Create a `Peer` for each new node, and update the addresses and latencies of the
         others.
         """
-        dc = self._own.dc
+        dc = self.own.dc
         for node in nodes:
             if node.name == self.name:
                 continue
-            peer = self._peers.get(node.name)
+            peer = self.peers.get(node.name)
             if peer is None:
-                peer = self._peers[node.name] = Peer(node, 0.0, MessagesWriter(self._codec))
+                peer = self.peers[node.name] = Peer(node, 0.0, MessagesWriter(self.codec))
             elif (peer.node.host, peer.node.peer_port) != (node.host, node.peer_port):
                 peer.wake.set()
             peer.node = node
             round_trip_ms = self.config.wan.get(frozenset((dc, node.dc)), 0.0)
             peer.delay_seconds = round_trip_ms / 2000 if node.dc != dc else 0.0
 
-    def _drop(self, peer: Peer, bye: c.Bye, but: Link[Peer] | None = None) -> None:
+    def drop(self, peer: Peer, bye: c.Bye, but: Link[Peer] | None = None) -> None:
         """Stop dialling a node that left the cluster, and close its connections except `but`."""
         if (task := self._dialling.pop(peer, None)) is not None:
             task.cancel()
-        for link in [link for link in self._links if link.peer is peer and link is not but]:
+        for link in [link for link in self.links if link.peer is peer and link is not but]:
             link.close(c.frame(c.BYE, bye))
-            self._end(link, "is no longer in the cluster")
+            self.end(link, "is no longer in the cluster")
 
     # --- dialling -------------------------------------------------------------------------------
 
-    def _dial_all(self) -> None:
+    def dial_all(self) -> None:
         """Start a dialling task for each peer that has none, if this node is listening."""
-        if self._server is None or self._is_stopping:
+        if self._server is None or self.is_stopping:
             return
-        for peer in self._peers.values():
+        for peer in self.peers.values():
             if peer not in self._dialling:
                 task = self.loop.create_task(self._dial(peer), name=f"dial {peer.name}")
                 task.add_done_callback(self._on_dial_end)
@@ -297,9 +305,9 @@ class Dialer(ABC):
 
     async def _connect(self, peer: Peer) -> Link[Peer]:
         """Dial a peer once. If that fails, the returned link is closed already."""
-        link = Link(self, self._codec, peer)
+        link = Link(self, self.codec, peer)
         try:
-            address, name = (peer.node.host, peer.node.peer_port), peer.name * self._verify_names
+            address, name = (peer.node.host, peer.node.peer_port), peer.name * self.verify_names
             with original_tls_errors():
                 await self.host.connect(
                     link, address, self._client_ssl, name, PEER_HANDSHAKE_SECONDS
@@ -320,10 +328,10 @@ class Dialer(ABC):
         """Register a newly opened connection, and give its other end a deadline to identify
         itself.
         """
-        self._links[link] = None
+        self.links[link] = None
         if not link.dialled:
-            self._unidentified[link] = None
-        if self._is_stopping:
+            self.unidentified[link] = None
+        if self.is_stopping:
             link.abort()
             return
         link.deadline = self.loop.call_later(PEER_HANDSHAKE_SECONDS, self._on_deadline, link)
@@ -331,23 +339,24 @@ class Dialer(ABC):
             assert link.peer is not None
             self._on_dialled(link.peer, link)
             return
-        if len(self._unidentified) > PEER_UNAUTHENTICATED_MAX:
-            link = next(iter(self._unidentified))  # silent connections must not keep peers out
-            self._refuse(link, "strangers", _TOO_MANY_UNIDENTIFIED)
+        if len(self.unidentified) > PEER_UNAUTHENTICATED_MAX:
+            link = next(iter(self.unidentified))  # silent connections must not keep peers out
+            self.refuse(link, "strangers", _TOO_MANY_UNIDENTIFIED)
 
     def _admits(self, handshakes_count: int) -> bool:
         """Return whether one more unidentified connection is allowed, and count a refusal if
         not.
         """
-        if len(self._unidentified) + handshakes_count < PEER_UNAUTHENTICATED_MAX:
+        if len(self.unidentified) + handshakes_count < PEER_UNAUTHENTICATED_MAX:
             return True
         self.refused["strangers"] += 1
-        self._log_refusal("the port", "strangers", _TOO_MANY_UNIDENTIFIED)
+        self.log_refusal("the port", "strangers", _TOO_MANY_UNIDENTIFIED)
         return False
 
     def on_link_lost(self, link: Link[Peer], error: Exception | None) -> None:
         """Forget a closed connection, and record why its peer is unreachable."""
-        self._links.pop(link, None)
+        self._on_closed(link)
+        self.links.pop(link, None)
         why = str(error) if error is not None else "closed by the other side"
         peer = link.peer
         if link.dialled and peer is not None and not (link.was_ready or link.ended):
@@ -355,7 +364,7 @@ class Dialer(ABC):
             if reason:
                 link.slow = reason.endswith("certificate")
                 why = peer.trouble = f"{reason}: {text}"
-        self._end(link, why)
+        self.end(link, why)
 
     def _on_handshake_failed(self, address: Any, error: Exception) -> None:
         """Count and log the failed TLS handshake of an incoming connection."""
@@ -368,10 +377,10 @@ class Dialer(ABC):
         reason, text = describe_failure(error, is_embedded=self.config.is_embedded)
         if reason:
             self.refused["by peer" if reason.startswith("by peer") else reason] += 1
-            self._log_refusal(where, reason, text)
+            self.log_refusal(where, reason, text)
         return reason, text
 
-    def _end(self, link: Link[Peer], why: str) -> None:
+    def end(self, link: Link[Peer], why: str) -> None:
         """Detach an ended connection from its peer, and report a lost peer. Later calls do
         nothing.
         """
@@ -379,8 +388,8 @@ class Dialer(ABC):
             return
         link.ended = True
         peer = link.peer
-        self._unidentified.pop(link, None)
-        self._dial_back.forget(link)
+        self.unidentified.pop(link, None)
+        self.dial_back.forget(link)
         if peer is None:
             return
         if peer.answering is link:
@@ -394,12 +403,6 @@ class Dialer(ABC):
         elif link.dialled:
             self._log_unreachable(peer, why)
 
-    def on_bulk(self, source: Link[Peer] | None, size: int) -> None:
-        """Note that a very large frame is arriving on `source`, or is being sent if that is
-        None.
-        """
-        raise NotImplementedError
-
     def on_bytes(self, link: Link[Peer], count: int) -> None:
         """Add received bytes to the counter of the connection's peer."""
         if link.peer is not None:
@@ -407,44 +410,44 @@ class Dialer(ABC):
 
     def on_bad_bytes(self, link: Link[Peer], error: FormatError) -> None:
         """Refuse a connection that sent an invalid frame, or a frame of a newer version."""
-        self._refuse(link, "version" if isinstance(error, VersionError) else "format", str(error))
+        self.refuse(link, "version" if isinstance(error, VersionError) else "format", str(error))
 
     def _on_deadline(self, link: Link[Peer]) -> None:
         """Refuse a connection that has not identified itself in time."""
         link.deadline = None
-        self._refuse(link, "timeout", "sent no HELLO in time")
+        self.refuse(link, "timeout", "sent no HELLO in time")
 
-    def _refuse(self, link: Link[Peer], reason: str, text: str) -> None:
+    def refuse(self, link: Link[Peer], reason: str, text: str) -> None:
         """Close a connection with a BYE that gives the reason, and count and log the refusal."""
         self.refused[reason] += 1
         link.slow = reason in LASTING_REASONS
         peer = link.peer
         where = peer.name if peer is not None else _address(link)
-        self._log_refusal(where, reason, text)
+        self.log_refusal(where, reason, text)
         if peer is not None:
             peer.trouble = f"refused by us ({reason}): {text}"
         if reason == "strangers":
             link.abort()
         else:
             link.close(c.frame(c.BYE, c.Bye(reason, c.printable(text))))
-        self._end(link, f"refused by us ({reason}): {text}")
+        self.end(link, f"refused by us ({reason}): {text}")
 
     # --- the log --------------------------------------------------------------------------------
 
     def _log_unreachable(self, peer: Peer, why: str) -> None:
         """Log that a peer is unreachable, if the reason has changed or a minute has passed."""
-        if self._is_stopping or peer.name not in self._peers:
+        if self.is_stopping or peer.name not in self.peers:
             return
         now = self.loop.time()
-        is_known = peer.name in self._cannot_dial_back and why.startswith("refused us (address)")
+        is_known = peer.name in self.cannot_dial_back and why.startswith("refused us (address)")
         if (why != peer.trouble and not is_known) or now - peer.trouble_at > _REPEAT_SECONDS:
             peer.trouble_at = now
             is_expected = now < self._quiet_until_s and not peer.counters.bytes_in
-            log = self._log.info if is_expected else self._log.warning
+            log = self.log.info if is_expected else self.log.warning
             log("not connected", peer=peer.name, why=why)
         peer.trouble = why
 
-    def _log_refusal(self, where: str, reason: str, text: str, event: str = "peer refused") -> None:
+    def log_refusal(self, where: str, reason: str, text: str, event: str = "peer refused") -> None:
         """Log a refusal or a dropped message, at most once a minute for each peer and reason."""
         now = self.loop.time()
         key = (where.partition(" port ")[0], reason)
@@ -457,12 +460,12 @@ class Dialer(ABC):
         # A map reaches the nodes one by one: that is part of each join and removal.
         cause = reason.removeprefix("by peer: ")
         is_usual = bool(self.epoch) and cause in ("removed", "unknown")
-        is_named = is_name(self._own.host)
+        is_named = is_name(self.own.host)
         is_usual |= is_named and cause in _STALE_NAME_REASONS
-        log = self._log.info if is_usual and last is None else self._log.error
+        log = self.log.info if is_usual and last is None else self.log.error
         # The proof of a password covers the name of the node that the caller expects.
         may_pass = is_named and last is None and cause == "password"
-        log, note = (self._log.warning, {"note": _IF_STALE}) if may_pass else (log, {})
+        log, note = (self.log.warning, {"note": _IF_STALE}) if may_pass else (log, {})
         log(event, peer=where, reason=reason, why=c.printable(text), **note)
 
 

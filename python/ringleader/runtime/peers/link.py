@@ -52,7 +52,7 @@ class LinkOwner(Protocol[P]):
     def on_bytes(self, link: Link[P], count: int) -> None:
         """Count bytes that have arrived on a connection."""
 
-    def on_bulk(self, source: Link[P] | None, size: int) -> None:
+    def on_bulk(self, source: Link[P] | None, size: int, /) -> None:
         """Note that a very large frame is arriving on `source`, or is being sent if that is
         None.
         """
@@ -60,7 +60,7 @@ class LinkOwner(Protocol[P]):
     def on_bad_bytes(self, link: Link[P], error: FormatError) -> None:
         """Handle a connection that has sent an invalid frame."""
 
-    def on_frame(self, link: Link[P], kind: int, value: Any) -> None:
+    def on_frame(self, link: Link[P], kind: int, value: Any, /) -> None:
         """Handle one decoded frame that has arrived on a connection."""
 
 

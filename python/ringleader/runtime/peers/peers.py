@@ -8,8 +8,8 @@ responses while the dialled one is down.
     send()      never fails: a message that cannot leave now is dropped, as consensus allows
     call()      reports the outcome of a request exactly once
 
-`dial.py` opens the connections, `connections.py` checks them, and `peer.py` has the state of each
-peer. The memory used for a peer is bounded by `limits.PEER_*`.
+`Peers` owns a `Dialer`, which opens the connections, and a `HelloExchange`, which checks them.
+`peer.py` has the state of each peer. The memory for a peer is bounded by `limits.PEER_*`.
 """
 
 from __future__ import annotations
@@ -17,16 +17,14 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
 from ringleader.consensus.message import Message, SnapshotChunk
-from ringleader.errors import (
-    FormatError,
-    NodeNotFound,
-)
+from ringleader.errors import FormatError, NodeNotFound
 from ringleader.limits import (
+    CLIENT_DRAIN_SECONDS,
     CLOCK_SKEW_MS_MAX,
     PEER_BULK_BYTES_PER_MS,
     PEER_BULK_SECONDS,
@@ -42,6 +40,7 @@ from ringleader.limits import (
     PEER_WAITING_BYTES_MAX,
 )
 from ringleader.runtime.base import replies
+from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.base.deadline import Deadline
 from ringleader.runtime.base.scheduler import Scheduler, SerialQueue
 from ringleader.runtime.datadir.about import About
@@ -50,13 +49,15 @@ from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.datadir.replica_ids import node_of
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.peers import codec as c
-from ringleader.runtime.peers.auth import Credentials
+from ringleader.runtime.peers.auth import NOT_OFFERED, Credentials
+from ringleader.runtime.peers.authenticator import Authenticator
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
-from ringleader.runtime.peers.connections import Connections
-from ringleader.runtime.peers.dial import PeerConfig
+from ringleader.runtime.peers.dial import Dialer, PeerConfig
+from ringleader.runtime.peers.hello import HelloExchange
 from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.messages import MessagesWriter, replica_id_bits
-from ringleader.runtime.peers.peer import Done, Peer, PeerCounters, Responder
+from ringleader.runtime.peers.peer import Done, Peer, PeerCounters, PeerNode, Responder
+from ringleader.runtime.peers.rpc import RpcCall, RpcHandler
 
 __all__ = ["Peers"]
 
@@ -78,7 +79,7 @@ _TOO_LARGE = replies.pack(
 _REQUEST_BYTES = 64
 
 
-class Peers(Connections):
+class Peers:
     """A node's transport, which exchanges consensus messages, requests and pings with all other
     nodes.
 
@@ -95,12 +96,18 @@ class Peers(Connections):
         on_data: called with a peer's name and a message of it that belongs to no consensus group.
         on_peer: called when a peer becomes reachable (True) or unreachable.
         on_call: called within `call`, when a request waits for `flush`.
+        on_bulk_frame: called with the sender of a very large frame, or within `flush` with "" if
+            this node sends one.
         scheduler: processes bursts of requests and responses in steps, so that heartbeats overtake
             them.
         level: the cluster's feature level. It rises when a peer reports a higher one.
         disks: the disk ids of all nodes; None: they are not checked.
         credentials: the secrets with which nodes authenticate; None: this node has none.
         incarnation: grows with each start of this node; the default is the time in ms.
+        clock: estimates the cluster's time, from the clocks of the peers.
+        more_about: returns further fields of this node's `About`, such as those of its services.
+        dials_back: whether a caller must answer at the address of its node.
+        has_own_timer: if False, the owner calls `tick`.
         server_ssl, client_ssl: for mutual TLS; both or none.
         verify_names: with TLS, a peer's certificate must have its node's name as a DNS name in
             subjectAltName or, if there is none, as the common name.
@@ -125,11 +132,16 @@ class Peers(Connections):
         on_data: Callable[[str, bytes], None] = lambda name, data: None,
         on_peer: Callable[[str, bool], None] = lambda name, connected: None,
         on_call: Callable[[], None] = lambda: None,
+        on_bulk_frame: Callable[[str], None] = lambda sender: None,
         scheduler: Scheduler | None = None,
         level: Level | None = None,
         disks: Disks | None = None,
         credentials: Credentials | None = None,
         incarnation: int | None = None,
+        clock: NodeClock | None = None,
+        more_about: Callable[[], dict[str, Any]] = dict,
+        dials_back: bool = False,
+        has_own_timer: bool = True,
         server_ssl: ssl.SSLContext | None = None,
         client_ssl: ssl.SSLContext | None = None,
         verify_names: bool = False,
@@ -138,20 +150,42 @@ class Peers(Connections):
         listen: socket.socket | None = None,
         host: Host = SYSTEM,
     ) -> None:
-        super().__init__(
+        self.name, self.loop, self.host = name, loop, host
+        self.level = Level() if level is None else level
+        self.disks = disks
+        #: The handlers of RPCs, by purpose.
+        self.rpc_handlers: dict[str, RpcHandler] = {}
+        self._rpc_calls: dict[Link[Peer], RpcCall] = {}
+        self.dialer = Dialer(
             config,
             name,
             loop,
-            level=level,
-            disks=disks,
-            credentials=credentials,
-            incarnation=incarnation,
             server_ssl=server_ssl,
             client_ssl=client_ssl,
             verify_names=verify_names,
             listen=listen,
             host=host,
+            on_dialled=lambda peer, link: self.auth.on_dialled(peer, link),
+            on_frame=self.on_frame,
+            on_bulk=self._on_bulk,
+            on_disconnect=self._on_disconnect,
+            on_closed=lambda link: self._rpc_calls.pop(link, None),
         )
+        self.hello = hello = HelloExchange(
+            self.dialer,
+            level=self.level,
+            disks=disks,
+            credentials=credentials or Credentials(config.name),
+            incarnation=incarnation,
+            clock=clock,
+            more_about=more_about,
+            dials_back=dials_back,
+            on_incarnation=self._on_incarnation,
+            on_connect=self._on_connect,
+        )
+        self.auth: Authenticator = hello.auth
+        self.announce, self.raise_level = hello.announce, hello.raise_level
+        self.refused = self.dialer.refused
         self._on_messages = on_messages
         self._on_requests = on_requests
         self._on_data = on_data
@@ -162,22 +196,19 @@ class Peers(Connections):
         self._outcomes = SerialQueue(self.scheduler)
         self._queue_bytes_max = queue_bytes_max
         self._quiet_ticks_max = max(2, round(silent_seconds / PEER_PING_SECONDS))
-        #: Is called with the sender of a very large frame, or within `flush` with "" if this node
-        #: sends one.
-        self.on_bulk_frame: Callable[[str], None] = lambda sender: None
+        self.on_bulk_frame = on_bulk_frame
         #: Is offered each snapshot chunk between replicas of which one was added later. It returns
         #: True if it takes the chunk, to send it later.
         self.defer_chunk: Callable[[int, SnapshotChunk], bool] = lambda group, chunk: False
         #: Stands for all nodes that the map does not have: it is never connected.
-        self._unknown_peer = Peer(self._own, 0.0, MessagesWriter(self._codec))
+        self._unknown_peer = Peer(self.dialer.own, 0.0, MessagesWriter(self.dialer.codec))
         self._unknown_peer.trouble = "is not in the cluster map"
         self._bulk_ms = 0
         self._bulk_until_s = 0.0
         self._dirty: list[Peer] = []
         self._next_request = 1
         self._next_ping = 1
-        #: If this is set to False before `start`, the owner calls `tick`.
-        self.has_own_timer = True
+        self._has_own_timer = has_own_timer
         self._ticking: asyncio.TimerHandle | None = None
         self._is_draining = False
 
@@ -185,23 +216,23 @@ class Peers(Connections):
 
     async def start(self) -> None:
         """Listen on the peer port, begin to dial the other nodes, and start to ping them."""
-        await super().start()
-        if self.has_own_timer:
+        await self.dialer.start()
+        if self._has_own_timer:
             self._ticking = self.loop.call_later(PEER_PING_SECONDS, self._on_timer)
 
     async def stop(self) -> None:
         """Send what is queued, and close all peer connections. Pending requests end as "lost"."""
-        if self._is_stopping:
+        if self.dialer.is_stopping:
             return
         self._requests.finish()
-        for peer in self._peers.values():
+        for peer in self.dialer.peers.values():
             if peer.flush_delay_s:
                 self._mark(peer)
         self.flush()
         if self._ticking is not None:
             self._ticking.cancel()
-        await super().stop()
-        for peer in self._peers.values():
+        await self.dialer.stop()
+        for peer in self.dialer.peers.values():
             self._lose_calls(peer)
         await asyncio.sleep(0)  # lets their callbacks run
         self._outcomes.finish()
@@ -209,9 +240,58 @@ class Peers(Connections):
     def drain(self) -> None:
         """Tell the peers that this node is stopping, so that none transfers leadership to it."""
         self._is_draining = True
-        for peer in self._peers.values():
+        for peer in self.dialer.peers.values():
             if peer.out is not None:
                 self._ping(peer, peer.out)
+
+    # --- changes of membership -------------------------------------------------------------------
+
+    def use(
+        self,
+        config: PeerConfig,
+        *,
+        epoch: int,
+        disks: Mapping[str, bytes],
+        removed: Collection[str] = (),
+        admin_key: bytes = b"",
+    ) -> None:
+        """Replace the set of peers with the nodes of a new cluster map.
+
+        Pending requests to nodes that have left the cluster end with the status "lost" (possibly
+        executed) or "unsent".
+
+        If the map gives a peer a new address, a working connection to the old address stays open,
+        because the peer may not have moved yet. This node listens on a new address of its own only
+        after a restart.
+
+        A removed node still answers its clients before it stops, and must forward their commands to
+        do so. So its connection to this node stays open for `CLIENT_DRAIN_SECONDS`. Forwarded
+        commands are served on it, but consensus messages are ignored.
+
+        Args:
+            config: the settings with the map's nodes. If this node is not among them, it has no
+                peers.
+            epoch: the version of the cluster map.
+            disks: the random id of each node's data directory, by the node's name, where the map
+                has one.
+            removed: the names of removed nodes. If one connects, the refusal says that it was
+                removed.
+            admin_key: the cluster's first admin key, which identifies the cluster. A peer whose map
+                has a different first key is refused.
+        """
+        dialer, hello = self.dialer, self.hello
+        nodes = {node.name: node for node in config.nodes}
+        if self.name not in nodes:
+            nodes = {}
+        hello.removed = removed
+        if self.disks is not None:
+            self.disks.use_map({name: disks.get(name, b"") for name in nodes if name != self.name})
+        for peer in dialer.use(config, epoch, nodes):
+            bye = c.Bye(*hello.non_member_refusal(peer.name)) if nodes else c.Bye("drain")
+            dialer.drop(peer, bye, but=peer.incoming if bye.reason == "removed" else None)
+            self.loop.call_later(CLIENT_DRAIN_SECONDS, dialer.drop, peer, bye)
+        hello.use_admin_key(admin_key)
+        dialer.dial_all()
 
     # --- sending --------------------------------------------------------------------------------
 
@@ -231,14 +311,14 @@ class Peers(Connections):
         else after that time. Of several delays for one frame, the longest applies.
         """
         for message in messages:
-            peer = self._peers.get(message.to)
+            peer = self.dialer.peers.get(message.to)
             number = group
             if peer is None or message.sender != self.name:
-                peer = self._peers.get(node_of(message.to))
+                peer = self.dialer.peers.get(node_of(message.to))
                 if peer is None:
-                    if not self.epoch:  # a group's log may be ahead of the map, or behind it
+                    if not self.dialer.epoch:  # a group's log may be ahead of the map, or behind it
                         why = "it is not in the cluster"
-                        self._log_refusal(str(message.to), "unknown", why, _DROPPED)
+                        self.dialer.log_refusal(str(message.to), "unknown", why, _DROPPED)
                     continue
                 if (
                     may_wait
@@ -255,7 +335,7 @@ class Peers(Connections):
                 writer.add(number, message)
             except FormatError as error:
                 peer.counters.messages_dropped += 1
-                self._log_refusal(peer.name, "message", str(error), _DROPPED)
+                self.dialer.log_refusal(peer.name, "message", str(error), _DROPPED)
                 continue
             if delay_s and writer.bytes < PEER_WAITING_BYTES_MAX:
                 if delay_s > peer.flush_delay_s:
@@ -368,7 +448,8 @@ class Peers(Connections):
         made, too_large = c.frames(c.RESPONSES, responses)
         if too_large:
             peer.counters.responses_dropped += len(too_large)
-            self._log_refusal(peer.name, "response", "it is too large for any frame", _DROPPED)
+            why = "it is too large for any frame"
+            self.dialer.log_refusal(peer.name, "response", why, _DROPPED)
             # Send an error, so that the caller neither waits nor retries.
             more, _ = c.frames(
                 c.RESPONSES, [PeerResponse(each.id, "done", _TOO_LARGE) for each in too_large]
@@ -441,9 +522,9 @@ class Peers(Connections):
 
     def _peer(self, name: str) -> Peer:
         """Return the named peer. With a cluster map, an unknown name is a peer that is down."""
-        peer = self._peers.get(name)
+        peer = self.dialer.peers.get(name)
         if peer is None:
-            if self.epoch:  # a hint or a group can name a node before the map does, and after
+            if self.dialer.epoch:  # a hint or a group may name a node that the map lacks
                 return self._unknown_peer
             raise NodeNotFound(f"the node {self.name!r} has no peer {name!r}")
         return peer
@@ -451,11 +532,11 @@ class Peers(Connections):
     @property
     def names(self) -> tuple[str, ...]:
         """The names of all other nodes, in the order in which this node learned of them."""
-        return tuple(peer.name for peer in self._peers.values())
+        return tuple(peer.name for peer in self.dialer.peers.values())
 
     def connected(self, peer_name: str) -> bool:
         """Return whether messages and requests can be sent to this peer now."""
-        peer = self._peers.get(peer_name)
+        peer = self.dialer.peers.get(peer_name)
         return peer is not None and peer.out is not None
 
     def silent(self, peer_name: str) -> bool:
@@ -500,7 +581,8 @@ class Peers(Connections):
         The value is None for a peer that is unreachable.
         """
         return {
-            peer.name: None if peer.out is None else peer.about for peer in self._peers.values()
+            peer.name: None if peer.out is None else peer.about
+            for peer in self.dialer.peers.values()
         }
 
     def has_data(self, peer_name: str) -> bool:
@@ -514,6 +596,12 @@ class Peers(Connections):
         """Return whether the peer is connected, or an attempt to connect to it has failed."""
         peer = self._peer(peer_name)
         return peer.out is not None or bool(peer.trouble)
+
+    def client_host(self, node: PeerNode) -> str:
+        """Return the host at which clients reach a node: the one that it last reported, if any."""
+        peer = self.dialer.peers.get(node.name)
+        has_reported = peer is not None and peer.incarnation >= 0
+        return (peer.about.client_host if peer and has_reported else node.client_host) or node.host
 
     def counters(self, peer_name: str) -> PeerCounters:
         """Return the counters of traffic and failures for this peer."""
@@ -540,10 +628,10 @@ class Peers(Connections):
                 "knows": peer.about.knows if peer.incarnation >= 0 else None,
                 **{name: getattr(peer.counters, name) for name in PeerCounters.__slots__},
             }
-            for peer in self._peers.values()
+            for peer in self.dialer.peers.values()
         ]
 
-    # --- called by links and by `Connections` ----------------------------------------------------
+    # --- called by the parts ---------------------------------------------------------------------
 
     def on_frame(self, link: Link[Peer], kind: int, value: Any) -> None:
         """Pass a frame that has arrived from another node to the handler for its kind."""
@@ -554,7 +642,7 @@ class Peers(Connections):
         assert peer is not None
         counters = peer.counters
         counters.frames_in += 1
-        if self._peers.get(peer.name) is not peer and kind in (c.MESSAGES, c.HELLO):
+        if self.dialer.peers.get(peer.name) is not peer and kind in (c.MESSAGES, c.HELLO):
             return  # it was removed: see `use`
         if kind == c.MESSAGES:
             messages, data = value
@@ -579,30 +667,60 @@ class Peers(Connections):
             self._outcomes.add(self._deliver(outcomes))
         elif kind == c.PING:
             peer.is_draining = value.draining
-            if (
-                self.clock is not None
-                and link.told
-                and link.told.ahead_ms != self.clock.advertised_ahead_ms()
-            ):
+            clock = self.hello.clock
+            if clock and link.told and link.told.ahead_ms != clock.advertised_ahead_ms():
                 self.announce()  # first, so that the peer reads the pong's clock correctly
-            self._write(peer, link, [c.frame(c.PONG, c.Pong(value.number, self._wall_ms()))])
+            self._write(peer, link, [c.frame(c.PONG, c.Pong(value.number, self.hello.wall_ms()))])
         elif kind == c.PONG:
             self._on_pong(peer, link, value)
         elif kind == c.BYE:
-            self._on_bye(link, value)
+            self.hello.on_bye(link, value)
         elif kind == c.HELLO:
-            self._on_later_hello(link, peer, value)
+            self.hello.on_later(link, peer, value)
         elif kind in (c.CHALLENGE, c.PROOF):
             self.auth.on_frame(link, kind, value)
         else:
-            self._refuse(link, "format", f"a frame of kind {kind} is valid only in an RPC")
+            self.dialer.refuse(link, "format", f"a frame of kind {kind} is valid only in an RPC")
+
+    def _on_first_frame(self, link: Link[Peer], kind: int, value: Any) -> None:
+        """Handle a frame on a connection that is not verified yet: RPC, authentication or HELLO."""
+        if link in self._rpc_calls or (kind == c.KNOCK and not link.dialled):
+            try:
+                self._on_rpc_frame(link, kind, value)
+            except FormatError as error:
+                self.dialer.on_bad_bytes(link, error)
+        elif kind in (c.CHALLENGE, c.PROOF):
+            self.auth.on_frame(link, kind, value)
+        elif kind == c.HELLO:
+            self.hello.on_first(link, value)
+        elif kind == c.BYE and (link.dialled or link.handshake is not None):
+            self.hello.on_bye(link, value)
+        else:
+            self.dialer.refuse(link, "format", f"the first frame is of kind {kind}, not a HELLO")
+
+    def _on_rpc_frame(self, link: Link[Peer], kind: int, value: Any) -> None:
+        """Open or continue an RPC, or refuse a client that has no valid key.
+
+        Until it closes, the connection counts towards the limit of connections that have not
+        identified themselves. That bounds the number of concurrent RPCs.
+        """
+        if link in self._rpc_calls:
+            self._rpc_calls[link].receive(kind, value)
+        elif (handler := self.rpc_handlers.get(value.purpose)) is None:
+            self.dialer.refuse(link, "early", "this node has no cluster map in use")
+        elif handler.is_for_peers and not self.auth.trusts(link):
+            self.dialer.refuse(link, "password", NOT_OFFERED)
+        elif (key := handler.key_for(value)) is None:
+            self.dialer.refuse(link, "secret", handler.wrong_key)
+        else:
+            self._rpc_calls[link] = RpcCall(link, value, handler, key)
 
     @property
     def bulk_ms(self) -> int:
         """The time in ms by which a very large frame may currently delay heartbeats."""
         return self._bulk_ms if self.loop.time() < self._bulk_until_s else 0
 
-    def on_bulk(self, source: Link[Peer] | None, size: int) -> None:
+    def _on_bulk(self, source: Link[Peer] | None, size: int) -> None:
         """Note that a very large frame delays heartbeats. `source` is None if it is being sent."""
         bulk_ms = size // PEER_BULK_BYTES_PER_MS
         if bulk_ms >= self.bulk_ms:
@@ -645,10 +763,10 @@ class Peers(Connections):
         A stall of the loop counts as one tick, so pending input is read before a peer is considered
         silent.
         """
-        if self._is_stopping:
+        if self.dialer.is_stopping:
             return
         now = self.loop.time()
-        for link in list(self._links):
+        for link in list(self.dialer.links):
             if not link.ready:
                 continue
             peer = link.peer
@@ -657,13 +775,13 @@ class Peers(Connections):
             if link.quiet > self._quiet_ticks_max:
                 peer.counters.silent += 1
                 link.abort()
-                self._end(link, "stopped responding")
+                self.dialer.end(link, "stopped responding")
             elif peer.out is link:
                 self._ping(peer, link)
                 peer.one_way_ticks = peer.one_way_ticks + 1 if peer.incoming is None else 0
                 if peer.one_way_ticks >= _ONE_WAY_TICKS:
-                    self.on_map_mismatch(peer.node)
-        for peer in self._peers.values():
+                    self.hello.on_map_mismatch(peer.node)
+        for peer in self.dialer.peers.values():
             late = [number for number, (_, until) in peer.calls.items() if until < now]
             if late:
                 waiting = {request.id for request in peer.requests}
@@ -684,20 +802,20 @@ class Peers(Connections):
         if sent is None:
             return
         rtt_ms = (self.host.monotonic_s() - sent) * 1000
-        skew_ms = pong.wall_ms - (self._wall_ms() - rtt_ms / 2)
+        skew_ms = pong.wall_ms - (self.hello.wall_ms() - rtt_ms / 2)
         peer.round_trips.append((rtt_ms, skew_ms))
-        if self.clock is not None:
-            self.clock.record_peer_clock(peer.name, pong.wall_ms, rtt_ms, peer.about.ahead_ms)
+        if self.hello.clock is not None:
+            self.hello.clock.record_peer_clock(peer.name, pong.wall_ms, rtt_ms, peer.about.ahead_ms)
         before = peer.smoothed_ms
         peer.smoothed_ms = rtt_ms if before is None else before + _ALPHA * (rtt_ms - before)
         skew = peer.skew_ms
         assert skew is not None
         if abs(skew) > CLOCK_SKEW_MS_MAX and not peer.is_skewed:
             peer.is_skewed = True
-            self._log.warning("clocks differ", peer=peer.name, ahead_ms=round(skew))
+            self.dialer.log.warning("clocks differ", peer=peer.name, ahead_ms=round(skew))
         elif abs(skew) < 0.8 * CLOCK_SKEW_MS_MAX and peer.is_skewed:
             peer.is_skewed = False
-            self._log.info("clocks agree again", peer=peer.name, ahead_ms=round(skew))
+            self.dialer.log.info("clocks agree again", peer=peer.name, ahead_ms=round(skew))
 
     # --- outcomes -------------------------------------------------------------------------------
 
