@@ -155,12 +155,16 @@ static int write_direct(lane *own, const rl_job *job) {
     return write_run(job->fd, stage, whole, offset, RL_WRITER_BLOCK_BYTES);
 }
 
+/* Makes a file durable, as `sync` in _internal/descriptors.py does.  Returns 0 or an errno. */
 static int flush(int fd, int how) {
     for (;;) {
         int failed;
-#if defined(__APPLE__) && defined(F_FULLFSYNC)
+#if defined(F_FULLFSYNC)
+        /* Only a file system that lacks it gets fsync, which could hide an error of the disk. */
         failed = fcntl(fd, F_FULLFSYNC);
-        if (failed < 0 && errno != EINTR) failed = fsync(fd); /* not every file system has it */
+        if (failed < 0 &&
+            (errno == ENOTSUP || errno == EOPNOTSUPP || errno == ENOTTY || errno == EINVAL))
+            failed = fsync(fd);
 #elif defined(_POSIX_SYNCHRONIZED_IO) && _POSIX_SYNCHRONIZED_IO > 0
         failed = how == RL_FLUSH_DATA ? fdatasync(fd) : fsync(fd);
 #else

@@ -16,6 +16,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
+from ringleader._internal import descriptors
+
 if sys.platform != "win32":
     import fcntl
 
@@ -49,7 +51,7 @@ def replacing(path: str, *, mode: int = 0o666, is_secret: bool = False) -> Itera
                 yield file
                 file.flush()
                 _inherit(descriptor, target, is_secret)
-                os.fsync(descriptor)  # make the content durable before the rename
+                descriptors.sync(descriptor)  # make the content durable before the rename
             os.replace(partial, target)
         except BaseException as error:
             with suppress(OSError):

@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import os
 import re
+import sys
 from collections.abc import Iterator
 from functools import cache
 from typing import Final, NamedTuple
@@ -56,6 +57,12 @@ def read_limits(root: str = "") -> CgroupLimits:
 
 def machine_memory_bytes() -> int:
     """Return the size of the machine's memory, whatever the cgroups allow."""
+    if sys.platform == "win32" and os.name == "nt":
+        import ctypes
+
+        status = (ctypes.c_uint64 * 8)(64)  # MEMORYSTATUSEX, which begins with its own size
+        ctypes.WinDLL("kernel32").GlobalMemoryStatusEx(status)
+        return int(status[1])
     return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
 
 

@@ -5,12 +5,14 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import socket
 import threading
 import time
 from collections import deque
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, final
 
+from ringleader._internal import descriptors
 from ringleader.errors import MisuseError
 
 if TYPE_CHECKING:
@@ -60,9 +62,9 @@ class Writer:
         self._pending = 0
         self._ends = False
         self._process = os.getpid()
-        self._out, self._in = os.pipe()
-        os.set_blocking(self._out, False)
-        os.set_blocking(self._in, False)
+        self._out, self._in = socket.socketpair()  # Windows cannot wait for a pipe
+        self._out.setblocking(False)
+        self._in.setblocking(False)
         try:
             for lane in self._lanes:
                 thread = threading.Thread(target=self._work, args=(lane,), daemon=True)
@@ -74,9 +76,9 @@ class Writer:
 
     def fileno(self) -> int:
         """A file descriptor that is readable when `poll()` has completed jobs."""
-        if self._out < 0:
+        if self._out.fileno() < 0:
             raise MisuseError("the writer is closed")
-        return self._out
+        return self._out.fileno()
 
     @property
     def pending(self) -> int:
@@ -96,7 +98,7 @@ class Writer:
 
         The buffers are held, and must not change, until `poll()` returns `token`.
         """
-        if self._out < 0:
+        if self._out.fileno() < 0:
             raise MisuseError("the writer is closed")
         if os.getpid() != self._process:
             raise MisuseError("the writer belongs to the process before the fork")
@@ -122,10 +124,10 @@ class Writer:
 
     def poll(self) -> list[tuple[int, int, int]]:
         """The jobs completed since the last call, as (token, errno or 0, nanoseconds on disk)."""
-        if self._out < 0 or os.getpid() != self._process:
+        if self._out.fileno() < 0 or os.getpid() != self._process:
             return []
         with contextlib.suppress(BlockingIOError):
-            os.read(self._out, 4096)
+            self._out.recv(4096)
         with self._lock:
             done, self._done = self._done, []
         self._pending -= len(done)
@@ -133,7 +135,7 @@ class Writer:
 
     def close(self) -> None:
         """Wait for all submitted jobs, and stop the threads."""
-        if self._out < 0:
+        if self._out.fileno() < 0:
             return
         if os.getpid() == self._process:
             with self._lock:
@@ -143,9 +145,8 @@ class Writer:
             for lane in self._lanes:
                 if lane.thread is not None:
                     lane.thread.join()
-        os.close(self._out)
-        os.close(self._in)
-        self._out = self._in = -1
+        self._out.close()
+        self._in.close()
         self._pending = 0
 
     def __del__(self) -> None:
@@ -165,7 +166,8 @@ class Writer:
             try:
                 for view in views:
                     offset = _write(fd, view, offset, BLOCK_BYTES if flush & DIRECT else 1)
-                _flush(fd, flush & 3)
+                if flush & 3 != NONE:
+                    descriptors.sync(fd, data_only=flush & 3 == DATA)
             except OSError as error:
                 number = error.errno or errno.EIO
             taken = time.perf_counter_ns() - started
@@ -175,7 +177,7 @@ class Writer:
                 self._done.append((token, number, taken))
                 is_first = len(self._done) == 1
             if is_first:
-                os.write(self._in, b"\0")
+                self._in.send(b"\0")
 
 
 def _write(fd: int, view: memoryview, offset: int, block: int) -> int:
@@ -198,20 +200,6 @@ def _write(fd: int, view: memoryview, offset: int, block: int) -> int:
         view = view[count:]
         offset += count
     return offset
-
-
-def _flush(fd: int, flush: int) -> None:
-    if flush == NONE:
-        return
-    if hasattr(os, "fdatasync") and flush == DATA:
-        os.fdatasync(fd)
-        return
-    try:
-        import fcntl
-
-        fcntl.fcntl(fd, fcntl.F_FULLFSYNC)  # type: ignore[attr-defined]
-    except (ImportError, AttributeError, OSError):
-        os.fsync(fd)
 
 
 def _aligned(views: list[memoryview]) -> memoryview:

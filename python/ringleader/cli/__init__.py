@@ -37,6 +37,7 @@ import sys
 from typing import NoReturn
 
 from ringleader.cli.extras import UnsupportedSystem, needed_by
+from ringleader.cli.stdout import prepare_stdout
 from ringleader.errors import MissingExtra
 
 __all__ = ["main"]
@@ -44,6 +45,7 @@ __all__ = ["main"]
 
 def main() -> NoReturn:
     """Run the command line on `sys.argv` and exit."""
+    prepare_stdout()
     if sys.argv[1:] == ["secret"]:  # this works with the extra `replicated`, which has no click
         from ringleader.runtime.config.cluster_secret import new_secret
 

@@ -1,4 +1,4 @@
-"""Tells the user which pip extra a command line needs, or that it needs Linux.
+"""Tells the user which pip extra a command line needs, or that Windows cannot run it.
 
 A missing package is reported with the one extra that is enough for the whole command line, so that
 nobody has to install twice. This module works without click, which may be the missing package.
@@ -34,7 +34,7 @@ NODE_PACKAGES = (
 #: late, and in a process of its own.
 _START_NODES = {"demo", "join", "serve", "up"}
 #: The commands that run nodes, or work with their directories.
-_NEED_LINUX = _START_NODES | {"backup", "cluster", "fork", "readdress", "restore", "status"}
+_NEED_POSIX = _START_NODES | {"backup", "cluster", "fork", "readdress", "restore", "status"}
 _POSIX_MODULES = {"fcntl", "grp", "pwd", "resource", "termios"}
 
 _WORKBOOK = re.compile(r"\.xlsx(\.(gz|zstd?|bz2|xz))?$", re.IGNORECASE)
@@ -71,7 +71,7 @@ def needed(extra: str, purpose: str) -> Iterator[None]:
     except ModuleNotFoundError as error:
         package = (error.name or "a package").partition(".")[0]
         if package in _POSIX_MODULES:
-            raise _needs_linux(purpose) from error
+            raise _needs_posix(purpose) from error
         if package == "ringleader" or package in sys.stdlib_module_names:
             raise  # no extra installs these
         raise _MissingPackage(purpose, package, extra) from error
@@ -87,10 +87,10 @@ def needed_by(words: Sequence[str]) -> Iterator[None]:
     command = words[0] if words and not words[0].startswith("-") else ""
     purpose = f"ringleader {command}" if command else "the ringleader command"
     flags = _flags(words)
-    uses_nodes = command in _NEED_LINUX and not flags & {"-h", "--help", "--no-cluster"}
+    uses_nodes = command in _NEED_POSIX and not flags & {"-h", "--help", "--no-cluster"}
     try:
         if uses_nodes and find_spec("fcntl") is None:
-            raise _needs_linux(purpose)
+            raise _needs_posix(purpose)
         if uses_nodes and command in _START_NODES:
             for package in NODE_PACKAGES:
                 if find_spec(package) is None:
@@ -118,7 +118,7 @@ def extra_for(words: Sequence[str]) -> str:
         return "cli" if "--hosts" in flags else "node"
     if command == "simulate":  # all other machines are parts of the node
         return "cli" if _values(words, "--machine") <= {"map"} else "node"
-    return "node" if command in {*_NEED_LINUX, "bench", "token"} - {"demo"} else "cli"
+    return "node" if command in {*_NEED_POSIX, "bench", "token"} - {"demo"} else "cli"
 
 
 def _extra_for_files(arguments: Sequence[str]) -> str:
@@ -167,9 +167,9 @@ def _values(words: Sequence[str], flag: str) -> set[str]:
     }
 
 
-def _needs_linux(purpose: str) -> UnsupportedSystem:
+def _needs_posix(purpose: str) -> UnsupportedSystem:
     """Build the error for a command that cannot run on this operating system."""
     return UnsupportedSystem(
-        f"{purpose} cannot run on this system: the node needs Linux. On Windows, use WSL or a "
-        "container. Placement works here: try `ringleader demo --no-cluster`."
+        f"{purpose} cannot run on this system: the node needs Linux or macOS. On Windows, use WSL "
+        "or a container. Placement works here: try `ringleader demo --no-cluster`."
     )

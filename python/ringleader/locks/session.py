@@ -21,7 +21,8 @@ from functools import partial
 from threading import Lock, RLock, Thread, current_thread
 from typing import Any, TypeVar, cast
 
-from ringleader._internal.threads import start_thread
+from ringleader._internal import descriptors
+from ringleader._internal.threads import block_sigpipe, sigpipe_kills, start_thread
 from ringleader.errors import SessionLost
 from ringleader.locks import wire
 from ringleader.locks.options import Host, Options
@@ -31,7 +32,6 @@ from ringleader.locks.wire import Attempt, Servers
 
 _T = TypeVar("_T")
 _NOT_NOW = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
-_Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
 
 def run(mutex: AbstractContextManager[object], steps: Steps[_T]) -> _T:
@@ -107,7 +107,8 @@ class _Connector:
 
     def write(self, data: bytes) -> None:
         self._unsent += data
-        self._flush()
+        if current_thread() is self.thread or not sigpipe_kills():
+            self._flush()
         if self._unsent:
             self._wake()
 
@@ -159,6 +160,7 @@ class _Connector:
     # --- the thread -----------------------------------------------------------------------------
 
     def _run(self) -> None:
+        block_sigpipe()
         session = self.session
         try:
             servers = Servers(session)
@@ -203,7 +205,7 @@ class _Connector:
 
     def _serve(self, connected: socket.socket, attempt: Attempt) -> None:
         """Use a connection until it fails, or the session ends."""
-        session, selector, wanted = self.session, _Selector(), selectors.EVENT_READ
+        session, selector, wanted = self.session, descriptors.Selector(), selectors.EVENT_READ
         with closing(connected):
             selector.register(connected, wanted)
             wake = selector.register(self._wake_reader, wanted)

@@ -164,4 +164,5 @@ def _close_all() -> None:
         dispatcher.shut_down(OBJECT_CLIENT_CLOSE_S)
 
 
-os.register_at_fork(after_in_child=_after_fork)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)

@@ -8,6 +8,7 @@ import copy
 import inspect
 import logging
 import os
+import sys
 import threading
 import time
 import weakref
@@ -19,7 +20,7 @@ from typing import Any, Generic, Self, TypeVar, cast, overload
 
 import msgspec
 
-from ringleader.errors import MisuseError, SettingTypeError, Unavailable
+from ringleader.errors import MisuseError, SettingError, SettingTypeError, Unavailable
 from ringleader.limits import (
     OBJECT_BACKUP_TIMEOUT_S,
     OBJECT_FIRST_CALLS_S,
@@ -163,6 +164,11 @@ class Member(Generic[T]):
         settings: Settings,
         make_node: Callable[..., EmbeddedNode] = EmbeddedNode,
     ) -> None:
+        if sys.platform == "win32" and (len(settings.config.nodes) > 1 or settings.join):
+            raise SettingError(
+                "on Windows, a member can only be a cluster of one, for development: leave out "
+                "the other members, or run this one on Linux or macOS, in WSL or in a container"
+            )
         self.name = settings.name
         self._service = ObjectService(schema, self._on_fatal)
         self._calls = self._service.calls
@@ -564,4 +570,5 @@ def _after_fork() -> None:
         member._on_fork()
 
 
-os.register_at_fork(after_in_child=_after_fork)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)

@@ -25,11 +25,12 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-import select
+import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import TracebackType
 
+from ringleader._internal import descriptors
 from ringleader.errors import MisuseError, StorageError
 from ringleader.kernels import writer
 from ringleader.limits import WAL_FILE_BYTES
@@ -47,6 +48,8 @@ _SPARE_AT = 4
 _BLOCK_BYTES: int = writer.BLOCK_BYTES
 _BINARY = getattr(os, "O_BINARY", 0)
 _DIRECT = getattr(os, "O_DIRECT", 0)
+#: Without `os.pread`, threads that read one file share its position.
+_seeking = threading.Lock()
 
 #: Advice for the operator, by errno.
 _ADVICE = {
@@ -84,7 +87,7 @@ class FileReader:
         self._fd = -1
         self._path = path
         try:
-            self._fd = os.open(path, os.O_RDONLY | _BINARY)
+            self._fd = descriptors.open_removable(path)
             self.total_bytes = os.fstat(self._fd).st_size
         except FileNotFoundError:
             raise StorageError(f"{path}: there is no such file") from None
@@ -174,7 +177,7 @@ class Directory:
         segment_bytes: int = WAL_FILE_BYTES,
         direct: bool = True,
     ) -> None:
-        self.path = Path(path)
+        self.path = Path(path).absolute()  # the program may change its working directory
         self.failed: StorageError | None = None
         self.observe: Callable[[int, float], None] | None = None
         self._segment_bytes = -(-segment_bytes // _BLOCK_BYTES) * _BLOCK_BYTES
@@ -183,6 +186,7 @@ class Directory:
         self._jobs: dict[int, _Job] = {}
         self._token = 0
         self._closed = False
+        descriptors.reserve_standard()
         try:
             durable.make_directory(self.path)
         except OSError as error:
@@ -243,6 +247,9 @@ class Directory:
             raise StorageError(f"{path}: there is a file of this name") from None
         except OSError as error:
             raise self._fail(failure(path, "it cannot be created", error)) from error
+        if os.name == "nt":
+            os.close(fd)
+            fd = self._open_removable(path)
         if is_log:
             self._close_logs()
         file = self._files[name] = _File(path, fd, 0, is_made and bool(self._direct), is_log)
@@ -304,12 +311,12 @@ class Directory:
                     self._write_out(file)
                 fd = os.open(path, os.O_RDWR | _BINARY)
                 try:
-                    os.fsync(fd)
+                    descriptors.sync(fd)
                 finally:
                     os.close(fd)
             path = self.path
             if self._directory_fd >= 0:
-                os.fsync(self._directory_fd)
+                descriptors.sync(self._directory_fd)
         except OSError as error:
             if isinstance(error, StorageError):
                 raise
@@ -350,7 +357,7 @@ class Directory:
         self._check_usable()
         self._forget(old)
         try:
-            os.replace(self.path / old, self.path / new)
+            freeing.replace(self.path / old, self.path / new)
         except FileNotFoundError:
             raise StorageError(f"{self.path / old}: there is no such file") from None
         except OSError as error:
@@ -401,8 +408,7 @@ class Directory:
         self._check_open()
         if not self._writer.pending:
             return 0
-        ready, _, _ = select.select([self._writer.fileno()], [], [], seconds)
-        return self.poll() if ready else 0
+        return self.poll() if descriptors.wait_readable(self._writer.fileno(), seconds) else 0
 
     def close(self) -> None:
         """Wait for syncs in progress, skip their callbacks, and unlock the directory. Bytes that
@@ -498,16 +504,20 @@ class Directory:
     def _open_again(self, name: str) -> _File:
         """Open an existing file for appending."""
         path = self.path / name
-        try:
-            fd = os.open(path, os.O_RDWR | _BINARY)
-        except FileNotFoundError:
-            raise StorageError(f"{path}: there is no such file") from None
-        except OSError as error:
-            raise self._fail(failure(path, "it cannot be opened", error)) from error
+        fd = self._open_removable(path)
         file = self._files[name] = _File(
             path, fd, os.fstat(fd).st_size, False, name.endswith(".log")
         )
         return file
+
+    def _open_removable(self, path: Path) -> int:
+        """Open an existing file, which may then be renamed or deleted during a sync."""
+        try:
+            return descriptors.open_removable(path, writable=True)
+        except FileNotFoundError:
+            raise StorageError(f"{path}: there is no such file") from None
+        except OSError as error:
+            raise self._fail(failure(path, "it cannot be opened", error)) from error
 
     def _forget(self, name: str) -> None:
         """Close a file as soon as it has no sync in progress."""
@@ -551,10 +561,12 @@ class Directory:
         # An old spare may have been in use as a segment, if a crash undid its rename. Its records
         # are useless, and have sequences that the log has yet to use.
         for name in os.listdir(self.path):
-            if is_spare(name):
+            if is_spare(name) or freeing.is_deleted(name):
                 try:
                     os.unlink(self.path / name)
                 except OSError as error:
+                    if freeing.is_deleted(name):  # a reader still has it open
+                        continue
                     raise failure(self.path / name, "it cannot be deleted", error) from error
         self._spares.want()
         while self._spares.busy:
@@ -582,7 +594,7 @@ class Directory:
             try:
                 # Not the first block, which suits every alignment.
                 trial.submit(0, fd, _BLOCK_BYTES, [b"\0"], writer.DATA | writer.DIRECT)
-                select.select([trial.fileno()], [], [])
+                descriptors.wait_readable(trial.fileno())
                 ((_, number, _),) = trial.poll()
             finally:
                 trial.close()
@@ -592,8 +604,8 @@ class Directory:
 
 
 def _is_own(name: str) -> bool:
-    """Whether a file is the lock or a spare, which `names()` hides."""
-    return name == LOCK_NAME or is_spare(name)
+    """Whether a file is the lock, a spare or already deleted, which `names()` hides."""
+    return name == LOCK_NAME or is_spare(name) or freeing.is_deleted(name)
 
 
 def _is_ours(name: str) -> bool:
@@ -632,8 +644,9 @@ def _allocate(fd: int, count: int, path: Path) -> None:
 def _read_at(fd: int, count: int, offset: int) -> bytes:
     if hasattr(os, "pread"):
         return os.pread(fd, count, offset)
-    os.lseek(fd, offset, os.SEEK_SET)
-    return os.read(fd, count)
+    with _seeking:
+        os.lseek(fd, offset, os.SEEK_SET)
+        return os.read(fd, count)
 
 
 def _write_at(fd: int, data: Bytes, offset: int) -> None:
@@ -664,7 +677,7 @@ def _lock(path: Path) -> int:
     except OSError as error:
         raise failure(path, "it cannot be opened", error) from error
     try:
-        _try_lock(fd)
+        descriptors.try_lock(fd)
     except OSError as error:
         owner = _read_at(fd, 20, 0).decode("ascii", "replace").strip()
         os.close(fd)
@@ -679,16 +692,3 @@ def _lock(path: Path) -> int:
         os.truncate(fd, 0)
         _write_at(fd, b"%d\n" % os.getpid(), 0)
     return fd
-
-
-def _try_lock(fd: int) -> None:
-    try:
-        import fcntl
-    except ImportError:
-        import msvcrt
-
-        # Lock a byte after the pid, so that others can still read the pid.
-        os.lseek(fd, 2**20, os.SEEK_SET)
-        msvcrt.locking(fd, msvcrt.LK_NBLCK, 1)  # type: ignore[attr-defined]
-        return
-    fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -14,6 +14,8 @@ from collections.abc import Iterable, Iterator
 from functools import singledispatch
 from pathlib import Path
 
+from ringleader._internal import descriptors
+
 DIRECTORY_MODE = 0o700
 FILE_MODE = 0o600
 _OTHERS = 0o077
@@ -35,7 +37,7 @@ def replace(path: Path, data: bytes) -> None:
     with open(new, "wb", opener=private) as file:
         file.write(data)
         file.flush()
-        os.fsync(file.fileno())
+        descriptors.sync(file.fileno())
     os.replace(new, path)
     sync_names(path.parent)
 
@@ -89,7 +91,7 @@ def sync_names(directory: Path) -> None:
         return
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(fd)
+        descriptors.sync(fd)
     finally:
         os.close(fd)
 

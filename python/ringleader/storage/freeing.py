@@ -5,13 +5,16 @@ from __future__ import annotations
 import _thread
 import contextlib
 import os
+import re
 import signal
 import sys
 from pathlib import Path
 
+from ringleader._internal import descriptors
 from ringleader.limits import FILE_LARGE_BYTES
 
 _one_at_a_time = _thread.allocate_lock()
+_DELETED = re.compile(r"deleted\.[0-9a-f]{16}")
 
 
 def _renew_lock() -> None:
@@ -27,7 +30,9 @@ if hasattr(os, "register_at_fork"):
 def unlink(path: Path) -> None:
     """Remove a file's name now, and leave the freeing of its blocks to `close`."""
     fd = -1
-    if os.name == "posix":  # elsewhere an open file cannot be deleted
+    if os.name == "nt":  # there, a deleted file may keep its name until its last reader closes it
+        path = path.rename(path.with_name(f"deleted.{os.urandom(8).hex()}"))
+    else:
         with contextlib.suppress(OSError):
             fd = os.open(path, os.O_RDONLY)
     try:
@@ -35,6 +40,25 @@ def unlink(path: Path) -> None:
     finally:
         if fd >= 0:
             close(fd)
+
+
+def is_deleted(name: str) -> bool:
+    """Return whether `unlink` gives files this name on Windows."""
+    return _DELETED.fullmatch(name) is not None
+
+
+def replace(old: Path, new: Path) -> None:
+    """Rename a file, and delete the one that has its new name.
+
+    That is atomic, except on Windows while a reader has the replaced file open.
+    """
+    try:
+        os.replace(old, new)
+    except PermissionError:
+        if os.name != "nt" or not new.is_file():
+            raise
+        unlink(new)
+        os.replace(old, new)
 
 
 def close(fd: int) -> None:
@@ -71,9 +95,9 @@ def _free(fd: int) -> None:
 def _shrink(fd: int, directory: Path) -> None:
     names = os.open(directory, os.O_RDONLY)
     try:
-        os.fsync(names)  # a crash must not bring the name back with a part of the bytes
+        descriptors.sync(names)  # a crash must not bring the name back with a part of the bytes
     finally:
         os.close(names)
     for size in reversed(range(0, os.fstat(fd).st_size, 2 * FILE_LARGE_BYTES)):
         os.ftruncate(fd, size)
-        os.fsync(fd)
+        descriptors.sync(fd)

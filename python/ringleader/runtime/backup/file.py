@@ -19,7 +19,7 @@ import msgspec
 from msgspec import Meta
 from msgspec.structs import replace
 
-from ringleader._internal import atomic
+from ringleader._internal import atomic, descriptors
 from ringleader.consensus.ready import SnapshotSource
 from ringleader.errors import FormatError, OutputExists, StorageError, VersionError
 from ringleader.limits import BACKUP_MANIFEST_BYTES_MAX, BACKUP_PIECE_BYTES, CELL_GROUP, SHARDS_MAX
@@ -331,7 +331,7 @@ class BackupWriter:
         self.begin()
         text = msgspec.json.encode(manifest)
         self.add(text + _TAIL.pack(len(text), hashlib.sha256(text).digest()))
-        os.fsync(self._file.fileno())
+        descriptors.sync(self._file.fileno())
         if hasattr(os, "posix_fadvise"):  # so that the disk is read, not its cache
             os.posix_fadvise(self._file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         self._reader(Path(self._file.name)).verify(report)

@@ -4,9 +4,16 @@ from __future__ import annotations
 
 import asyncio
 
+from ringleader._internal import descriptors, threads
+
 
 def new_loop() -> asyncio.AbstractEventLoop:
-    """Return a new event loop: that of uvloop, which is faster, if it is installed."""
+    """Return a new event loop: that of uvloop, which is faster, if it is installed.
+
+    Call this on the thread that will run the loop.
+    """
+    descriptors.reserve_standard()
+    threads.block_sigpipe()
     try:
         import uvloop
     except ImportError:

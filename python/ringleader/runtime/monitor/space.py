@@ -12,6 +12,7 @@ import time
 from collections.abc import Iterable
 from pathlib import Path
 
+from ringleader._internal import descriptors
 from ringleader.limits import POLL_PERIOD_S, SNAPSHOTS_SAVED_MAX, WAL_FILE_BYTES, WAL_SEGMENTS_MAX
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.monitor.logs import Logger
@@ -112,7 +113,7 @@ class DiskMonitor:
                 self._probed_s = now_s
                 with tempfile.TemporaryFile(buffering=0, dir=directory) as file:
                     file.write(b"?")
-                    os.fsync(file.fileno())
+                    descriptors.sync(file.fileno())
         except OSError as error:
             # Other errors, such as a lack of space or of file descriptors, do not mean that the
             # disk is broken.

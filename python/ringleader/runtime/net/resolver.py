@@ -12,6 +12,7 @@ import contextlib
 import errno
 import os
 import socket
+import sys
 import threading
 from collections.abc import Sequence
 from concurrent.futures import Future
@@ -94,6 +95,9 @@ async def _connect(family: socket.AddressFamily, address: Any) -> socket.socket:
     try:
         sock.setblocking(False)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if sys.platform == "win32":  # its default event loop has no `add_writer`
+            await loop.sock_connect(sock, address)
+            return sock
         if (number := sock.connect_ex(address)) == errno.EINPROGRESS:
             has_ended = asyncio.Event()
             loop.add_writer(sock.fileno(), has_ended.set)

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import resource
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -18,6 +17,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from ringleader._internal import descriptors
 from ringleader.consensus.driver import Transport
 from ringleader.consensus.message import Message
 from ringleader.consensus.paxos.messages import Accept
@@ -324,7 +324,7 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
 
     def _measure(self) -> dict[str, int]:
         """Return the values of ZooKeeper's `mntr` command that only the node knows."""
-        values = {"max_file_descriptor_count": resource.getrlimit(resource.RLIMIT_NOFILE)[0]}
+        values = {"max_file_descriptor_count": descriptors.open_max()}
         with suppress(OSError):
             values["open_file_descriptor_count"] = len(os.listdir("/dev/fd")) - 1
         replica = self.replica

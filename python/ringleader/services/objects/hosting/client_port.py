@@ -7,7 +7,6 @@ its loss could harm, and closing it is the answer to every violation of a limit.
 from __future__ import annotations
 
 import asyncio
-import resource
 import ssl
 from collections import Counter
 from collections.abc import Callable
@@ -16,6 +15,7 @@ from time import monotonic
 from typing import cast
 
 from ringleader import limits
+from ringleader._internal import descriptors
 from ringleader.errors import FormatError
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.groups.routing import Origin
@@ -67,8 +67,7 @@ class ClientPort(Worker):
 
     async def start(self) -> None:
         """Open the port, with limits that leave file descriptors for the log and the program."""
-        files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-        files = 2**30 if files == resource.RLIM_INFINITY else files
+        files = descriptors.open_max()
         wanted = min(limits.OBJECT_CLIENTS_MAX, self.runtime.config.limits.clients_max)
         self._connections_max = min(wanted, files // 2)
         self._handshakes_max = min(limits.OBJECT_HANDSHAKES_MAX, files // 8)

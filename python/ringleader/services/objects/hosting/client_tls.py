@@ -174,6 +174,8 @@ def _present(context: ssl.SSLContext, pem: bytes) -> None:
             memory.write(pem)
             context.load_cert_chain(f"/proc/self/fd/{memory.fileno()}")
     else:
-        with tempfile.NamedTemporaryFile(buffering=0) as file:  # only its owner can read it
-            file.write(pem)
-            context.load_cert_chain(file.name)
+        with tempfile.TemporaryDirectory() as folder:  # only its owner can enter it
+            path = os.path.join(folder, "key.pem")
+            with open(path, "wb") as file:  # Windows cannot read it until it is closed
+                file.write(pem)
+            context.load_cert_chain(path)

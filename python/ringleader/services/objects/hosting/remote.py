@@ -20,6 +20,7 @@ from itertools import count
 from typing import Any, cast
 
 from ringleader import limits
+from ringleader._internal.threads import block_sigpipe
 from ringleader.errors import FormatError, Unavailable
 from ringleader.kernels import hashing
 from ringleader.runtime.config.slots import shard_table
@@ -258,6 +259,7 @@ class RemoteDispatcher(Dispatcher):
     # --- the thread -----------------------------------------------------------------------------
 
     def _main(self) -> None:
+        block_sigpipe()
         try:
             with asyncio.Runner(loop_factory=lambda: self.loop) as runner:
                 runner.run(self._run())
