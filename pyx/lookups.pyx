@@ -2,8 +2,9 @@
 
 `DirectPath` decorates these methods of `Located` and of `Snapshot`. A compiled method answers a
 call by itself if the keys are exactly a list, a tuple or a NumPy array, there is one thread, and
-nulls are refused. It passes any other call on to the method that it decorates, which gives the same
-results and errors. Both take a locator's table from `self.table`, which a subclass may override.
+nulls are refused. With `exclude`, it must be the `Exclusion` that was used last. The method passes
+any other call on to the method that it decorates, which gives the same results and errors. Both
+take a locator's table from `self.table`, which a subclass may override.
 """
 
 cimport cython
@@ -20,6 +21,7 @@ from libc.string cimport memcpy, memset
 from csrc.direct cimport (
     RL_COLUMN_CALLS_CAPSULE, RL_TABLE_CALLS_CAPSULE, rl_column_calls, rl_table_calls,
 )
+from csrc.excluding cimport rl_prepared_table
 from csrc.keys cimport RL_BLOCK_KEYS, rl_keys, rl_scratch, rl_scratch_free
 
 from ringleader.errors import ColumnError, KeyTypeError
@@ -100,16 +102,18 @@ cdef class DirectPath:
         self._snapshots = _table_calls(self._kernels.snapshot)
         return 0
 
-    cdef object _table_of(self, Call *call, locator):
+    cdef object _table_of(self, Call *call, locator, exclude):
         """Fill the functions of `call`, and return the table. A snapshot is its own table."""
         if not (self._columns and self._rings and self._placers and self._snapshots):
             self._load()
         call.columns, call.table = self._columns, NULL
         call.is_snapshot = PyObject_TypeCheck(locator, self._snapshots.type)
         if call.is_snapshot:
-            call.table = self._snapshots
+            call.table = self._snapshots if exclude is None else NULL
             return locator
         table = locator.table
+        if exclude is not None:
+            table = rl_prepared_table(<list?>table.recent_exclusion, exclude, table)  # or None
         if Py_TYPE(table) == self._rings.type:
             call.table = self._rings
         elif Py_TYPE(table) == self._placers.type:
@@ -132,10 +136,10 @@ cdef class DirectPath:
 
 
 def _lookup(DirectPath path, general):
-    def lookup(self, keys, out=None, threads=1, nulls="refuse"):
+    def lookup(self, keys, out=None, threads=1, nulls="refuse", *, exclude=None):
         cdef Call call
         cdef uint32_t positions[RL_BLOCK_KEYS]
-        table = path._table_of(&call, self)
+        table = path._table_of(&call, self, exclude)
         column = path._open(&call, keys, threads, nulls)
         if column is not None and out is None:
             found = rl_array_new(call.keys.count, NPY_UINT32)
@@ -146,17 +150,17 @@ def _lookup(DirectPath path, general):
             if _fits(&call, column, out):  # a key's own code may have run meanwhile
                 memcpy(rl_array_data(out), positions, call.keys.count * sizeof(uint32_t))
                 return out
-        return general(self, keys, out, threads, nulls)
+        return general(self, keys, out, threads, nulls, **_option(exclude))
 
     return lookup
 
 
 def _lookup_names(DirectPath path, general):
-    def lookup_names(self, keys, *, to=None, threads=1, nulls="refuse"):
+    def lookup_names(self, keys, *, to=None, threads=1, nulls="refuse", exclude=None):
         cdef Call call
         cdef uint32_t *positions
         if to is None or (type(to) is str and <str>to == "numpy"):
-            table = path._table_of(&call, self)
+            table = path._table_of(&call, self, exclude)
             column = path._open(&call, keys, threads, nulls)
             if column is not None:
                 positions = <uint32_t *>_allocate(call.keys.count * sizeof(uint32_t))
@@ -165,19 +169,19 @@ def _lookup_names(DirectPath path, general):
                     return _names(&call, table, positions)
                 finally:
                     PyMem_Free(positions)
-        return general(self, keys, to=to, threads=threads, nulls=nulls)
+        return general(self, keys, to=to, threads=threads, nulls=nulls, **_option(exclude))
 
     return lookup_names
 
 
 def _group_keys(DirectPath path, general):
-    def group_keys(self, keys, *, rows=False, threads=1, nulls="refuse"):
+    def group_keys(self, keys, *, rows=False, threads=1, nulls="refuse", exclude=None):
         cdef Call call
         cdef uint64_t *room
         cdef uint32_t *positions
         cdef size_t count
         if rows is False or rows is True:
-            table = path._table_of(&call, self)
+            table = path._table_of(&call, self, exclude)
             held = keys
             if rows is False and (type(keys) is list or type(keys) is tuple):
                 held = PySequence_List(keys)  # to be sorted, and cut into batches
@@ -194,9 +198,14 @@ def _group_keys(DirectPath path, general):
                     )
                 finally:
                     PyMem_Free(room)
-        return general(self, keys, rows=rows, threads=threads, nulls=nulls)
+        return general(self, keys, rows=rows, threads=threads, nulls=nulls, **_option(exclude))
 
     return group_keys
+
+
+cdef dict _option(exclude):
+    """The argument `exclude`, if it was given. A snapshot has none."""
+    return {} if exclude is None else {"exclude": exclude}
 
 
 cdef bint _fits(const Call *call, column, out) except -1:

@@ -60,6 +60,11 @@ cdef class State:
     # Number of nodes that are live or have a cell. No key can reach more.
     cdef readonly size_t met_max
 
+    @property
+    def shape(self):
+        """The power of the number of partitions, and the most nodes that hold one."""
+        return self._table.power, self._table.rows
+
     def __init__(
         self, uint32_t kind, uint64_t seed, uint64_t seed_hi, const uint32_t[:, ::1] cells not None,
         uint32_t full_rows, const uint32_t[:, ::1] tiers not None, size_t tier_count,

@@ -14,6 +14,7 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memset
 
 from csrc.direct cimport RL_TABLE_CALLS_CAPSULE, rl_decimal, rl_table_calls
+from csrc.excluding cimport rl_prepared_table, rl_surely_lacks
 from csrc.hash cimport rl_hash_bytes, rl_hash_spans, rl_hash_words, rl_span
 from csrc.keys cimport RL_BLOCK_KEYS, RL_KEYS_CAPSULE, rl_keys, rl_scratch, rl_scratch_free
 from csrc.placer cimport RL_PLACER_CAPSULE, rl_placer, rl_placer_word_spans
@@ -71,7 +72,7 @@ cdef class Placer:
 
     `state` is None when no node has a positive weight.  `nodes` is a tuple, or another sequence
     that creates its items on demand and has `names`. If its `is_numbered` is true, each name is the
-    decimal text of its position.
+    decimal text of its position. `names` saves listing the names of a tuple again.
     """
 
     cdef const rl_placer *_placer
@@ -82,15 +83,22 @@ cdef class Placer:
     cdef readonly Py_ssize_t live_count
     # Policy -> its replica kernel on this placer (placement/located.py).
     cdef readonly dict policies
+    # A cell with the last `Exclusion` and the table without its nodes (placement/exclusion.py).
+    cdef readonly list recent_exclusion
 
     def __cinit__(self, *args, **kwargs):
         self.policies = {}
+        self.recent_exclusion = [None]
 
-    def __init__(self, object state, object nodes not None):
+    def __init__(self, object state, object nodes not None, tuple names=None):
         if self.nodes is not None:
             raise TypeError("the placer is already initialised and may be in use")
         self.nodes = nodes
-        if isinstance(nodes, tuple):
+        if names is not None:
+            if len(names) != len(nodes):
+                raise ValueError(f"{len(names)} names for {len(nodes)} nodes")
+            self.names = names
+        elif isinstance(nodes, tuple):
             self.names = tuple([node.name for node in <tuple>nodes])
         else:
             self.names = nodes.names
@@ -182,6 +190,19 @@ cdef class Placer:
     def walk(self, key, n):
         """The positions of the first `n` distinct nodes of one key, as a list."""
         return self._walk(key, n, False)
+
+    def walk_names(self, key, n):
+        """The names of the first `n` distinct nodes of one key, as a list."""
+        return self._walk(key, n, True)
+
+    cdef bint _can_give(self, n) except -1:
+        """Whether the placer is known to have enough nodes for a number or a policy."""
+        if type(n) is int:
+            return PyNumber_AsSsize_t(n, NULL) <= self.live_count
+        try:
+            return n in self.policies
+        except TypeError:  # not hashable, so not a policy
+            return False
 
     cdef list _walk(self, key, n, bint as_names):
         cdef size_t wanted = <size_t>self._check_wanted(n), at
@@ -362,25 +383,45 @@ cdef class PlacerBase:
             key = self._int_key(key)
         return placer._name(placer._owner(key))
 
-    def get_node(self, key):
+    def get_node(self, key, *, exclude=None):
         """The name of the node that owns `key`; the same as `locator[key]`.
+
+        Args:
+            exclude: names of nodes to leave out, or an `Exclusion` of them, which is faster if you
+                use it many times. Unknown names are ignored.
 
         Raises:
             KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key.
-            EmptyRingError: no node has a positive weight.
+            EmptyRingError: no node has a positive weight, or all that have one are excluded.
+            NodeTypeError: `exclude` is not a collection of names.
         """
         cdef Placer placer = <Placer>rl_cell_take(self._cell)
         if self._int_key is not None and PyIndex_Check(key):
             key = self._int_key(key)
-        return placer._name(placer._owner(key))
+        if exclude is None:
+            return placer._name(placer._owner(key))
+        prepared = rl_prepared_table(placer.recent_exclusion, exclude, placer)
+        if type(prepared) is Placer:
+            return (<Placer>prepared)._name((<Placer>prepared)._owner(key))
+        if self._skips_excluded:
+            name = placer._name(placer._owner(key))
+            if rl_surely_lacks(exclude, name):
+                return name
+        return self._nodes_among(placer, key, 1, exclude, False)[0]
 
     def _replicas(self, Placer table, n):
         """The replica kernel for a policy on `table`. A subclass implements it."""
         table._check_wanted(n)
         raise NotImplementedError
 
-    def get_nodes(self, key, n):
+    def get_nodes(self, key, n, *, exclude=None, allow_fewer=False):
         """The names of the key's replicas, owner first: `n` distinct nodes, or those of a policy.
+
+        Args:
+            exclude: names of nodes to leave out, or an `Exclusion` of them, which is faster if you
+                use it many times. Unknown names are ignored.
+            allow_fewer: if there are too few nodes, return those that there are, and raise no
+                `TooFewNodes`. A policy takes what each datacenter has. One node is still needed.
 
         Raises:
             TooFewNodes: fewer than `n` nodes have a positive weight, or n < 1.
@@ -390,6 +431,17 @@ cdef class PlacerBase:
             EmptyRingError: no node has a positive weight.
         """
         cdef Placer placer = <Placer?>self.table  # a subclass may override the property
+        if exclude is not None or allow_fewer is not False:
+            other = placer
+            if exclude is not None:
+                other = rl_prepared_table(placer.recent_exclusion, exclude, placer)
+            if (
+                type(other) is not Placer
+                or type(allow_fewer) is not bool
+                or not (<Placer>other)._can_give(n)
+            ):
+                return self._nodes_among(placer, key, n, exclude, allow_fewer)
+            placer = <Placer>other
         if self._int_key is not None and PyIndex_Check(key):
             key = self._int_key(key)
         if PyIndex_Check(n):

@@ -13,6 +13,7 @@ from libc.stdlib cimport calloc, free, qsort
 from libc.string cimport memcpy, memset
 
 from csrc.direct cimport RL_TABLE_CALLS_CAPSULE, rl_table_calls
+from csrc.excluding cimport rl_prepared_table, rl_surely_lacks
 from csrc.hash cimport (
     rl_hash_bytes, rl_hash_spans, rl_hash_words, rl_hasher, rl_hasher_init, rl_span,
 )
@@ -184,12 +185,15 @@ cdef class Table:
     cdef readonly dict policies
     # A cell with the last policy of `get_nodes` and its `names`: a policy hashes in Python.
     cdef list _recent
+    # A cell with the last `Exclusion` and the table without its nodes (placement/exclusion.py).
+    cdef readonly list recent_exclusion
     cdef rl_ring_view _view
     cdef object _capsule
 
     def __cinit__(self, *args, **kwargs):
         self.policies = {}
         self._recent = [None]
+        self.recent_exclusion = [None]
         self._capsule = PyCapsule_New(&self._view, RL_RING_CAPSULE, NULL)
 
     def __init__(
@@ -466,6 +470,29 @@ cdef class Table:
         table._patch_slices(self, reuses)
         return table
 
+    def without(self, positions):
+        """A table with the same nodes, in which those at `positions` have no points."""
+        cdef Table table = Table.__new__(Table)
+        cdef Py_ssize_t position
+        cdef size_t point, total = 0
+        cdef uint32_t[::1] ends = _empty(<size_t>len(self.nodes), 4)
+        table._hasher, table.nodes, table.has_given_tokens = self._hasher, self.nodes, True
+        table._counts = _copied(self._counts)
+        for position in positions:
+            self.points_at(position)  # checks it
+            table._counts[position] = 0
+        for position in range(len(self.nodes)):
+            ends[position] = <uint32_t>total
+            total += table._counts[position]
+        cdef uint64_t[::1] tokens = _empty(total, 8)
+        for point in range(self._ring.count):
+            position = self._ranks[self._owners[point]]
+            if table._counts[position]:
+                tokens[ends[position]] = self._tokens[point]
+                ends[position] += 1
+        table._build(tokens)
+        return table
+
     @property
     def names(self):
         """The nodes' names, by position."""
@@ -644,6 +671,22 @@ cdef class Table:
             at += size
         return True
 
+    cdef bint _can_give(self, n) except -1:
+        """Whether the table is known to have enough nodes for a number or a policy."""
+        if type(n) is int:
+            return PyNumber_AsSsize_t(n, NULL) <= self.live_count
+        cdef tuple recent = <tuple>rl_cell_take(self._recent)
+        if recent is not None and recent[0] is n:
+            return True
+        try:
+            return n in self.policies
+        except TypeError:  # not hashable, so not a policy
+            return False
+
+    def walk_names(self, key, n):
+        """The names of the first `n` distinct nodes of one key, as a list."""
+        return self._walk(key, n)
+
     cdef list _walk(self, key, n):
         cdef uint32_t few[RL_WALK_LINEAR]
         cdef uint32_t[::1] many
@@ -811,10 +854,9 @@ cdef class RingBase:
         """The current table: a snapshot that later changes do not affect."""
         return self._table()
 
-    cdef inline object _owner_name(self, key):
+    cdef inline object _owner_name(self, Table table, key):
         if self._int_key is not None and PyIndex_Check(key):
             key = self._int_key(key)
-        cdef Table table = self._table()
         cdef uint64_t value = _hash(&table._hasher, key)
         if table._ring.count == 0:
             _raise_empty(table.nodes)
@@ -822,26 +864,46 @@ cdef class RingBase:
 
     def __getitem__(self, key):
         """The name of the node that owns `key`."""
-        return self._owner_name(key)
+        return self._owner_name(self._table(), key)
 
-    def get_node(self, key):
+    def get_node(self, key, *, exclude=None):
         """The name of the node that owns `key`; the same as `ring[key]`.
+
+        Args:
+            exclude: names of nodes to leave out, or an `Exclusion` of them, which is faster if you
+                use it many times. Unknown names are ignored.
 
         Raises:
             KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key.
-            EmptyRingError: no node has a positive weight.
+            EmptyRingError: no node has a positive weight, or all that have one are excluded.
+            NodeTypeError: `exclude` is not a collection of names.
         """
-        return self._owner_name(key)
+        cdef Table table = self._table()
+        if exclude is None:
+            return self._owner_name(table, key)
+        prepared = rl_prepared_table(table.recent_exclusion, exclude, table)
+        if type(prepared) is Table:
+            return self._owner_name(<Table>prepared, key)
+        name = self._owner_name(table, key)
+        if self._skips_excluded and rl_surely_lacks(exclude, name):
+            return name
+        return self._nodes_among(table, key, 1, exclude, False)[0]
 
     def _replicas(self, Table table, n):
         """The replica kernel for a policy on `table`. A subclass implements it."""
         table._check_wanted(n)
         raise NotImplementedError
 
-    def get_nodes(self, key, n):
+    def get_nodes(self, key, n, *, exclude=None, allow_fewer=False):
         """The names of the first `n` distinct nodes clockwise from `key`, owner first.
 
         If `n` is a policy (`Replicas`), returns the first nodes that satisfy it.
+
+        Args:
+            exclude: names of nodes to leave out, or an `Exclusion` of them, which is faster if you
+                use it many times. Unknown names are ignored.
+            allow_fewer: if there are too few nodes, return those that there are, and raise no
+                `TooFewNodes`. A policy takes what each datacenter has. One node is still needed.
 
         Raises:
             TooFewNodes: fewer than `n` nodes have a positive weight, or n < 1.
@@ -854,6 +916,17 @@ cdef class RingBase:
         so it may visit all points if a few nodes have nearly all the weight.
         """
         cdef Table table = self._table()
+        if exclude is not None or allow_fewer is not False:
+            other = table
+            if exclude is not None:
+                other = rl_prepared_table(table.recent_exclusion, exclude, table)
+            if (
+                type(other) is not Table
+                or type(allow_fewer) is not bool
+                or not (<Table>other)._can_give(n)
+            ):
+                return self._nodes_among(table, key, n, exclude, allow_fewer)
+            table = <Table>other
         if self._int_key is not None and PyIndex_Check(key):
             key = self._int_key(key)
         if PyIndex_Check(n):

@@ -28,6 +28,8 @@ from ringleader import HashRing
 ring = HashRing({f"node-{number}": 1 + number % 2 for number in range(30)})
 ring["key"], ring.get_node(7), ring.get_nodes("key", 20), ring.snapshot()["key"], repr(ring)
 ring.add_node("a"), ring.set_weight("a", 2), ring.update_node("a", zone="z"), ring.remove_node("a")
+ring.get_nodes("key", 40, exclude={"node-1"}, allow_fewer=True)
+ring.get_node("key", exclude=ringleader.Exclusion(["node-2"]))
 assert ring.copy() == ring
 """,
     "from ringleader import hashing; hashing.xxh3_64('key')",

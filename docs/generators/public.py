@@ -80,6 +80,7 @@ PAGES = (
                     Entry("ringleader.HashRing", ALL, inherited=True),
                     Entry("ringleader.Node", "with_weight"),
                     Entry("ringleader.Replicas", "parse check choose handoffs"),
+                    Entry("ringleader.Exclusion"),
                     Entry(
                         "ringleader.placement.RingStats",
                         "load peak_to_mean least_to_mean deviation",
@@ -169,6 +170,16 @@ PAGES = (
                     Entry("ringleader.placement.BoundedKeys", ALL),
                     Entry("ringleader.placement.bounded_keys.Move"),
                 ),
+            ),
+            Section(
+                "Shuffle sharding",
+                (
+                    Entry("ringleader.placement.ShuffleShards", ALL),
+                    Entry("ringleader.placement.Subset", constructor=False),
+                    Entry("ringleader.placement.Overlap", "share most_shared", constructor=False),
+                ),
+                "See [how to give each tenant its own "
+                "servers](../../howto/router.md#give-each-tenant-its-own-servers).",
             ),
             Section(
                 "Fixed partitions",

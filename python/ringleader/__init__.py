@@ -28,11 +28,12 @@ from ringleader._internal.lazy import lazy_exports
 TYPE_CHECKING = False  # importing `typing` would take longer than all the rest
 if TYPE_CHECKING:
     from ringleader.capi import get_c_sources, get_include
-    from ringleader.placement import HashRing, Node, Replicas, Snapshot
+    from ringleader.placement import Exclusion, HashRing, Node, Replicas, Snapshot
     from ringleader.placement.mapped import MappedRing, open_mapped, save_mapped
 
 #: Names that are imported on first use, and their modules.
 _HOMES = {
+    "Exclusion": "placement.exclusion",
     "HashRing": "placement.ring",
     "MappedRing": "placement.mapped",
     "Node": "placement.node",
@@ -45,6 +46,7 @@ _HOMES = {
 }
 
 __all__ = [
+    "Exclusion",
     "HashRing",
     "MappedRing",
     "Node",

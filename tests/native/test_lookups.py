@@ -199,6 +199,7 @@ def test_the_methods_look_like_methods_in_python() -> None:
         "rows",
         "threads",
         "nulls",
+        "exclude",
     ]
     assert "each node one batch" in str(ring.group_keys.__doc__)
     assert pickle.loads(pickle.dumps(ring.lookup_names))(keys=["a"]).tolist() == [ring["a"]]

@@ -86,6 +86,7 @@ class State:
             if position >= len(tiers):
                 raise ValueError(f"invalid live position {position}")
         self.full_rows = full_rows
+        self.shape = (self.power, rows)
         held = {position for row in self.rows for position in row}
         self.takes = held & set(self.live)
         self.met_max = len((held | set(self.live)) - {NO_POSITION})

@@ -69,10 +69,15 @@ def rehash_replicas(state: State, value: int, wanted: int) -> list[int]:
 class Placer:
     """Nodes and an algorithm's state over them."""
 
-    def __init__(self, state: Any, nodes: Sequence[Any]) -> None:
+    def __init__(
+        self, state: Any, nodes: Sequence[Any], names: tuple[str, ...] | None = None
+    ) -> None:
+        if names is not None and len(names) != len(nodes):
+            raise ValueError(f"{len(names)} names for {len(nodes)} nodes")
         self.state = state
         self.nodes = nodes
         self.policies: dict[Any, Any] = {}
+        self.recent_exclusion: list[Any] = [None]
         self.live_count = 0 if state is None else len(state.live)
         if state is not None and len(state.live) and state.live[-1] >= len(nodes):
             raise ValueError(f"the state has more than {len(nodes)} nodes")
@@ -134,6 +139,9 @@ class Placer:
         data = key_bytes(key)
         return int(self.state.owner(self.state.hash(data)))
 
+    def walk_names(self, key: Any, n: int) -> list[str]:
+        return [self.nodes[position].name for position in self.walk(key, n)]
+
     def walk(self, key: Any, n: int) -> list[int]:
         wanted = self.check_wanted(n)
         data = key_bytes(key)
@@ -145,6 +153,7 @@ class PlacerBase:
 
     _placer = Placer(None, ())
     _int_key: Any = None  # or a function that replaces an int key
+    _nodes_among: Callable[..., list[str]]  # a subclass implements it
 
     def _publish(self, placer: Placer) -> None:
         self._placer = placer
@@ -160,14 +169,18 @@ class PlacerBase:
         name: str = placer.nodes[placer.owner(key)].name
         return name
 
-    def get_node(self, key: Any) -> str:
-        return self[key]
+    def get_node(self, key: Any, *, exclude: Any = None) -> str:
+        return self[key] if exclude is None else self.get_nodes(key, 1, exclude=exclude)[0]
 
     def _replicas(self, table: Placer, n: Any) -> Any:
         table.check_wanted(n)
         raise NotImplementedError
 
-    def get_nodes(self, key: Any, n: Any) -> list[str]:
+    def get_nodes(
+        self, key: Any, n: Any, *, exclude: Any = None, allow_fewer: bool = False
+    ) -> list[str]:
+        if exclude is not None or allow_fewer is not False:
+            return self._nodes_among(self.table, key, n, exclude, allow_fewer)
         placer = self.table
         if self._int_key is not None:
             key = self._int_key(key)

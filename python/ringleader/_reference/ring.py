@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import operator
 from bisect import bisect_left
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, final
 
 import numpy as np
@@ -66,6 +66,7 @@ class Table:
             raise ValueError(f"{len(counts)} counts for {len(nodes)} nodes")
         self.settings = (kind, seed, seed_hi)
         self.policies: dict[Any, Any] = {}
+        self.recent_exclusion: list[Any] = [None]
         self.nodes = nodes
         self._counts = [int(count) for count in counts]
         self._hash = hash_function(kind, seed, seed_hi)
@@ -100,6 +101,18 @@ class Table:
     @property
     def nbytes(self) -> int:
         return 16 * len(self._tokens)
+
+    def without(self, positions: Iterable[int]) -> Table:
+        counts = list(self._counts)
+        for position in positions:
+            self.points_at(position)  # checks it
+            counts[position] = 0
+        points = sorted(zip(self._owners, self._tokens, strict=True))
+        tokens = [token for owner, token in points if counts[owner]]
+        return Table(*self.settings, self.nodes, counts, tokens)
+
+    def walk_names(self, key: Any, n: int) -> list[str]:
+        return [self.nodes[position].name for position in self.walk(key_bytes(key), n)]
 
     def points_at(self, position: int) -> int:
         if not 0 <= position < len(self.nodes):
@@ -190,6 +203,7 @@ class RingBase:
 
     _table = Table(0, 0, 0, (), ())
     _int_key: Any = None  # or a function that replaces an int key
+    _nodes_among: Callable[..., list[str]]  # a subclass implements it
 
     def _build(
         self,
@@ -267,14 +281,18 @@ class RingBase:
         name: str = table.nodes[table.owner(data)].name
         return name
 
-    def get_node(self, key: Any) -> str:
-        return self[key]
+    def get_node(self, key: Any, *, exclude: Any = None) -> str:
+        return self[key] if exclude is None else self.get_nodes(key, 1, exclude=exclude)[0]
 
     def _replicas(self, table: Table, n: Any) -> Any:
         table.check_wanted(n)
         raise NotImplementedError
 
-    def get_nodes(self, key: Any, n: Any) -> list[str]:
+    def get_nodes(
+        self, key: Any, n: Any, *, exclude: Any = None, allow_fewer: bool = False
+    ) -> list[str]:
+        if exclude is not None or allow_fewer is not False:
+            return self._nodes_among(self.table, key, n, exclude, allow_fewer)
         if self._int_key is not None:
             key = self._int_key(key)
         table = self._table

@@ -54,6 +54,10 @@ PROBES_MAX: Final = 1024
 REPLICAS_MAX: Final = 255
 #: Policies whose precomputed tables a locator caches. The oldest is dropped for a new one.
 POLICIES_CACHED_MAX: Final = 8
+#: Plain sets of excluded nodes whose tables a locator caches. The oldest is dropped for a new one.
+EXCLUSIONS_CACHED_MAX: Final = 8
+#: Subsets of tenants that a `ShuffleShards` caches. A full cache is emptied.
+SUBSETS_CACHED_MAX: Final = 4096
 #: Table of the successors of all points of a ring, for one policy. If it would be larger, the ring
 #: is walked for every key.
 SUCCESSORS_BYTES_MAX: Final = 2**28

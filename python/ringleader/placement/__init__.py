@@ -8,6 +8,7 @@ if TYPE_CHECKING:
     from ringleader.placement.bounded import BoundedLoads, assign_bounded
     from ringleader.placement.bounded_keys import BoundedKeys
     from ringleader.placement.envoy import EnvoyRing
+    from ringleader.placement.exclusion import Exclusion
     from ringleader.placement.foreign import IntKeyWarning
     from ringleader.placement.jump import JumpHash
     from ringleader.placement.ketama import KetamaRing
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
     from ringleader.placement.rendezvous import Rendezvous
     from ringleader.placement.ring import HashRing
     from ringleader.placement.ringfile import load_locator, load_ring, locator_from_bytes
+    from ringleader.placement.shuffle import Overlap, ShuffleShards, Subset
     from ringleader.placement.slots import RedisSlots
     from ringleader.placement.snapshot import Snapshot
     from ringleader.placement.stats import RingStats, SampledStats
@@ -38,6 +40,7 @@ _HOMES = {
     "BoundedLoads": "bounded",
     "Drop": "plan",
     "EnvoyRing": "envoy",
+    "Exclusion": "exclusion",
     "HashRing": "ring",
     "IntKeyWarning": "foreign",
     "JumpHash": "jump",
@@ -52,6 +55,7 @@ _HOMES = {
     "NO_NODE": "owners",
     "NginxRing": "nginx",
     "Node": "node",
+    "Overlap": "shuffle",
     "PartitionStats": "partitions",
     "Partitions": "partitions",
     "Plan": "plan",
@@ -62,9 +66,11 @@ _HOMES = {
     "Replicas": "topology",
     "RingStats": "stats",
     "SampledStats": "stats",
+    "ShuffleShards": "shuffle",
     "Snapshot": "snapshot",
     "Space": "ranges",
     "Step": "plan",
+    "Subset": "shuffle",
     "TokenRing": "tokens",
     "Transfer": "plan",
     "assign_bounded": "bounded",
@@ -81,6 +87,7 @@ __all__ = [
     "BoundedLoads",
     "Drop",
     "EnvoyRing",
+    "Exclusion",
     "HashRing",
     "IntKeyWarning",
     "JumpHash",
@@ -94,6 +101,7 @@ __all__ = [
     "MultiProbe",
     "NginxRing",
     "Node",
+    "Overlap",
     "PartitionStats",
     "Partitions",
     "Plan",
@@ -104,9 +112,11 @@ __all__ = [
     "Replicas",
     "RingStats",
     "SampledStats",
+    "ShuffleShards",
     "Snapshot",
     "Space",
     "Step",
+    "Subset",
     "TokenRing",
     "Transfer",
     "assign_bounded",

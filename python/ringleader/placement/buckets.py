@@ -19,6 +19,7 @@ from ringleader.errors import FormatError, VersionError, WeightError
 from ringleader.hashing import resolve_hash
 from ringleader.placement import saved
 from ringleader.placement.bases import CopyMixin
+from ringleader.placement.exclusion import drained
 from ringleader.placement.located import (
     checked_names,
     found_position,
@@ -84,6 +85,7 @@ class BucketLocator(CopyMixin, SampledLocator):
     _settings: tuple[str, int]
     _now: Buckets
     _changing: forks.Lock
+    _skips_excluded = False  # replicas are rehashed, but the keys of a removed node are not
 
     # --- defined by each algorithm --------------------------------------------------------------
 
@@ -269,6 +271,16 @@ class BucketLocator(CopyMixin, SampledLocator):
             count, removed = self._freed(now, position)
             of[position] = NO_BUCKET
         self._adopt(Buckets(swapped(now.nodes, node), of, count, removed))
+
+    def _drain(self, positions: frozenset[int]) -> kernels.placer.Placer:
+        now = self._now
+        now = now._replace(nodes=drained(now.nodes, positions), of=now.of.copy())
+        for position in sorted(positions):
+            count, removed = self._freed(now, position)
+            now.of[position] = NO_BUCKET
+            now = now._replace(bucket_count=count, removed=removed)
+        self._adopt(now)
+        return self.table
 
     def _with(self, now: Buckets, added: Node) -> Buckets:
         nodes = joined(now.nodes, [added])

@@ -213,6 +213,7 @@ class JumpHash(CopyMixin, PlacerLocator):
 
     _hash: str
     _seed: int
+    _rehashes = True
 
     def __init__(
         self,

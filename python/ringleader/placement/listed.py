@@ -16,6 +16,7 @@ from numpy.typing import NDArray
 from ringleader import forks, limits
 from ringleader.errors import FormatError, LimitError, WeightError
 from ringleader.placement import foreign, saved
+from ringleader.placement.exclusion import drained
 from ringleader.placement.located import checked_names, found_position, heading, joined
 from ringleader.placement.node import Node, as_node, sorted_nodes
 from ringleader.placement.points import PointRing
@@ -61,6 +62,7 @@ class ListedRing(PointRing):
     _changing: forks.Lock
     _servers: tuple[str, ...]
     _settings: tuple[Any, ...]
+    _skips_excluded = False  # the points of a server may depend on the other servers
 
     def _start(self, listed: Sequence[Node], *settings: Any, int_keys: str | None) -> None:
         self._int_key = foreign.IntKeys(int_keys)
@@ -200,6 +202,11 @@ class ListedRing(PointRing):
         """
         with self._changing:
             self._swap(self.node(name).with_weight(weight))
+
+    def _drain(self, positions: frozenset[int]) -> Any:
+        by_name = {node.name: node for node in drained(self.nodes, positions)}
+        self._settle([by_name[name] for name in self._servers])
+        return self.table
 
     def _swap(self, node: Node) -> None:
         self._settle([node if old.name == node.name else old for old in self._listed()])

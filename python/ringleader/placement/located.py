@@ -15,8 +15,10 @@ from ringleader.errors import (
     LimitError,
     NodeNotFound,
     NodeTypeError,
+    PolicyError,
     SettingError,
     SpaceError,
+    TooFewNodes,
 )
 from ringleader.placement.bases import DIRECT, TableLocator
 from ringleader.placement.node import Node, replaced
@@ -32,7 +34,7 @@ if TYPE_CHECKING:
 
     from ringleader import keys as columns
     from ringleader.keys import Kernel, Key, KeyColumn
-    from ringleader.placement import owners, snapshot, topology
+    from ringleader.placement import exclusion, owners, snapshot, topology
     from ringleader.placement.locator import Placing as Placing
     from ringleader.placement.locator import Table as Table
     from ringleader.placement.movement import Movement
@@ -43,6 +45,7 @@ else:
     from _functools import partial  # `functools` is slow to import
 
     np, columns = LazyModule("numpy"), LazyModule("ringleader.keys")
+    exclusion = LazyModule("ringleader.placement.exclusion")
     owners = LazyModule("ringleader.placement.owners")
     snapshot = LazyModule("ringleader.placement.snapshot")
     topology = LazyModule("ringleader.placement.topology")
@@ -89,6 +92,16 @@ class Located(TableLocator):
 
         @property
         def table(self) -> Table: ...
+
+    # How `exclude` works for this algorithm (exclusion.py).
+    #: Whether the right answer is to skip the excluded nodes in the order of `get_nodes`.
+    _skips_excluded = True
+    #: Whether that order is the one of `rl_placer_rehash_replicas`.
+    _rehashes = False
+    #: None, or a method for a copy that nobody else sees. It takes a frozenset of positions, and
+    #: returns the table in which these nodes have the weight 0.
+    _drain: Any = None
+    _tables_without: Any = None
 
     @property
     def nodes(self) -> tuple[Node, ...]:
@@ -192,7 +205,7 @@ class Located(TableLocator):
         """
         return None if self._int_key is None else self._int_key.choice
 
-    def snapshot(self) -> Snapshot:
+    def snapshot(self, *, exclude: Iterable[str | Node] | None = None) -> Snapshot:
         """Return an immutable `Snapshot` of the locator in O(1), for threads and compiled code.
 
             >>> from ringleader import HashRing
@@ -202,18 +215,65 @@ class Located(TableLocator):
             >>> snapshot["user:42"], ring["user:42"]
             ('cache-3', 'cache-2')
 
+        Args:
+            exclude: nodes that all lookups in the snapshot leave out, as in `lookup`.
+
         Raises:
             EmptyRingError: no node has a positive weight.
         """
-        return self._lookup_snapshot()
+        return self._lookup_snapshot(exclude)
 
-    def _lookup_snapshot(self) -> Snapshot:
+    def _lookup_snapshot(self, exclude: Iterable[str | Node] | None = None) -> Snapshot:
         """`snapshot`, also where that name has another meaning. The C API calls it."""
-        table, ints = self.table, getattr(self, "_int_key", None)
+        table, ints = self._table_without(exclude), getattr(self, "_int_key", None)
         table.check_wanted(1)
         nodes, choice = table.nodes, None if ints is None else ints.choice
         names = _NodeNames(nodes) if isinstance(nodes, tuple) else table.names
         return snapshot.Snapshot(table, names, choice, ints if choice is None else None)
+
+    def _table_without(self, exclude: Iterable[str | Node] | None) -> Table:
+        """The current table, or one without these nodes in which positions are the same."""
+        table: Table = self.table
+        if exclude is not None:
+            table = exclusion.table_without(self, table, exclude)
+        return table
+
+    def _nodes_among(
+        self, table: Any, key: Key, n: Any, exclude: Any, allow_fewer: bool
+    ) -> list[str]:
+        """`get_nodes` with its options. The kernels answer by themselves where they can."""
+        if exclude is not None:
+            table = exclusion.table_without(self, table, exclude)
+        n = self._possible(table, n, exclude, allow_fewer)
+        if self._int_key is not None and hasattr(key, "__index__"):
+            key = self._int_key(key)
+        if type(n) is not int:
+            return self._replicas(table, n).names(table, key)
+        names: list[str] = table.walk_names(key, n)
+        return names
+
+    def _possible(self, table: Any, n: Any, exclude: Any, allow_fewer: bool) -> Any:
+        """The int or the policy that the table will satisfy when it is asked for `n`."""
+        if allow_fewer is not False:
+            exclusion.check_allow_fewer(allow_fewer)
+            table.check_wanted(1)
+        try:
+            if type(n) is int or not isinstance(n, topology.Replicas):
+                if allow_fewer and hasattr(n, "__index__") and n > table.live_count:
+                    n = table.live_count
+                return table.check_wanted(n)
+            if allow_fewer and n not in table.policies:
+                kept = table.policies.get((n, "fewer"))
+                if kept is None:
+                    kept = exclusion.PossiblePolicy(table, n)
+                    self._remember(table, (n, "fewer"), kept)
+                n = kept.policy
+            self._replicas(table, n)
+        except (TooFewNodes, PolicyError) as error:
+            if exclude is None:
+                raise
+            raise type(error)(f"{error}; excluded nodes count as nodes of weight 0") from None
+        return n
 
     def _keyed(self, kernel: Kernel) -> Kernel:
         """`kernel`, with int keys hashed as `int_keys` says."""
@@ -227,6 +287,8 @@ class Located(TableLocator):
         out: NDArray[np.uint32] | None = None,
         threads: int = 1,
         nulls: Nulls = "refuse",
+        *,
+        exclude: Iterable[str | Node] | None = None,
     ) -> NDArray[np.uint32]:
         """Look up many keys at once, and return the position in `nodes` of each key's owner.
 
@@ -247,6 +309,8 @@ class Located(TableLocator):
             nulls: what to do with missing keys (null, masked, None, NaN, NA). "refuse" raises an
                 error. "skip" leaves their rows out. "keep" gives them the position `NO_NODE`, which
                 is 2**32 - 1. "skip" and "keep" copy the keys, and need pyarrow for an Arrow column.
+            exclude: names of nodes to leave out, or an `Exclusion` of them, which is faster if you
+                use it many times. Unknown names are ignored. Positions still refer to all `nodes`.
 
         Returns:
             `out`, or a new uint32 array of shape (len(keys),).
@@ -256,9 +320,10 @@ class Located(TableLocator):
                 index.
             ColumnError: an Arrow column is damaged.
             OutputError, OutputTypeError: `out` does not fit. Nothing was written.
-            EmptyRingError: no node has a positive weight.
+            EmptyRingError: no node has a positive weight, or all that have one are excluded.
+            NodeTypeError: `exclude` is not a collection of names.
         """
-        table = self.table
+        table = self._table_without(exclude)
         table.check_wanted(1)
         if nulls != "refuse":
             return owners.with_nulls(partial(self._lookup_in, table, threads), keys, nulls, out)
@@ -276,6 +341,7 @@ class Located(TableLocator):
         to: Library | None = None,
         threads: int = 1,
         nulls: Nulls = "refuse",
+        exclude: Iterable[str | Node] | None = None,
     ) -> Any:
         """Return the name of each key's owner. Another thread may change the nodes meanwhile.
 
@@ -295,12 +361,18 @@ class Located(TableLocator):
         Raises:
             MissingExtra: the library is not installed.
         """
-        table = self.table
+        table = self._table_without(exclude)
         return owners.named(partial(self._lookup_in, table, threads), table.names, keys, to, nulls)
 
     @DIRECT.group_keys
     def group_keys(
-        self, keys: KeyColumn, *, rows: bool = False, threads: int = 1, nulls: Nulls = "refuse"
+        self,
+        keys: KeyColumn,
+        *,
+        rows: bool = False,
+        threads: int = 1,
+        nulls: Nulls = "refuse",
+        exclude: Iterable[str | Node] | None = None,
     ) -> dict[str, Any]:
         """Group the keys by the name of their owner, so that you can send each node one batch.
 
@@ -318,7 +390,7 @@ class Located(TableLocator):
             rows: if True, each batch is an array of indexes into `keys`. Use the indexes to pick
                 the values that belong to the keys, or to put the nodes' replies back in order.
         """
-        table = self.table
+        table = self._table_without(exclude)
         return owners.grouped(
             partial(self._lookup_in, table, threads), table.names, keys, rows, nulls
         )
@@ -330,6 +402,9 @@ class Located(TableLocator):
         out: NDArray[np.uint32] | None = None,
         threads: int = 1,
         nulls: Nulls = "refuse",
+        *,
+        exclude: Iterable[str | Node] | None = None,
+        allow_fewer: bool = False,
     ) -> NDArray[np.uint32]:
         """Return the positions in `nodes` of each key's replicas, with the owner first.
 
@@ -338,6 +413,9 @@ class Located(TableLocator):
         Args:
             n: the number of distinct nodes, or a `Replicas` policy. The result, and `out`, have the
                 shape (len(keys), n), or with a policy (len(keys), n.total).
+            allow_fewer: if there are too few nodes, use those that there are, and fill the end of
+                each row with `NO_NODE`. A policy takes what each datacenter has. One node is still
+                needed.
 
         Raises:
             TooFewNodes: fewer than `n` nodes have a positive weight, or n < 1.
@@ -345,18 +423,25 @@ class Located(TableLocator):
                 missing.
             SettingTypeError: `n` is neither an int nor a policy.
         """
+        table = self._table_without(exclude)
+        possible = self._possible(table, n, exclude, allow_fewer)
+        is_policy = type(possible) is not int
+        filled = possible.total if is_policy else possible
+        width = n.total if isinstance(n, topology.Replicas) else checked_int("n", n)
+
+        def lookup(some: Any, into: NDArray[np.uint32] | None = None) -> NDArray[np.uint32]:
+            kernel: Kernel = table.lookup_replicas
+            if is_policy:
+                kernel = partial(self._replicas(table, possible).lookup, table)
+            elif exclude is None or not exclusion.is_skipping(table):
+                kernel = self._walks(table, filled, some)
+            if filled < width:
+                kernel = owners.padded(kernel, filled)
+            return columns.compute(some, self._keyed(kernel), np.uint32, width, into, threads)
+
         if nulls != "refuse":
-            lookup = partial(self.lookup_replicas, n=n, threads=threads)
             return owners.with_nulls(lambda rows: lookup(rows.keys), keys, nulls, out)
-        table = self.table
-        if isinstance(n, topology.Replicas):
-            placing = self._replicas(table, n)
-            kernel = partial(placing.lookup, table)
-            return columns.compute(keys, self._keyed(kernel), np.uint32, n.total, out, threads)
-        n = table.check_wanted(n)
-        return columns.compute(
-            keys, self._keyed(self._walks(table, n, keys)), np.uint32, n, out, threads
-        )
+        return lookup(keys, out)
 
     def handoffs(self, key: Key, n: int | Replicas, limit: int | None = None) -> list[str]:
         """Return the names of the nodes to try, in order, when replicas of the key have failed.
@@ -462,7 +547,8 @@ class Located(TableLocator):
         return self._keep(table, policy, policy) if placing is None else placing
 
     def _keep(self, table: Any, key: Any, policy: Replicas) -> Placing:
-        placing = self._placing(table, policy)
+        is_placer = hasattr(table, "state")  # a ring that skips nodes is one too
+        placing = (_on_placer if is_placer else self._placing)(table, policy)
         self._remember(table, key, placing)
         return placing
 
@@ -479,7 +565,7 @@ class Located(TableLocator):
         return kernel
 
     def _placing(self, table: Any, policy: Replicas) -> Placing:
-        """Apply the policy to this table."""
+        """Apply the policy to this table, which is not a placer."""
         raise NotImplementedError
 
     def diff(
@@ -529,6 +615,12 @@ class Located(TableLocator):
     def __reduce__(self) -> tuple[Any, ...]:
         kind: Any = type(self)
         return (kind.from_bytes, (kind.to_bytes(self),))
+
+
+def _on_placer(table: Any, policy: Replicas) -> Placing:
+    table.check_wanted(1)
+    rule = policy.rule(table.nodes, exclusion.live_flags(table))
+    return kernels.replicas.PlacerReplicas(table, rule)
 
 
 def heading(locator: object, names: Sequence[str]) -> str:

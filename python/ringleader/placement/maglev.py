@@ -128,6 +128,8 @@ class Maglev(MemberPlacer):
     SMALL: ClassVar[int] = 65_537
     LARGE: ClassVar[int] = 655_373
 
+    _skips_excluded = False  # without a node, the others fill the table differently
+
     if TYPE_CHECKING:
 
         @property

@@ -10,6 +10,7 @@ from typing import Any, ClassVar, TypeVar
 from ringleader import forks, kernels
 from ringleader.hashing import resolve_hash
 from ringleader.placement.bases import CopyMixin
+from ringleader.placement.exclusion import drained
 from ringleader.placement.located import checked_names, found_position, heading, joined, swapped
 from ringleader.placement.node import Node, as_node, sorted_nodes
 from ringleader.placement.placers import PlacerLocator
@@ -139,6 +140,10 @@ class MemberPlacer(CopyMixin, PlacerLocator):
 
     def _swap(self, node: Node) -> None:
         self._rebuild(swapped(self.nodes, node))
+
+    def _drain(self, positions: frozenset[int]) -> kernels.placer.Placer:
+        self._rebuild(drained(self.nodes, positions))
+        return self.table
 
     def _relabel(self, node: Node) -> None:
         self._publish(kernels.placer.Placer(self.table.state, swapped(self.nodes, node)))

@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 from ringleader import containers, limits
 from ringleader.containers import Container, recognise
 from ringleader.errors import KeyTypeError, SettingError
-from ringleader.keys import Column, KeyColumn, as_column, check_out
+from ringleader.keys import Column, Kernel, KeyColumn, as_column, check_out
 
 #: The position of no node.
 NO_NODE = 2**32 - 1
@@ -68,6 +68,17 @@ def with_nulls(lookup: Lookup, keys: KeyColumn, nulls: Nulls, out: Positions | N
     check_out(out, positions.dtype, positions.shape, Column([]))
     out[...] = positions
     return out
+
+
+def padded(kernel: Kernel, filled: int) -> Kernel:
+    """`kernel`, which gives `filled` replicas, for wider rows. They end with `NO_NODE`."""
+
+    def pad(column: Column, out: Positions, lo: int, hi: int) -> None:
+        found = np.empty((hi, filled), np.uint32)  # the rows before `lo` are never touched
+        kernel(column, found, lo, hi)
+        out[lo:hi, :filled], out[lo:hi, filled:] = found[lo:], NO_NODE
+
+    return pad
 
 
 def named(lookup: Lookup, names: Sequence[str], keys: Any, to: Library | None, nulls: Nulls) -> Any:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -10,7 +11,6 @@ from ringleader import kernels, limits
 from ringleader.errors import SettingError
 from ringleader.keys import Key, compute
 from ringleader.placement.located import Located
-from ringleader.placement.locator import Placing
 from ringleader.placement.node import Node
 from ringleader.placement.stats import SampledStats, ideal_shares
 from ringleader.placement.topology import Replicas
@@ -25,14 +25,15 @@ class PlacerLocator(Located, kernels.placer.PlacerBase):
         @property
         def table(self) -> kernels.placer.Placer: ...
 
-        def get_nodes(self, key: Key, n: int | Replicas) -> list[str]:
+        def get_nodes(
+            self,
+            key: Key,
+            n: int | Replicas,
+            *,
+            exclude: Iterable[str | Node] | None = None,
+            allow_fewer: bool = False,
+        ) -> list[str]:
             """The names of the key's replicas, owner first (`PlacerBase`)."""
-
-    def _placing(self, table: Any, policy: Replicas) -> Placing:
-        table.check_wanted(1)
-        live = set(kernels.replicas.live(table))
-        rule = policy.rule(table.nodes, (at in live for at in range(len(table.nodes))))
-        return kernels.replicas.PlacerReplicas(table, rule)
 
 
 class SampledLocator(PlacerLocator):

@@ -12,6 +12,7 @@ from ringleader.placement.located import Located
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
+    from collections.abc import Iterable
     from functools import partial
     from typing import Any, TypeVar
 
@@ -53,7 +54,14 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
         def space(self) -> Space:
             """The hash space that the ring divides into ranges."""
 
-        def get_nodes(self, key: Key, n: int | Replicas) -> list[str]:
+        def get_nodes(
+            self,
+            key: Key,
+            n: int | Replicas,
+            *,
+            exclude: Iterable[str | Node] | None = None,
+            allow_fewer: bool = False,
+        ) -> list[str]:
             """The names of the first distinct nodes clockwise from `key` (`RingBase`)."""
 
         def copy(self: Self) -> Self:
@@ -106,6 +114,9 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
             tokens, owners = tokens[first], owners[first]
         nodes: tuple[Node, ...] = table.nodes  # type: ignore[assignment]
         return ranges.Ranges(self.space, nodes, tokens, owners)
+
+    def _drain(self, positions: frozenset[int]) -> kernels.ring.Table:
+        return self.table.without(positions)
 
     def _walks(self, table: Any, n: int, keys: KeyColumn) -> Kernel:
         # Walking the ring is fast, because neighbours mostly have different nodes. A table of

@@ -30,6 +30,7 @@ from ringleader.errors import (
 from ringleader.hashing import resolve_hash
 from ringleader.placement import foreign, saved
 from ringleader.placement.bases import CopyMixin
+from ringleader.placement.exclusion import drained
 from ringleader.placement.located import (
     checked_names,
     found_position,
@@ -220,6 +221,15 @@ class Rendezvous(CopyMixin, SampledLocator):
         placer = kernels.placer.Placer(state, nodes)
         self._salts = salts
         self._publish(placer)
+
+    @property
+    def _skips_excluded(self) -> bool:  # type: ignore[override]
+        # The weights of a skeleton's groups depend on their nodes, and pymemcache has no hashes.
+        return self._settings.clusters == 1 and self._settings.flavor == "ringleader"
+
+    def _drain(self, positions: frozenset[int]) -> kernels.placer.Placer:
+        self._adopt(drained(self.nodes, positions), self._salts)
+        return self.table
 
     def _tables(
         self, salts: NDArray[np.uint64], weights: NDArray[np.float64], live: NDArray[np.uint32]

@@ -102,6 +102,7 @@ class RedisSlots(CopyMixin, PlacerLocator):
     """
 
     __hash__: ClassVar[None]  # type: ignore[assignment]
+    _rehashes = True
 
     def __init__(
         self,

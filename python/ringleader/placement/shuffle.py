@@ -1,0 +1,362 @@
+"""Shuffle sharding: each tenant gets its own small subset of the nodes.
+
+A tenant that overloads or crashes its nodes then harms only those, and few other tenants have all
+the same nodes. The mapping is shuffle sharding v1 (docs/formats/placement.md).
+"""
+
+from __future__ import annotations
+
+import operator
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from itertools import accumulate
+from typing import Any, NoReturn
+
+import numpy as np
+from numpy.typing import NDArray
+
+from ringleader import kernels, limits
+from ringleader.errors import (
+    ColumnError,
+    EmptyRingError,
+    MisuseError,
+    NodeTypeError,
+    SettingError,
+)
+from ringleader.hashing import hash_column, resolve_hash
+from ringleader.keys import Column, Key, KeyColumn, compute
+from ringleader.placement.exclusion import names_in, positions_of
+from ringleader.placement.located import Located, heading
+from ringleader.placement.node import Node
+from ringleader.placement.owners import padded
+from ringleader.placement.placers import PlacerLocator
+from ringleader.placement.rendezvous import Rendezvous
+from ringleader.placement.snapshot import Snapshot
+from ringleader.placement.values import checked_int
+
+_MASK = 2**64 - 1
+
+
+def _tenant_mask(tenant_hash: int) -> int:
+    """rehash(tenant_hash, 1) of the format."""
+    z = (tenant_hash + 0x9E3779B97F4A7C15) & _MASK
+    z = (z ^ z >> 30) * 0xBF58476D1CE4E5B9 & _MASK
+    z = (z ^ z >> 27) * 0x94D049BB133111EB & _MASK
+    return z ^ z >> 31
+
+
+def _checked_size(size: object) -> int:
+    size = checked_int("size", size)
+    if not 1 <= size <= limits.NODES_MAX:
+        raise SettingError(f"size={size} is not in 1 ... {limits.NODES_MAX}")
+    return size
+
+
+class Subset(PlacerLocator):
+    """The nodes of one tenant, as a locator for its keys. `ShuffleShards.subset` returns one.
+
+    It has the lookups of every locator, with `exclude` and replica policies, and never names a node
+    outside the subset. Its positions refer to its own `names`, which are sorted. All its nodes get
+    equal shares of the keys.
+
+    A subset never changes. After a change of the fleet, ask `ShuffleShards` for it again.
+    """
+
+    def __init__(self, nodes: tuple[Node, ...], hasher: tuple[int, int, int], mask: int) -> None:
+        self._arguments = (nodes, hasher, mask)
+        self._publish(self._drain(frozenset()))
+
+    def _drain(self, positions: frozenset[int]) -> kernels.placer.Placer:
+        nodes, hasher, mask = self._arguments
+        live = [at for at in range(len(nodes)) if at not in positions]
+        state = None
+        if live:
+            salts = kernels.rendezvous.hashes(*hasher, [nodes[at].name.encode() for at in live])
+            targets, starts = np.array(live, np.uint32), np.array([0, len(live)], np.uint32)
+            salts ^= np.uint64(mask)
+            state = kernels.rendezvous.State(*hasher, salts, np.ones(len(live)), targets, starts, 0)
+        return kernels.placer.Placer(state, nodes)
+
+    def update_node(self, name: str, **changes: Any) -> NoReturn:
+        """Refuse the change, with `MisuseError`. Change the node in the fleet instead."""
+        raise MisuseError("a subset never changes; change the node in the fleet of ShuffleShards")
+
+    def copy(self) -> Subset:
+        """Return the subset itself, because it never changes."""
+        return self
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Subset) and self._arguments == other._arguments
+
+    def __hash__(self) -> int:
+        return hash(self._arguments)
+
+    def __repr__(self) -> str:
+        return f"<{heading(self, self.names)}>"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Subset, self._arguments
+
+
+@dataclass(frozen=True, eq=False)
+class Overlap:
+    """How much the subsets of some tenants overlap. `ShuffleShards.overlap` returns it.
+
+    Attributes:
+        tenants: the number of distinct tenants.
+        pairs: `pairs[n]` is the number of pairs of tenants that share exactly n nodes. So the last
+            item counts the pairs with the same subset.
+        names: the names of all nodes.
+        tenants_per_node: for each of `names`, the number of subsets that it is in.
+    """
+
+    tenants: int
+    pairs: tuple[int, ...]
+    names: tuple[str, ...]
+    tenants_per_node: NDArray[np.int64]
+
+    @property
+    def share(self) -> tuple[float, ...]:
+        """`pairs` as fractions of all pairs. With fewer than two tenants, they are all 0."""
+        return tuple(count / max(1, sum(self.pairs)) for count in self.pairs)
+
+    @property
+    def most_shared(self) -> int:
+        """The most nodes that any two tenants share."""
+        return max((shared for shared, count in enumerate(self.pairs) if count), default=0)
+
+    def __str__(self) -> str:
+        rows = [
+            f"{shared:>12}  {count:>13,}  {share:>8.3%}"
+            for shared, (count, share) in enumerate(zip(self.pairs, self.share, strict=True))
+        ]
+        return "\n".join([f"shared nodes  {'pairs':>13}  {'share':>8}", *rows])
+
+
+class _Fleet:
+    """One table of the fleet, with the kernel's state for it and the subsets that were made."""
+
+    def __init__(self, table: Any, hasher: tuple[int, int, int]) -> None:
+        self.table, self.nodes = table, tuple(table.nodes)
+        self.names: tuple[str, ...] = tuple(table.names)
+        self.subsets: dict[tuple[int, int], Subset] = {}
+        zones: dict[tuple[str, str], list[int]] = {}
+        for position, node in enumerate(self.nodes):
+            if node.weight > 0:
+                zones.setdefault((node.dc, node.zone), []).append(position)
+        live = [position for zone in zones.values() for position in zone]
+        if not live:
+            raise EmptyRingError("the fleet has no node with a positive weight; add one")
+        self.live_count = len(live)
+        salts = kernels.rendezvous.hashes(*hasher, [self.names[at].encode() for at in live])
+        weights = [self.nodes[at].weight for at in live]
+        starts = [0, *accumulate(map(len, zones.values()))]
+        self.state = kernels.shuffle.State(*hasher, salts.tolist(), weights, live, starts)
+
+
+class ShuffleShards:
+    """Gives each tenant a stable subset of the nodes, and places the tenant's keys within it.
+
+        >>> shards = ShuffleShards([f"gpu-{number}" for number in range(8)], size=2)
+        >>> shards.subset("acme").names
+        ('gpu-1', 'gpu-5')
+        >>> shards.get_node("acme", "session:7")
+        'gpu-1'
+
+    - A subset depends only on the tenant, the nodes and the settings.
+    - It is spread evenly over the zones. No zone has two nodes more in it than another zone, unless
+      all nodes of that other zone are in it.
+    - Adding, removing or reweighting a node replaces at most one node of a subset, and it is that
+      node which comes or goes. A larger size only adds nodes.
+    - A key moves only if its node leaves the subset, or to a node that joins the subset.
+
+    A node's weight decides how many subsets it is in, as far as the zones allow. Within a subset,
+    all nodes get equal shares of the keys. If the fleet has fewer nodes than `size`, each subset
+    has them all.
+
+    Any number of threads may look up keys while another thread changes the fleet. Finding a subset
+    takes O(nodes) for a small `size`. A pickle holds the fleet as it is at that moment.
+
+    Args:
+        fleet: a locator, such as a `HashRing` or a live ring. Only its nodes matter, and its
+            changes take effect at once. You can also pass names, `Node` objects, or a mapping of
+            names to weights. Then change the nodes through the attribute `fleet`.
+        size: the number of nodes of a tenant. Each lookup can name another size.
+        hash, seed: as in `HashRing`, for tenants and for keys. If tenants choose their own names,
+            use siphash13 with a secret seed, so that nobody can aim at another tenant's nodes.
+
+    Raises:
+        SettingError, SettingTypeError: `size` is below 1, or the hash or the seed is invalid.
+        DuplicateNode, NodeError, NodeTypeError, WeightError: a node is invalid. See `Node`.
+    """
+
+    def __init__(
+        self,
+        fleet: Located | Iterable[str | Node] | Mapping[str, float],
+        size: int,
+        *,
+        hash: str = "xxh3",
+        seed: int = 0,
+    ) -> None:
+        self._size, self._hasher = _checked_size(size), resolve_hash(hash, seed)
+        self._hash, self._seed = hash, operator.index(seed)
+        if isinstance(fleet, Snapshot):
+            raise NodeTypeError("a snapshot has neither zones nor weights; pass its locator")
+        self._fleet = fleet if isinstance(fleet, Located) else Rendezvous(fleet)
+        self._latest: _Fleet | None = None
+
+    @property
+    def fleet(self) -> Any:
+        """The locator that has the nodes. Call its `add_node` or `remove_node` to change them."""
+        return self._fleet
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The names of all nodes of the fleet, by position."""
+        return self._fleet.names
+
+    @property
+    def size(self) -> int:
+        """The number of nodes of a tenant, unless a lookup names another."""
+        return self._size
+
+    def __repr__(self) -> str:
+        return f"<{heading(self, self.names)}, size={self._size}>"
+
+    def __getstate__(self) -> dict[str, Any]:
+        return vars(self) | {"_latest": None}
+
+    def _now(self) -> _Fleet:
+        table, latest = self._fleet.table, self._latest
+        if latest is None or latest.table is not table:
+            latest = self._latest = _Fleet(table, self._hasher)
+        return latest
+
+    def _asked(self, size: int | None) -> int:
+        return self._size if size is None else _checked_size(size)
+
+    def _hashes(self, keys: KeyColumn, threads: int) -> NDArray[np.uint64]:
+        return hash_column(keys, self._hash, self._seed, threads=threads)
+
+    def subset(self, tenant: Key, *, size: int | None = None) -> Subset:
+        """Return the tenant's nodes, as a locator for its keys. Recent subsets are cached.
+
+        Args:
+            tenant: the tenant's name or number. It has the same types as a key.
+            size: this tenant's number of nodes, if it differs from the usual one.
+
+        Raises:
+            KeyTypeError, KeyRangeError, KeyEncodingError: `tenant` is not a key.
+            SettingError, SettingTypeError: `size` is below 1, or not an int.
+            EmptyRingError: no node has a positive weight.
+        """
+        now = self._now()
+        hashed, size = now.state.hash(tenant), min(self._asked(size), now.live_count)
+        subset = now.subsets.get((hashed, size))
+        if subset is None:
+            row = np.empty((1, size), np.uint32)
+            now.state.subsets(np.array([hashed], np.uint64), row)
+            nodes = sorted((now.nodes[at] for at in row[0].tolist()), key=lambda node: node.name)
+            subset = Subset(tuple(nodes), self._hasher, _tenant_mask(hashed))
+            if len(now.subsets) >= limits.SUBSETS_CACHED_MAX:
+                now.subsets.clear()
+            now.subsets[hashed, size] = subset
+        return subset
+
+    def get_node(
+        self,
+        tenant: Key,
+        key: Key,
+        *,
+        size: int | None = None,
+        exclude: Iterable[str | Node] | None = None,
+    ) -> str:
+        """Return the name of the node that owns the tenant's `key`, as `subset(tenant)[key]` does.
+
+        This method has the arguments and errors of `subset`, and also the following ones.
+
+        Args:
+            exclude: nodes to leave out. Other nodes of the subset take their keys. No node from
+                outside replaces them, so a tenant that crashes its nodes cannot crash further ones.
+
+        Raises:
+            EmptyRingError: all nodes of the subset are excluded.
+        """
+        now = self._now()
+        name = now.names[now.state.owner(tenant, key, min(self._asked(size), now.live_count))]
+        if exclude is None:
+            return name
+        names = names_in(exclude)
+        if name not in names:
+            return name
+        return self.subset(tenant, size=size).get_node(key, exclude=names)
+
+    def lookup(
+        self,
+        tenants: KeyColumn,
+        keys: KeyColumn,
+        out: NDArray[np.uint32] | None = None,
+        threads: int = 1,
+        *,
+        size: int | None = None,
+        exclude: Iterable[str | Node] | None = None,
+    ) -> NDArray[np.uint32]:
+        """Return for each row the position in `names` of the node that owns the tenant's key.
+
+        This is `get_node` for two columns of the same length. `out` and `threads` are those of a
+        locator's `lookup`. A row gets `NO_NODE` if all nodes of its subset are excluded.
+
+        Raises:
+            ColumnError: the columns differ in length.
+        """
+        now, flags = self._now(), None
+        used = min(self._asked(size), now.live_count)
+        if exclude is not None:
+            flags = np.zeros(len(now.names), np.uint8)
+            flags[list(positions_of(self._fleet, now.table, names_in(exclude)))] = 1
+        of_tenants, of_keys = self._hashes(tenants, threads), self._hashes(keys, threads)
+        if len(of_tenants) != len(of_keys):
+            raise ColumnError(f"there are {len(of_tenants)} tenants, but {len(of_keys)} keys")
+
+        def kernel(column: Column, found: NDArray[np.uint32], lo: int, hi: int) -> None:
+            now.state.owners(of_tenants[lo:hi], of_keys[lo:hi], used, flags, found[lo:hi])
+
+        return compute(of_keys, kernel, np.uint32, None, out, threads)
+
+    def lookup_subsets(
+        self,
+        tenants: KeyColumn,
+        out: NDArray[np.uint32] | None = None,
+        threads: int = 1,
+        *,
+        size: int | None = None,
+    ) -> NDArray[np.uint32]:
+        """Return the positions in `names` of each tenant's nodes, of shape (len(tenants), size).
+
+        The first n positions of a row are the subset of size n. If the fleet has too few nodes,
+        each row ends with `NO_NODE`. `out` and `threads` are those of a locator's `lookup`.
+        """
+        return _subsets(
+            self._now(), self._hashes(tenants, threads), self._asked(size), out, threads
+        )
+
+    def overlap(self, tenants: KeyColumn, *, size: int | None = None) -> Overlap:
+        """Count how many nodes each two of these tenants share. A repeated tenant counts once.
+
+        The time is proportional to the number of pairs that share a node.
+        """
+        now = self._now()
+        used = min(self._asked(size), now.live_count)
+        subsets = _subsets(now, np.unique(self._hashes(tenants, 1)), used, None, 1)
+        per_node = np.bincount(subsets.ravel(), minlength=len(now.names)).astype(np.int64)
+        return Overlap(len(subsets), tuple(kernels.shuffle.overlaps(subsets)), now.names, per_node)
+
+
+def _subsets(
+    now: _Fleet, hashes: NDArray[np.uint64], size: int, out: Any, threads: int
+) -> NDArray[np.uint32]:
+    def kernel(column: Column, found: NDArray[np.uint32], lo: int, hi: int) -> None:
+        now.state.subsets(hashes[lo:hi], found[lo:hi])
+
+    whole = kernel if size <= now.live_count else padded(kernel, now.live_count)
+    return compute(hashes, whole, np.uint32, size, out, threads)

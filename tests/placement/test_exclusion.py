@@ -1,0 +1,210 @@
+"""`exclude` and `allow_fewer`, on every locator."""
+
+from __future__ import annotations
+
+import gc
+import pickle
+import threading
+from typing import Any
+
+import numpy as np
+import pytest
+from placement.test_locators import KINDS, NAMES, NODES, Kind, of_kinds
+
+from ringleader import Exclusion, HashRing, Node, Replicas, errors, kernels, placement
+from ringleader.placement import NO_NODE
+
+pytestmark = pytest.mark.filterwarnings("ignore::ringleader.placement.IntKeyWarning")
+
+KEYS = [f"user:{number}" for number in range(30 if kernels.PURE else 600)]
+DOWN = [NAMES[1], NAMES[4], NAMES[8]]
+POLICY = Replicas(3, spread="zone")
+#: These have no locator without a node that depends on the nodes alone, so they skip it.
+SKIPPING = ("HashRing balanced", "RedisSlots", "JumpHash", "Partitions")
+forms = pytest.mark.parametrize("form", [set, Exclusion])
+
+
+def answers(locator: Any, **options: Any) -> list[Any]:
+    """The names that each kind of lookup gives."""
+    names = np.array(locator.names)
+    return [
+        [locator.get_node(key, **options) for key in [*KEYS, 7]],
+        [locator.get_nodes(key, 3, **options) for key in [*KEYS, 7]],
+        [locator.get_nodes(key, POLICY, **options) for key in KEYS],
+        names[locator.lookup(KEYS, **options)].tolist(),
+        names[locator.lookup(np.arange(len(KEYS)), **options)].tolist(),
+        names[locator.lookup_replicas(KEYS, 3, **options)].tolist(),
+        names[locator.lookup_replicas(KEYS, POLICY, **options)].tolist(),
+        locator.lookup_names([*KEYS, None], nulls="keep", **options).tolist(),
+        locator.lookup_names(KEYS, **options).tolist(),
+        locator.group_keys(KEYS, **options),
+        locator.snapshot(**options).get_nodes(KEYS[0], 2),
+    ]
+
+
+@forms
+@of_kinds([kind for kind in KINDS if kind.name not in SKIPPING])
+def test_the_answers_are_those_without_the_nodes(kind: Kind, form: Any) -> None:
+    locator = kind.make(NODES)
+    before, smaller = answers(locator), locator.copy()
+    smaller.remove_nodes(DOWN)
+    assert answers(locator, exclude=form(DOWN)) == answers(smaller)
+    assert answers(locator) == before
+
+
+@forms
+@pytest.mark.parametrize(
+    "name", ["HashRing", "KetamaRing", "EnvoyRing", "Maglev", "Rendezvous", "MultiProbe"]
+)
+def test_with_weights_and_after_changes(name: str, form: Any) -> None:
+    locator = getattr(placement, name)([node.with_weight(at % 4) for at, node in enumerate(NODES)])
+    down = form([*DOWN, "late:1"])
+    locator.get_node("k", exclude=down)
+    locator.add_nodes(["late:1", "0.first:1"])
+    locator.remove_node(NAMES[2])
+    smaller = locator.copy()
+    smaller.remove_nodes(list(down))
+    assert answers(locator, exclude=down) == answers(smaller)
+
+
+@forms
+@pytest.mark.parametrize("count", [1, 3, 8])
+@of_kinds([kind for kind in KINDS if kind.name in SKIPPING])
+def test_other_locators_skip_the_nodes(kind: Kind, count: int, form: Any) -> None:
+    locator, down = kind.make(NODES), form(NAMES[:count])
+    left = [[name for name in locator.get_nodes(key, 9) if name not in down] for key in KEYS]
+    names = np.array(locator.names)
+    assert [locator.get_node(key, exclude=down) for key in KEYS] == [row[0] for row in left]
+    assert names[locator.lookup(KEYS, exclude=down)].tolist() == [row[0] for row in left]
+    assert names[locator.lookup_replicas(KEYS, 9 - count, exclude=down)].tolist() == left
+    for key, row in zip(KEYS[:20], left, strict=False):
+        chosen = [node.name for node in POLICY.choose(map(locator.node, row))]
+        assert locator.get_nodes(key, POLICY, exclude=down, allow_fewer=True) == chosen
+
+
+def test_when_no_rehash_finds_a_node_that_is_left() -> None:
+    jump, left = placement.JumpHash(3000), {"5", "1700", "2999"}
+    down = Exclusion(set(jump.names) - left)
+    for key in KEYS[:4]:
+        order = [name for name in jump.get_nodes(key, 3000) if name in left]
+        assert jump.get_nodes(key, 3, exclude=down) == order
+        assert jump.get_node(key, exclude=down) == order[0]
+
+
+@forms
+def test_a_table_of_partitions_with_a_draining_node(form: Any) -> None:
+    table, down = placement.Partitions(6, 3, NODES), form(DOWN)
+    table.set_weight(NAMES[0], 0)
+    table.rebalance()
+    for key in KEYS[:100]:
+        order = [name for name in table.get_nodes(key, 8) if name not in DOWN]
+        for count in (1, 2, 3, 5):
+            assert table.get_nodes(key, count, exclude=down) == order[:count]
+        assert not set(table.get_nodes(key, POLICY, exclude=down)) & down
+
+
+@of_kinds(KINDS)
+def test_any_collection_will_do_and_unknown_names_are_ignored(kind: Kind) -> None:
+    locator = kind.make(NODES)
+    owner = locator["k"]
+    expected = locator.get_node("k", exclude={owner})
+    node = locator.node(owner)
+    for down in ([owner, "gone"], (node,), {owner: 1}, iter([owner]), np.array([owner])):
+        assert locator.get_node("k", exclude=down) == expected != owner
+    for nothing in ((), Exclusion(), Exclusion(["gone"])):
+        for _ in range(2):
+            assert locator.get_node("k", exclude=nothing) == owner
+            assert locator.lookup_names(["k"], exclude=nothing)[0] == owner
+
+
+@of_kinds(KINDS)
+def test_errors(kind: Kind) -> None:
+    locator = kind.make(NODES)
+    for bad in (NAMES[0], b"a", 5, [5], {None}, NODES[0]):
+        with pytest.raises(errors.NodeTypeError, match="exclude"):
+            locator.get_node("k", exclude=bad)
+    for form in (list, Exclusion):
+        with pytest.raises(errors.EmptyRingError, match=r"all 9 nodes .* are excluded"):
+            locator.lookup(["k"], exclude=form(NAMES))
+        down = form(NAMES[:7])
+        for _ in range(2):
+            with pytest.raises(errors.TooFewNodes, match="excluded"):
+                locator.get_nodes("k", 3, exclude=down)
+            with pytest.raises(errors.PolicyError, match="excluded"):
+                locator.lookup_replicas(["k"], POLICY, exclude=down)
+            with pytest.raises(errors.SettingTypeError, match="n must be"):
+                locator.get_nodes("k", ([1],), exclude=down)
+    with pytest.raises(errors.SettingTypeError, match="allow_fewer"):
+        locator.get_nodes("k", 3, allow_fewer="no")
+    with pytest.raises(errors.TooFewNodes, match="at least 1"):
+        locator.get_nodes("k", 0, allow_fewer=True)
+
+
+@of_kinds(KINDS)
+def test_fewer_replicas_than_asked(kind: Kind) -> None:
+    locator = kind.make(NODES)
+    assert locator.get_nodes("k", 3, allow_fewer=True) == locator.get_nodes("k", 3)
+    assert locator.get_nodes("k", 12, allow_fewer=True) == locator.get_nodes("k", 9)
+    assert len(locator.get_nodes("k", 9, exclude=DOWN, allow_fewer=True)) == 6
+    out = np.zeros((len(KEYS), 12), np.uint32)
+    assert locator.lookup_replicas(KEYS, 12, out, allow_fewer=True) is out
+    assert (out[:, :9] == locator.lookup_replicas(KEYS, 9)).all()
+    assert (out[:, 9:] == NO_NODE).all()
+    asked, possible = Replicas({"eu": 5, "us": 1, "mars": 1}), Replicas({"eu": 3, "us": 1})
+    assert locator.get_nodes("k", asked, allow_fewer=True) == locator.get_nodes("k", possible)
+    rows = locator.lookup_replicas(["k", None], asked, nulls="keep", allow_fewer=True).tolist()
+    first = locator.lookup_replicas(["k"], possible)[0].tolist()
+    assert rows == [[*first, *[NO_NODE] * 3], [NO_NODE] * 7]
+    with pytest.raises(errors.PolicyError, match="mars"):
+        locator.get_nodes("k", Replicas({"mars": 1}), allow_fewer=True)
+
+
+def test_fewer_replicas_are_still_one() -> None:
+    with pytest.raises(errors.EmptyRingError):
+        HashRing().get_nodes("k", 3, allow_fewer=True)
+
+
+def test_an_exclusion_is_a_set_that_can_be_sent() -> None:
+    down = Exclusion(["a", Node("b")])
+    assert down == {"a", "b"}
+    assert type(down | {"c"}) is frozenset
+    assert type(pickle.loads(pickle.dumps(down))) is Exclusion
+
+
+@of_kinds([KINDS[0], KINDS[9]])
+def test_tables_are_freed_without_the_garbage_collector(kind: Kind) -> None:
+    gc.collect()
+    gc.disable()
+    try:
+        locator = kind.make(NODES)
+        for down in (DOWN, Exclusion(), Exclusion(DOWN)):
+            locator.get_nodes("k", 2, exclude=down)
+        kind_of_table = type(locator.table)
+        tables = sum(type(each) is kind_of_table for each in gc.get_objects())
+        del locator
+        left = sum(type(each) is kind_of_table for each in gc.get_objects())
+        gc.collect()
+        assert sum(type(each) is kind_of_table for each in gc.get_objects()) == left < tables
+    finally:
+        gc.enable()
+
+
+@pytest.mark.parametrize("make", [HashRing, placement.Rendezvous])
+def test_while_another_thread_changes_the_nodes(make: Any) -> None:
+    locator, down, done = make(NAMES), Exclusion(DOWN), threading.Event()
+
+    def change() -> None:
+        while not done.is_set():
+            locator.add_node("0.first")
+            locator.remove_node("0.first")
+
+    smaller = make(sorted(set(NAMES) - down))
+    thread = threading.Thread(target=change)
+    thread.start()
+    try:
+        for key in KEYS[:100]:
+            for each in (down, DOWN):
+                assert locator.get_node(key, exclude=each) in (smaller[key], "0.first")
+    finally:
+        done.set()
+        thread.join()
