@@ -16,6 +16,8 @@ FIRST = "7056923"
 THIRD = "cedc895"
 #: The second release.  It knows level 4.
 FOURTH = "dddec4b"
+#: The third release.  It knows level 5.
+FIFTH = "0535a34e"
 
 
 def unpack(archive: bytes, folder: Path) -> None:

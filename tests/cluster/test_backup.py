@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+import itertools
 import json
 import shutil
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +21,9 @@ from kazoo.security import make_digest_acl
 from support.certificates import Authority
 
 from ringleader.cli.app import app
+from ringleader.cli.cluster.held_shards import HeldShards
 from ringleader.limits import BACKUPS_MAX
+from ringleader.node.backup.file import Backup, machine_of
 from ringleader.runtime.backup.file import BackupWriter
 
 SETTINGS = {"shards": 2, "locks": {}}
@@ -71,7 +77,7 @@ def test_a_backup_survives_a_leader_and_opens_elsewhere(
             made = run("backup", file, "--config", old.config, "--prefer", leader)
         assert made["keys"] == len(DATA) + 1
         assert {part["node"] for part in made["parts"]} <= set(others)
-        assert made.pop("paused_ms") > 0
+        assert made.pop("paused_ms") > made.pop("frozen_ms") > 0
         assert run("backup", file, "--verify") == made
         later = old.client(*others).take("/later")
         call(old, others[0], "SET", "after", "v")
@@ -100,6 +106,63 @@ def test_a_backup_survives_a_leader_and_opens_elsewhere(
         new.kill("us-1", "us-2")
         new.start("us-2")
         assert call(new, "us-3", "MGET", "new", "k1") == [b"v", DATA["k1"]]
+
+
+@pytest.mark.parametrize("consensus", ["raft", pytest.param("paxos", marks=pytest.mark.soak)])
+def test_a_backup_is_one_moment(
+    tmp_path: Path, consensus: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A client writes a rising number to two shards, a database and a znode, in this order."""
+    settings = {**SETTINGS, "consensus": consensus, "timing": {"election_ms": 1000}}
+    stopping, ask_all, freezes = threading.Event(), HeldShards._ask_all, []
+
+    def count_up() -> None:
+        with cluster.connect("eu-1") as first, cluster.connect("eu-2") as second:
+            assert second.call("SELECT", 1) == b"OK"
+            for number in itertools.takewhile(lambda _: not stopping.is_set(), itertools.count(1)):
+                for connection, key in ((first, "b"), (first, "a"), (second, "c")):
+                    assert connection.call("SET", key, number) == b"OK"
+                locks.set("/d", b"%d" % number)
+
+    def go_on() -> None:
+        before = int(locks.get("/d")[0])
+        wait_until(lambda: int(locks.get("/d")[0]) > before + 1, "the client goes on")
+
+    async def hanging_once(held: HeldShards, nodes: dict[int, str], *args: bytes) -> Any:
+        replies = await ask_all(held, nodes, *args)
+        if args[0] == b"FREEZE":
+            freezes.append(replies)
+            if len(freezes) == 1:
+                await asyncio.to_thread(go_on)  # so the freeze has ended by itself
+        return replies
+
+    with CellCluster(tmp_path / "c", settings=settings) as cluster, ThreadPoolExecutor() as pool:
+        cluster.start()
+        cluster.call("eu-1", "SET", "c", 0, db=1, seconds=20)
+        (locks := cluster.client("eu-3")).create("/d", b"0")
+        monkeypatch.setattr(HeldShards, "_ask_all", hanging_once)
+        counting, files = pool.submit(count_up), [tmp_path / f"{at}" for at in range(3)]
+        try:
+            for file in files:
+                go_on()
+                run("backup", file, "--config", cluster.config)
+        finally:
+            stopping.set()
+        counting.result()
+        cluster.end_clients()
+    assert len(freezes) > len(files)
+    for file in files:
+        machines: list[Any] = []
+        for group, source in Backup(file).sources.items():
+            machines.append(machine_of(group))
+            machines[-1].restore(source)
+        *stores, cell = machines
+        values = [
+            store.data.get(key) for store, key in zip(stores, (b"b", b"a", b"c"), strict=True)
+        ]
+        numbers = [*map(int, values), int(cell.tree.nodes[b"/d"].data)]
+        assert numbers == sorted(numbers, reverse=True)
+        assert numbers[0] - numbers[-1] <= 1
 
 
 @pytest.mark.soak

@@ -143,10 +143,19 @@ def test_a_backup_starts_again_and_leaves_no_pause(
         cluster.wait_ready()
         bank, ids = Bank(cluster), []
         step = ("CLUSTER", "BACKUP")
-        for words in (["PAUSE"], ["PAUSE", "x"], ["HOLD", "x"], ["READY", -1], ["RESUME", 1, 2]):
+        for words in (
+            ["FREEZE"],
+            ["THAW", "x"],
+            ["PAUSE"],
+            ["PAUSE", "x"],
+            ["HOLD", "x"],
+            ["READY", -1],
+            ["RESUME", 1, 2],
+        ):
             with cluster.connect("eu-1") as connection:
                 assert str(connection.call(*step, *words)).startswith("ERR"), words
         with cluster.connect("eu-1") as connection:
+            assert "does not answer" in str(connection.call(*step, "FREEZE", 99))
             assert all(connection.call(*step, "PAUSE", "x" * 16))
             assert "no replica" in str(connection.call(*step, "HOLD", "x" * 16, 99))
         began_s = time.monotonic()
@@ -156,8 +165,9 @@ def test_a_backup_starts_again_and_leaves_no_pause(
         ask_all = HeldShards._ask_all
 
         async def disturbed(held: HeldShards, nodes: dict[int, str], *args: bytes) -> Any:
-            errors = await ask_all(held, nodes, *args)
-            if args[0] == b"HOLD" and not errors:
+            replies = await ask_all(held, nodes, *args)
+            has_failed = any(isinstance(it, Exception) for it in replies.values())
+            if args[0] == b"HOLD" and args[1] not in ids and not has_failed:
                 ids.append(args[1])
                 if len(ids) == 1:
                     assert all(cluster.call("eu-2", *step, "RESUME", args[1]))
@@ -165,7 +175,7 @@ def test_a_backup_starts_again_and_leaves_no_pause(
                     await asyncio.to_thread(cluster.admin, "eu-1", "split", "--shards=4")
                 elif len(ids) == 3:
                     cluster.kill(held.sources[0])
-            return errors
+            return replies
 
         monkeypatch.setattr(HeldShards, "_ask_all", disturbed)
         with bank.running(*cluster.nodes):

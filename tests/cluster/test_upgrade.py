@@ -20,7 +20,7 @@ from cluster.directories import SHARDS, contents, unpack
 from cluster.history import Load
 from cluster.pages import status
 from cluster.processes import Cluster, Node, wait_until
-from cluster.releases import FIRST, FOURTH, THIRD, release
+from cluster.releases import FIFTH, FIRST, FOURTH, THIRD, release
 
 from ringleader.cli.app import app
 from ringleader.runtime.datadir.level import MAPPED, NEWEST
@@ -102,6 +102,8 @@ def grow(cluster: Cluster) -> None:
         ("raft", THIRD, 3),
         ("raft", FOURTH, 4),
         ("paxos", FOURTH, 4),
+        ("raft", FIFTH, 5),
+        ("paxos", FIFTH, 5),
     ],
 )
 def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, level: int) -> None:

@@ -84,6 +84,7 @@ JSON: dict[str, Any] = {
     "restored groups": restored.RestoredGroups,
     "backup policies": download._WithPolicies,
     "backup pauses": download._WithPauses,
+    "backup freezes": download._WithFreezes,
     "cluster outline": outline.Outline,
     "node status": console_gather.StatusSample,
     "node history": console_history.NodeHistory,

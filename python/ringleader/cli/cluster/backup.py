@@ -122,16 +122,16 @@ def backup(
 ) -> None:
     """Save a cluster's data to a file, or verify such a file.
 
-    FILE has every write that was acknowledged before the backup began, and never a part of a
-    transaction. Transactions across shards wait for a few round trips while all shards of database
-    0 are copied in memory. Other writes go on, and those of that short time may be missing.
+    FILE has the state of the whole cluster at one moment, with every write that was acknowledged
+    before the backup began. Writes wait for a few round trips while the data is copied in memory.
+    Below feature level 6, each shard has a moment of its own, but no transaction is saved in part.
 
     FILE appears only after it has been read back, which needs enough memory for one shard. Only its
     owner can read FILE, but it is not encrypted.
 
-    Each database from 1 on is saved at a later moment of its own, with its policy. Its data goes
-    straight from a replica to this machine. To keep it out of other datacenters during a restore,
-    give their nodes a copy that you make with --copy-of and --for-dc.
+    Each database from 1 on is saved with its policy. Its data goes straight from a replica to this
+    machine. To keep it out of other datacenters during a restore, give their nodes a copy that you
+    make with --copy-of and --for-dc.
 
     The cluster file gives the addresses, the password and tls.ca. Saving the lock service needs the
     password in locks.super_file, unless there is none and no znode has an ACL. The original cluster
@@ -204,6 +204,8 @@ def backup(
                 writer.finish(config.name, report)
                 if download.paused_s is not None:
                     more["paused_ms"] = round(1000 * download.paused_s, 1)
+                if download.frozen_s is not None:
+                    more["frozen_ms"] = round(1000 * download.frozen_s, 1)
         else:
             with writing(path) as writer:
                 name = salvage(

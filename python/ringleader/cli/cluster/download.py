@@ -50,6 +50,12 @@ class _WithPauses(_WithPolicies):
     pauses: bool = False
 
 
+class _WithFreezes(_WithPauses):
+    """That reply from level 6 on, when all groups can be saved at one moment."""
+
+    freezes: bool = False
+
+
 class Download:
     """Copies snapshots of a cluster's shards, databases and lock service into a backup file.
 
@@ -63,6 +69,7 @@ class Download:
     Attributes:
         paused_s: an upper bound of the time for which the successful attempt has paused the
             transactions across shards, or None if there was no pause.
+        frozen_s: the same for the time for which it has delayed all writes.
     """
 
     def __init__(
@@ -89,8 +96,9 @@ class Download:
         #: The time that each node took to describe the layout.
         self._round_trips_s: dict[str, float] = {}
         self._restored: bytes | None = None
-        self._has_layout = self._has_policies = self._pauses = False
+        self._has_layout = self._has_policies = self._pauses = self._freezes = False
         self.paused_s: float | None = None
+        self.frozen_s: float | None = None
 
     async def run(self, report: ReportProgress) -> None:
         """Download the snapshot of every group, one after the other, and write it
@@ -108,14 +116,21 @@ class Download:
         self._check_selection()
         while missing := self._writer.missing(specs := self._wanted()):
             report("copying", self._writer.done, len(specs))
-            if (spec := missing[0]).database and not spec.is_open:
-                self._writer.begin()
-                self._writer.add(new_store().snapshot())
-                self._writer.end(self._writer.group_of(spec), "(not open)", 0, 0)
-            elif spec.slots and self._pauses and len(self._config.layout.slot_shards) > 1:
-                await self._copy_shards(lambda: report("copying", self._writer.done, len(specs)))
+            spec, shards = missing[0], [it for it in specs if it.slots]
+            if self._freezes and sum(not _is_unopened(it) for it in specs) > 1:
+                await self._copy_together(specs, report)
+            elif _is_unopened(spec):
+                self._write_empty(spec)
+            elif spec.slots and self._pauses and len(shards) > 1:
+                await self._copy_together(shards, report)
             else:
                 await self._copy_group(spec)
+
+    def _write_empty(self, spec: ShardLayout) -> None:
+        """Write the snapshot of a database that has a policy, but no keys yet."""
+        self._writer.begin()
+        self._writer.add(new_store().snapshot())
+        self._writer.end(self._writer.group_of(spec), "(not open)", 0, 0)
 
     def _check_selection(self) -> None:
         """Refuse to go on if a selected database is unknown."""
@@ -138,22 +153,23 @@ class Download:
 
     async def _refresh(self) -> bool:
         """Ask all nodes where the replicas of the shards and the lock service are, and return
-        whether that, or the need for a pause, has changed."""
-        before, paused = self._config, self._pauses
+        whether that, or the way to take snapshots, has changed."""
+        before, ways = self._config, (self._pauses, self._freezes)
         answers = await asyncio.gather(*map(self._outline, before.nodes))
         for found, more in filter(None, answers):
             self._has_layout = True
             is_ours = not self._config.epoch or found.cluster_id == self._cluster_id
             self._pauses |= is_ours and more.pauses
+            self._freezes |= is_ours and more.freezes
             is_first = not self._has_policies and found.epoch == self._config.epoch > 0
             if is_ours and (is_first or found.is_newer(self._config)):
                 self._writer.policies, self._has_policies = more.policies, True
                 self._config, self._cluster_id = found.apply_to(before), found.cluster_id
         self._writer.use(self._selected(self._config.layout.slot_shards))
-        now = self._config
-        return (now.layout, now.cell, self._pauses) != (before.layout, before.cell, paused)
+        has_moved = (self._config.layout, self._config.cell) != (before.layout, before.cell)
+        return has_moved or ways != (self._pauses, self._freezes)
 
-    async def _outline(self, node: NodeConfig) -> tuple[outline.Outline, _WithPauses] | None:
+    async def _outline(self, node: NodeConfig) -> tuple[outline.Outline, _WithFreezes] | None:
         """Ask one node for the groups, their replicas and policies. Return None if that fails.
 
         The failure is not reported here. If the backup needs a snapshot from this node, that
@@ -167,7 +183,7 @@ class Download:
                 if isinstance(data := await asyncio.wait_for(asking, _LAYOUT_TIMEOUT_S), bytes):
                     self._round_trips_s[node.name] = time.monotonic() - asked_s
                     found = outline.decode(data)
-                    return found, msgspec.json.decode(data, type=_WithPauses)
+                    return found, msgspec.json.decode(data, type=_WithFreezes)
         return None
 
     async def _open(self, name: str, seconds: float) -> RespConnection:
@@ -212,8 +228,8 @@ class Download:
             await asyncio.sleep(_PAUSE_S)
         raise self._unavailable(spec, failures)
 
-    async def _copy_shards(self, report: Callable[[], None]) -> None:
-        """Download snapshots of all shards of database 0 that were taken during one pause.
+    async def _copy_together(self, specs: list[ShardLayout], report: ReportProgress) -> None:
+        """Download snapshots of these groups that were taken during one pause and any freeze.
 
         After any failure, all are taken again. Return without them if replicas have moved or shards
         have split meanwhile.
@@ -221,16 +237,22 @@ class Download:
         until_s = None
         while True:
             self._writer.start_over()
-            shards = self._config.layout.slot_shards
-            held = HeldShards(shards, partial(self._open, seconds=self._answer_s), self._checked)
+            opened = [spec for spec in specs if not _is_unopened(spec)]
+            held = HeldShards(opened, partial(self._open, seconds=self._answer_s), self._checked)
             try:
                 with closing(held):
                     await held.choose(self._nearest_first)
-                    await held.hold()
-                    for spec in shards:
-                        report()
-                        await self._copy_held(held, spec)
+                    await held.hold(self._freezes)
+                    if self._freezes and await self._misses_database() and await self._refresh():
+                        return
+                    for spec in specs:
+                        report("copying", self._writer.done, len(self._wanted()))
+                        if _is_unopened(spec):
+                            self._write_empty(spec)
+                        else:
+                            await self._copy_held(held, spec)
                 self.paused_s = held.paused_s
+                self.frozen_s = held.frozen_s if self._freezes else None
                 return
             except ShardError as error:
                 failures = {name: _reason(name, it) for name, it in error.errors.items()}
@@ -246,6 +268,19 @@ class Download:
             until_s = until_s or time.monotonic() + self._timeout_s
             # Transactions get at least as much time between two pauses as a failed one has taken.
             await asyncio.sleep(max(_PAUSE_S, held.paused_s))
+
+    async def _misses_database(self) -> bool:
+        """Return whether some node knows a database that was opened after the last `_refresh`.
+
+        Its first writes may have come before the snapshots.
+        """
+        config = self._config
+        nodes = [node for node in config.nodes if node.name in self._round_trips_s]
+        return any(
+            count_open_databases(found.apply_to(config)) > count_open_databases(config)
+            for found, _ in filter(None, await asyncio.gather(*map(self._outline, nodes)))
+            if found.cluster_id == self._cluster_id
+        )
 
     async def _copy_held(self, held: HeldShards, spec: ShardLayout) -> None:
         """Copy a shard's held snapshot into the backup file, or raise `ShardError`."""
@@ -328,6 +363,11 @@ class Download:
                         raise RespError("TRYAGAIN it is being split")
                     return index, count
         raise SettingError(f"{name} belongs to another cluster than {config.path} describes")
+
+
+def _is_unopened(spec: ShardLayout) -> bool:
+    """Return whether a group is a database that has no replicas to copy yet."""
+    return bool(spec.database) and not spec.is_open
 
 
 def _reason(name: str, error: Exception) -> str:

@@ -1,4 +1,4 @@
-"""Has the nodes take snapshots of all shards of database 0 together (`node.backup.held`)."""
+"""Has the nodes take snapshots of several groups together (`node.backup.held`)."""
 
 from __future__ import annotations
 
@@ -17,6 +17,10 @@ from ringleader.runtime.config.layout import ShardLayout
 _ANSWER_S: Final = BACKUP_STEP_S + 1.0
 #: The time between two commands that keep the snapshots and the connections of waiting nodes.
 _KEEP_S: Final = 0.5
+_MOVED_ON: Final = (
+    "TRYAGAIN its writes went on before all snapshots were taken. They wait for at most twice "
+    "timing.election_ms: run the backup nearer to the nodes"
+)
 
 
 class ShardError(Exception):
@@ -36,6 +40,7 @@ class HeldShards:
     """One attempt to have a replica of each shard hold a snapshot. Call `close` afterwards.
 
     Args:
+        shards: the groups to save, with the shards of database 0 first.
         connect: opens a connection to the node with this name.
         check: takes a node's name, a shard and its description, and raises if they do not match.
 
@@ -44,6 +49,7 @@ class HeldShards:
         connections: the connection to each of these nodes, on which its snapshots are downloaded.
         passed_over: the nodes that failed while the sources were chosen.
         paused_s: the time from the request for the pause to the reply that it has ended.
+        frozen_s: the same for the freeze.
     """
 
     def __init__(
@@ -53,10 +59,11 @@ class HeldShards:
         check: Callable[[str, ShardLayout, Any], object],
     ) -> None:
         self._shards, self._connect, self._check = shards, connect, check
+        self._paused = [spec for spec in shards if spec.slots]
         self.sources: dict[int, str] = {}
         self.connections: dict[str, RespConnection] = {}
         self.passed_over: set[str] = set()
-        self.paused_s = 0.0
+        self.paused_s = self.frozen_s = 0.0
         self._kept_s = time.monotonic()
 
     async def choose(self, order: Callable[[ShardLayout], list[str]]) -> None:
@@ -75,29 +82,32 @@ class HeldShards:
                 if not names:
                     raise ShardError(spec, failed[spec.number])
                 tried[spec.number] = min(names, key=self.passed_over.__contains__)
-            errors = await self._ask_all(tried, b"READY")
+            replies = await self._ask_all(tried, b"READY")
             for number, name in tried.items():
-                if number in errors:
-                    failed[number][name] = errors[number]
+                if isinstance(replies[number], Exception):
+                    failed[number][name] = replies[number]
                     self.passed_over.add(name)
                 else:
                     self.sources[number] = name
 
-    async def hold(self) -> None:
-        """Pause all shards, have the chosen replicas take their snapshots, and end the pause.
+    async def hold(self, freezes: bool) -> None:
+        """Pause database 0, have the chosen replicas take their snapshots, and end the pause.
+
+        Args:
+            freezes: whether the snapshots must be of one moment, which needs feature level 6.
 
         Raises:
-            ShardError: a snapshot is missing, or a pause did not last until all were taken.
+            ShardError: a snapshot is missing, or a pause or a freeze has ended too early.
         """
         id = secrets.token_hex(BACKUP_PAUSE_ID_BYTES // 2).encode()
         name, *others = dict.fromkeys(self.sources[spec.number] for spec in self._shards)
         began_s = time.monotonic()
         try:
             ends = await self._tell_shards(name, b"PAUSE", id)
-            errors = await self._ask_all(self.sources, b"HOLD", id)
-            for spec in self._shards:
-                if spec.number in errors:
-                    raise ShardError(spec, {self.sources[spec.number]: errors[spec.number]})
+            if len(self._paused) > 1:  # a freeze would keep the locks from ending
+                await self._require(self._paused, b"HOLD", id)
+            if freezes:
+                await self._hold_frozen(id)
             ended = await self._tell_shards(name, b"RESUME", id)
         except ShardError:
             # Any node can end the pause, and the one that began it may be lost.
@@ -106,9 +116,30 @@ class HeldShards:
             raise
         finally:
             self.paused_s = time.monotonic() - began_s
-        for spec, promised, kept in zip(self._shards, ends, ended, strict=True):
+        for spec, promised, kept in zip(self._paused, ends, ended, strict=True):
             if kept != promised:
                 raise ShardError(spec, {name: RespError("TRYAGAIN its pause has ended early")})
+
+    async def _hold_frozen(self, id: bytes) -> None:
+        """Have all snapshots taken while no group commits anything, or raise `ShardError`."""
+        began_s = time.monotonic()
+        try:
+            indices = await self._require(self._shards, b"FREEZE")
+            descriptions = await self._require(self._shards, b"HOLD", id)
+        finally:
+            await self._ask_all(self.sources, b"THAW")
+            self.frozen_s = time.monotonic() - began_s
+        for spec in self._shards:
+            if descriptions[spec.number][3] != indices[spec.number]:
+                raise ShardError(spec, {self.sources[spec.number]: RespError(_MOVED_ON)})
+
+    async def _require(self, specs: Sequence[ShardLayout], *args: bytes) -> dict[int, Any]:
+        """Ask the chosen nodes of these groups. Return the replies, or raise `ShardError`."""
+        replies = await self._ask_all({it.number: self.sources[it.number] for it in specs}, *args)
+        for spec in specs:
+            if isinstance(replies[spec.number], Exception):
+                raise ShardError(spec, {self.sources[spec.number]: replies[spec.number]})
+        return replies
 
     def keep(self, busy: str) -> None:
         """Tell all nodes but `busy` now and then that their snapshots are still wanted."""
@@ -134,18 +165,21 @@ class HeldShards:
 
     async def _tell_shards(self, name: str, *args: bytes) -> list[Any]:
         """Have one node pause or resume all shards, and return the reply of each."""
-        spec = self._shards[0]
+        if not self._paused:
+            return []
+        spec = self._paused[0]
         try:
-            replies = _listed(await self._call(name, *args), len(self._shards))
-            for spec, reply in zip(self._shards, replies, strict=True):  # noqa: B007
+            replies = _listed(await self._call(name, *args), len(self._paused))
+            for spec, reply in zip(self._paused, replies, strict=True):  # noqa: B007
                 _raise_if_error(reply)
         except (OSError, RespError) as error:
             raise ShardError(spec, {name: error}) from error
         return replies
 
-    async def _ask_all(self, nodes: dict[int, str], *args: bytes) -> dict[int, Exception]:
-        """Send each node a command with the numbers of its shards. Return the errors by shard."""
-        errors: dict[int, Exception] = {}
+    async def _ask_all(self, nodes: dict[int, str], *args: bytes) -> dict[int, Any]:
+        """Send each node a command with the numbers of its groups. Return the reply or the
+        exception of each group."""
+        found: dict[int, Any] = {}
 
         async def ask(name: str) -> None:
             specs = [spec for spec in self._shards if nodes.get(spec.number) == name]
@@ -153,17 +187,19 @@ class HeldShards:
                 reply = await self._call(name, *args, *(b"%d" % it.number for it in specs))
                 replies = _listed(reply, len(specs))
             except (OSError, RespError) as error:
-                errors.update({spec.number: error for spec in specs})
+                found.update({spec.number: error for spec in specs})
                 return
-            for spec, description in zip(specs, replies, strict=True):
+            for spec, reply in zip(specs, replies, strict=True):
                 try:
-                    _raise_if_error(description)
-                    self._check(name, spec, description)
+                    _raise_if_error(reply)
+                    if args[0] in (b"READY", b"HOLD"):
+                        self._check(name, spec, reply)
+                    found[spec.number] = reply
                 except RespError as error:
-                    errors[spec.number] = error
+                    found[spec.number] = error
 
         await asyncio.gather(*map(ask, set(nodes.values())))
-        return errors
+        return found
 
 
 def _listed(reply: Any, count: int) -> list[Any]:

@@ -1,22 +1,26 @@
-"""Takes the snapshots of database 0's shards together, so that no transaction is saved in part.
+"""Takes the snapshots of all groups together, so that a backup is a state that the cluster had.
 
-    CLUSTER BACKUP READY shard ...     ->  for each shard, its description or an error
+    CLUSTER BACKUP READY group ...     ->  for each group, its description or an error
     CLUSTER BACKUP PAUSE id            ->  for each shard, the log time at which its pause ends
-    CLUSTER BACKUP HOLD id shard ...   ->  for each shard, its description or an error
+    CLUSTER BACKUP HOLD id group ...   ->  for each group, its description or an error
+    CLUSTER BACKUP FREEZE group ...    ->  for each group, the index at which its log stands still
+    CLUSTER BACKUP THAW group ...      ->  for each group, OK or an error
     CLUSTER BACKUP RESUME id           ->  for each shard, that time again, or 0 if it had ended
 
-The client finds a current replica of each shard with READY. It has one node pause all shards, and
-each chosen node hold its snapshots. Then it ends the pause, and downloads the snapshots on the
-connections that hold them. docs/design/transactions.md says why that is enough.
+The client finds a current replica of each group with READY. It has one node pause database 0, and
+each chosen node hold its snapshots once they have no lock. From feature level 6 on, it then freezes
+all groups, and has the snapshots taken again. It ends the freeze and the pause, and downloads the
+snapshots on the connections that hold them. docs/design/transactions.md says why that is enough.
 
 A node ends a pause whose client has gone. It frees held snapshots when their client has gone, or
-has sent nothing for `BACKUP_IDLE_S`. READY without shards keeps them.
+has sent nothing for `BACKUP_IDLE_S`. READY without groups keeps them.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+import math
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, final
@@ -29,13 +33,13 @@ from ringleader.limits import (
     TRANSACTION_PAUSE_MS,
 )
 from ringleader.runtime.base.callbacks import ignore
-from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
+from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
+from ringleader.runtime.routing.leader_calls import Answer
 from ringleader.runtime.routing.router import Router
 from ringleader.services.store import pauses
 from ringleader.services.store.machine import two_phase
-from ringleader.services.store.machine.snapshots import StoreCut
 from ringleader.services.store.transactions.sender import Sender
 
 #: A replica that is not paused yet, or has a lock, asks its leader again after this time. The
@@ -46,12 +50,16 @@ _UNANSWERED_S: Final = 0.25
 #: The time between two checks whether the client of a pause has gone.
 _WATCH_S: Final = 0.02
 
+#: The calls with which a node freezes and thaws a group on its leader.
+FREEZE, THAW = b"BACKUP.FREEZE", b"BACKUP.THAW"
+
 _BUSY: Final = f"TRYAGAIN this node serves {BACKUPS_MAX} backups already"
 _NO_REPLICA: Final = ReplyError("TRYAGAIN this node runs no replica of that group")
 _NOT_CURRENT: Final = ReplyError("TRYAGAIN no leader confirms that it is current")
 _NOT_PAUSED: Final = ReplyError("TRYAGAIN its pause has not begun, or has ended early")
 _LOCKED: Final = ReplyError("TRYAGAIN a transaction across shards still holds a lock")
 _REPLACED: Final = ReplyError("ERR CLUSTER BACKUP cannot be pipelined")
+_NOT_STILL: Final = ReplyError("TRYAGAIN its leader has not committed its log in time")
 _NO_LEADER: Final = ReplyError("TRYAGAIN its leader does not answer")
 
 
@@ -139,30 +147,100 @@ class BackupPauses:
             self._sender.send(shard, args, partial(done, shard))
 
 
+@final
+class BackupFreezes:
+    """Has the leaders of groups stop proposing for a moment, and does so for the groups led here.
+
+    A freeze is not replicated, and may end at any time. The client notices that by the indices of
+    its snapshots.
+
+    Args:
+        groups: the node's running replicas.
+        lapse_s: returns the time after which a freeze ends by itself.
+    """
+
+    def __init__(
+        self,
+        router: Router,
+        groups: Mapping[int, Replica],
+        lapse_s: Callable[[], float],
+        wake: Callable[[], None],
+    ) -> None:
+        self._calls, self._lapse_s, self._wake = router.leader_calls, lapse_s, wake
+        self._loop = asyncio.get_running_loop()
+        self._calls.reserved = groups
+        self._calls.handlers.update({FREEZE: self._freeze, THAW: self._thaw})
+
+    def tell(self, name: bytes, groups: Sequence[int], waiter: ReplyWaiter) -> Reply:
+        """Send `FREEZE` or `THAW` to the leaders of these groups, and return PENDING."""
+        step = _Step(groups, _NO_LEADER, waiter, self._wake)
+
+        def answered(group: int, reply: Reply) -> None:
+            step.answer(group, _NO_LEADER if reply is None else reply)
+
+        def send() -> None:
+            self._wake()
+            for group in [*step.missing]:
+                self._calls.call(name, group, [], BACKUP_STEP_S, partial(answered, group))
+
+        self._loop.call_soon(send)  # a waiter must not be resolved before PENDING is returned
+        return PENDING
+
+    def _freeze(self, replica: Replica, args: list[bytes], answer: Answer) -> None:
+        """Freeze a leader. A second backup does not prolong the freeze of the first."""
+        if (now_s := replica.clock.now_s()) >= replica.frozen_until_s:
+            replica.frozen_until_s = now_s + self._lapse_s()
+        self._answer_when_still(replica, answer)
+
+    def _answer_when_still(self, replica: Replica, answer: Answer) -> None:
+        """Answer with the last index of a frozen leader, once it has applied its whole log."""
+        if not replica.leads:
+            answer(None)
+        elif replica.applied_index == replica.last_index:
+            answer(replica.applied_index)
+        elif replica.clock.now_s() >= replica.frozen_until_s:
+            answer(_NOT_STILL)
+        else:
+            self._loop.call_later(_ASK_AGAIN_S / 2, self._answer_when_still, replica, answer)
+            return
+        self._wake()
+
+    def _thaw(self, replica: Replica, args: list[bytes], answer: Answer) -> None:
+        """Let a leader propose the commands that have waited."""
+        replica.frozen_until_s = -math.inf
+        replica.on_dirty(replica)
+        answer(OK)
+
+
 @dataclass(slots=True)
 class _Held:
-    """The snapshots that one client has not begun to download, each with its description."""
+    """The snapshots that one client has not begun to download, as `take` returns them."""
 
     until_s: float
-    cuts: dict[int, tuple[StoreCut, Reply]] = field(default_factory=dict)
+    cuts: dict[int, tuple[Any, Reply, bool]] = field(default_factory=dict)
 
 
 @final
 class HeldSnapshots:
-    """Takes snapshots of a node's paused replicas, and keeps them for their download.
+    """Takes snapshots of a node's replicas, and keeps them for their download.
 
     Args:
-        replica_of: returns the node's running replica of a shard of database 0, or None.
+        replica_of: returns the node's running replica of a group, or None.
+        is_shard: returns whether a group is a shard of database 0, which a pause concerns.
         describe: returns the description of a replica's current state.
+        is_public: returns whether a replica's current state may be read without a password.
     """
 
     def __init__(
         self,
         replica_of: Callable[[int], Replica | None],
+        is_shard: Callable[[int], bool],
         describe: Callable[[Replica], Reply],
+        is_public: Callable[[Replica], bool],
         wake: Callable[[], None],
     ) -> None:
         self._replica_of, self._describe, self._wake = replica_of, describe, wake
+        self._is_shard, self._is_public = is_shard, is_public
         self._loop = asyncio.get_running_loop()
         self._held: dict[Origin, _Held] = {}
 
@@ -175,7 +253,7 @@ class HeldSnapshots:
 
         def look(replica: Replica, step: _Step) -> None:
             store: Any = replica.machine
-            is_stuck = pauses.is_stuck(store, replica.time_ms())
+            is_stuck = store.locked and pauses.is_stuck(store, replica.time_ms())
             step.answer(replica.number, _LOCKED if is_stuck else self._describe(replica))
 
         return self._ask_all(shards, look, waiter)
@@ -193,19 +271,19 @@ class HeldSnapshots:
             store: Any = replica.machine
             if origin.is_closed or self._held.get(origin) is not held:
                 step.answer(replica.number, _REPLACED)
-            elif not store.transactions.is_paused(store.now, id):
+            elif self._is_shard(replica.number) and not store.transactions.is_paused(store.now, id):
                 step.missing[replica.number] = _NOT_PAUSED
             elif store.locked:
                 step.missing[replica.number] = _LOCKED
             else:
                 description = self._describe(replica)
-                held.cuts[replica.number] = store.cut(), description
+                held.cuts[replica.number] = store.cut(), description, self._is_public(replica)
                 step.answer(replica.number, description)
 
         return self._ask_all(shards, look, waiter)
 
-    def take(self, origin: Origin, shard: int) -> tuple[StoreCut, Reply] | None:
-        """Hand over the snapshot of a shard that a client holds, with its description."""
+    def take(self, origin: Origin, shard: int) -> tuple[Any, Reply, bool] | None:
+        """Hand over a snapshot that a client holds, its description, and whether it is public."""
         held = self._held.get(origin)
         return held.cuts.pop(shard, None) if held else None
 
@@ -227,7 +305,7 @@ class HeldSnapshots:
 
     def _free(self, origin: Origin) -> None:
         if held := self._held.pop(origin, None):
-            for cut, _ in held.cuts.values():
+            for cut, *_ in held.cuts.values():
                 cut.close()
 
     def _ask_all(

@@ -9,7 +9,8 @@ open databases that the client knows of. A client that knows too few is refused,
 earlier release nor an outdated layout leaves out a database unnoticed.
 
 From feature level 5 on, the snapshots of database 0's shards must be taken together, with the
-commands of `held.py`. The first command above then begins the download of a held snapshot.
+commands of `held.py`. From level 6 on, those commands take the snapshots of all groups. The first
+command above then begins the download of a held snapshot.
 
 `runtime.backup.transfers` takes the snapshots and encodes their pieces. A node serves only its own
 replicas, from memory, so a backup writes to no disk but the client's.
@@ -21,25 +22,27 @@ import hashlib
 import hmac
 from collections.abc import Mapping
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
 from ringleader.limits import BACKUP_PIECE_BYTES, CELL_GROUP, SHARDS_MAX
-from ringleader.node.backup.held import BackupPauses, HeldSnapshots
+from ringleader.node.backup.held import FREEZE, THAW, BackupFreezes, BackupPauses, HeldSnapshots
 from ringleader.runtime.backup.policies import Policies
 from ringleader.runtime.backup.transfers import SnapshotTransfers
 from ringleader.runtime.base.replies import CommandError, Reply
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.datadir.level import TRANSACTIONS
+from ringleader.runtime.datadir.level import FREEZES, TRANSACTIONS
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.routing import Origin, ReplyWaiter
 from ringleader.runtime.membership.map.cluster_map import EMPTY
 from ringleader.runtime.service import ServiceContext
-from ringleader.services.locks.cell import Cell
 from ringleader.services.locks.hosting.service import LockService
 from ringleader.services.locks.tree import CONFIG
+
+_CALLS: Final = {b"FREEZE": FREEZE, b"THAW": THAW}
+_NO_PERMISSION: Final = "NOPERM a backup of the lock service needs the password in locks.super_file"
 
 
 class BackupSource:
@@ -63,7 +66,10 @@ class BackupSource:
         self._restored = restored
         self._transfers = SnapshotTransfers(groups.get, lambda: locks.config, lambda: locks.wake())
         self._pauses = BackupPauses(runtime.router, runtime.wake)
-        self._held = HeldSnapshots(self._shard, self._description, runtime.wake)
+        self._freezes = BackupFreezes(runtime.router, groups, self._lapse_s, runtime.wake)
+        self._held = HeldSnapshots(
+            groups.get, self._is_shard, self._description, self._is_public, runtime.wake
+        )
 
     @property
     def _config(self) -> ClusterConfig:
@@ -74,30 +80,44 @@ class BackupSource:
         """Whether the cluster may have transactions across shards."""
         return self._runtime.level.active >= TRANSACTIONS
 
-    def _shard(self, number: int) -> Replica | None:
-        """Return the running replica of a shard of database 0, or None."""
+    @property
+    def _may_freeze(self) -> bool:
+        """Whether all nodes can freeze the groups that they lead."""
+        return self._runtime.level.active >= FREEZES
+
+    def _lapse_s(self) -> float:
+        """Return the longest election timeout. No freeze lasts longer."""
+        return 2 * self._config.election_ms / 1000
+
+    def _is_shard(self, number: int) -> bool:
+        """Return whether a group is a shard of database 0."""
         shards = self._config.layout.shards
-        return self._groups.get(number) if number < len(shards) and shards[number].slots else None
+        return number < len(shards) and bool(shards[number].slots)
 
     def layout(self) -> bytes:
         """Return the encoded placement of all groups, from which the client chooses its sources."""
         policies = msgspec.json.encode(Policies.of(self.map))
-        more = b',"policies":%b%b}' % (policies, b',"pauses":true' * self._must_pause)
+        flags = b',"pauses":true' * self._must_pause + b',"freezes":true' * self._may_freeze
+        more = b',"policies":%b%b}' % (policies, flags)
         return outline.encode(self._config).removesuffix(b"}") + more
 
     def coordinate(
         self, origin: Origin, step: bytes, args: list[bytes], waiter: ReplyWaiter
     ) -> Reply:
-        """Run READY, PAUSE, HOLD or RESUME, which `held.py` describes."""
+        """Run one of the commands that `held.py` describes."""
         if not self._must_pause:
             raise CommandError(f"TRYAGAIN this node has not reached feature level {TRANSACTIONS}")
+        if step in _CALLS and not self._may_freeze:
+            raise CommandError(f"TRYAGAIN this node has not reached feature level {FREEZES}")
         match step, args:
             case b"READY", _:
-                return self._held.ready(origin, _shards_in(args), waiter)
+                return self._held.ready(origin, _groups_in(args), waiter)
             case b"PAUSE", [id]:
                 return self._pauses.pause(origin, id, waiter)
             case b"HOLD", [id, _, *_]:
-                return self._held.hold(origin, id, _shards_in(args[1:]), waiter)
+                return self._held.hold(origin, id, _groups_in(args[1:]), waiter)
+            case b"FREEZE" | b"THAW", [_, *_]:
+                return self._freezes.tell(_CALLS[step], _groups_in(args), waiter)
             case b"RESUME", [id]:
                 return self._pauses.resume(id, waiter)
         raise CommandError("ERR wrong number of arguments for 'cluster|backup' command")
@@ -112,7 +132,10 @@ class BackupSource:
             )
         self._transfers.check_room(origin)
         if held := self._held.take(origin, group):
-            cut, description = held
+            cut, description, is_public = held
+            if not (is_public or self._is_super(password)):
+                cut.close()
+                raise CommandError(_NO_PERMISSION)
             self._transfers.adopt(origin, cut)
             self._log(group, description[3])
             return description
@@ -120,11 +143,8 @@ class BackupSource:
 
     def _describe(self, password: bytes, replica: Replica) -> Reply:
         """Describe the snapshot of a current replica, or refuse a client that may not read it."""
-        cell = self._locks.cell
-        if replica.number == CELL_GROUP and not (cell and _may_back_up(cell, password)):
-            raise CommandError(
-                "NOPERM a backup of the lock service needs the password in locks.super_file"
-            )
+        if not (self._is_public(replica) or self._is_super(password)):
+            raise CommandError(_NO_PERMISSION)
         if self._may_share_transactions(replica):
             raise CommandError(
                 "TRYAGAIN its shards must be saved together, or the backup could hold half of a "
@@ -133,10 +153,31 @@ class BackupSource:
         self._log(replica.number, replica.applied_index)
         return self._description(replica)
 
+    def _is_public(self, replica: Replica) -> bool:
+        """Return whether any client may back up a replica's current state.
+
+        A snapshot of the lock service shows all znodes regardless of ACLs, so only the user "super"
+        may take one. If that user is not configured, any client may, while no znode has an ACL.
+        """
+        if replica.number != CELL_GROUP:
+            return True
+        if (cell := self._locks.cell) is None or cell.shared.settings.super_password:
+            return False
+        nodes = cell.machine.tree.nodes
+        return not any(node.acl and path != CONFIG for path, node in nodes.items())
+
+    def _is_super(self, password: bytes) -> bool:
+        """Return whether this is a password of the lock service's user "super"."""
+        if (cell := self._locks.cell) is None or not cell.shared.settings.super_password:
+            return False
+        settings, given = cell.shared.settings, hashlib.sha256(password).digest()
+        known = filter(None, (settings.super_password, settings.second_super_password))
+        return sum(hmac.compare_digest(given, hashlib.sha256(it).digest()) for it in known) > 0
+
     def _may_share_transactions(self, replica: Replica) -> bool:
         """Return whether a replica may hold its part of a transaction across shards."""
         machine: Any = replica.machine
-        if self._shard(replica.number) is None:
+        if not self._is_shard(replica.number):
             return False
         is_alone = len(self._config.layout.slot_shards) == 1 and not machine.generation
         # A session shows that another node has seen the level rise, even if this one has not.
@@ -166,29 +207,15 @@ class BackupSource:
         self._held.poll()
 
 
-def _shards_in(args: list[bytes]) -> list[int]:
-    """Return the numbers of the shards that a command names, or raise `CommandError`."""
-    if len(args) > SHARDS_MAX or not all(len(it) < 6 and it.isdigit() for it in args):
-        raise CommandError(f"ERR CLUSTER BACKUP takes the numbers of at most {SHARDS_MAX} shards")
+def _groups_in(args: list[bytes]) -> list[int]:
+    """Return the numbers of the groups that a command names, or raise `CommandError`."""
+    if len(args) > SHARDS_MAX + 1 or not all(len(it) < 6 and it.isdigit() for it in args):
+        raise CommandError(
+            f"ERR CLUSTER BACKUP takes the numbers of at most {SHARDS_MAX + 1} groups"
+        )
     return [*map(int, args)]
 
 
 def count_open_databases(config: ClusterConfig) -> int:
     """Return how many databases beside 0 may hold keys, according to these settings."""
     return sum(spec.is_open for spec in config.layout.databases.values())
-
-
-def _may_back_up(cell: Cell, password: bytes) -> bool:
-    """Return whether a client with this password may back up the lock service.
-
-    A snapshot shows all znodes regardless of ACLs, so only the user "super" may take one. If that
-    user is not configured, any client may, but only while no znode has an ACL.
-    """
-    settings = cell.shared.settings
-    if not settings.super_password:
-        return not any(
-            node.acl and path != CONFIG for path, node in cell.machine.tree.nodes.items()
-        )
-    given = hashlib.sha256(password).digest()
-    known = filter(None, (settings.super_password, settings.second_super_password))
-    return sum(hmac.compare_digest(given, hashlib.sha256(each).digest()) for each in known) > 0

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 #: The level of the first release.
 FIRST: Final = 1
 #: The highest level that this release knows.
-NEWEST: Final = 5
+NEWEST: Final = 6
 #: From this level on, a cluster has a map (`runtime.membership`).
 MAPPED: Final = 4
 #: From this level on, the map may have databases, and places the lock service by datacenter.
@@ -40,6 +40,8 @@ DATABASES: Final = 5
 PUBSUB: Final = 5
 #: From this level on, a transaction may have keys in several shards.
 TRANSACTIONS: Final = 5
+#: From this level on, a backup freezes all groups, and so is of one moment.
+FREEZES: Final = 6
 
 
 class Level:

@@ -38,6 +38,7 @@ may be ahead of the new leader's clock. Time then continues from the machine's t
 from __future__ import annotations
 
 import contextlib
+import math
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, TypeAlias, cast
@@ -203,6 +204,7 @@ class Replica:
         chain: links the batches, if the machine asks for that.
         holds: keeps the commands that wait for a lock. They have no sequence number meanwhile.
         stale: answers READONLY reads.
+        frozen_until_s: nothing is proposed before this time, so that a backup finds the log still.
     """
 
     def __init__(
@@ -242,6 +244,7 @@ class Replica:
         self.settled = 0
         self.inflight = 0
         self._proposed_s = 0.0
+        self.frozen_until_s = -math.inf
         #: The term in which the last batch was proposed.
         self._proposed_term = 0
         self.reads = 0
@@ -586,6 +589,8 @@ class Replica:
                 if not self.inflight:
                     self._refuse_queue(now_s)
                 break
+            if now_s < self.frozen_until_s:
+                return True
             if self.inflight and (
                 self.inflight >= SHARD_BATCHES_MAX
                 or now_s < self._proposed_s + SHARD_GATHER_S
@@ -985,7 +990,9 @@ class Replica:
     def propose_expiry(self, done: Callable[[Outcome], None]) -> None:
         """Propose an empty batch, whose timestamp makes the state machine expire keys."""
         chain = self.chain
-        if not self._is_chained:
+        if self.clock.now_s() < self.frozen_until_s:
+            done(Outcome("refused"))
+        elif not self._is_chained:
             self.driver.propose((self.machine.encode(self.time_ms(), []),), done)
         elif self.leads and chain.is_ready() and chain.rewriting is None:
             self.machine.drop_trial()

@@ -6,7 +6,7 @@ has the arguments `[name, shard, ...]` (docs/formats/wire.md).
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TypeAlias, final
 
@@ -31,22 +31,30 @@ class LeaderCalls:
 
     Attributes:
         handlers: the function for each name. Every node must have the same ones.
+        reserved: the node's replicas by number, for calls to groups that are no shards. Only a
+            node with a replica of such a group can call its leader.
     """
 
     def __init__(self, leaders: LeaderCache) -> None:
         self._leaders = leaders
         self.handlers: dict[bytes, Handler] = {}
+        self.reserved: Mapping[int, Replica] = {}
 
     def call(self, name: bytes, number: int, args: Args, timeout_s: float, answer: Answer) -> None:
         """Call a handler on the leader of shard `number`. `answer` is called once, maybe now."""
         leaders = self._leaders
-        replica = leaders.local_replicas[number]
+        is_shard = number < len(leaders.local_replicas)
+        replica = leaders.local_replicas[number] if is_shard else self.reserved.get(number)
         if replica is not None and replica.leads:
             self.handlers[name](replica, args, answer)
             return
-        leader = leaders.leader_of(number)
+        if is_shard:
+            leader = leaders.leader_of(number)
+        else:
+            leader = None if replica is None or replica.leader is None else str(replica.leader)
         if leader is None or leader == leaders.name or not leaders.peers.connected(leader):
-            leaders.learn_refusal(number, "")
+            if is_shard:
+                leaders.learn_refusal(number, "")
             answer(None)
             return
         budget_ms = int(timeout_s * 1000)
@@ -61,14 +69,17 @@ class LeaderCalls:
                 reply = replies.unpack(response.reply)
             except FormatError:
                 reply = None
-        elif response.status == "refused":
+        elif response.status == "refused" and number < len(self._leaders.local_replicas):
             self._leaders.learn_refusal(number, response.leader)
         answer(reply)
 
     def serve(self, request: PeerRequest, respond: Responder) -> None:
         """Run another node's call, or refuse it unless this node leads the shard."""
         args, id = request.args, request.id
-        replica = self._leaders.replica_named(args[1]) if len(args) > 1 else None
+        digits = args[1] if len(args) > 1 else b""
+        replica = self._leaders.replica_named(digits)
+        if replica is None and len(digits) < 10 and digits.isdigit():
+            replica = self.reserved.get(int(digits))
         if replica is None or not replica.leads:
             leader = None if replica is None else replica.leader
             respond(PeerResponse(id, "refused", b"", "" if leader is None else str(leader)))

@@ -304,7 +304,7 @@ def backup(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Rep
 
     `ringleader backup` uses this.
     """
-    if (step := args[2].upper()) in (b"READY", b"PAUSE", b"HOLD", b"RESUME"):
+    if (step := args[2].upper()) in (b"READY", b"PAUSE", b"HOLD", b"FREEZE", b"THAW", b"RESUME"):
         return session.state.cluster.backups.coordinate(session.origin, step, args[3:], waiter)
     if len(args) > 4:
         raise wrong_arity(b"cluster|backup")
