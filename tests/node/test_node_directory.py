@@ -30,8 +30,8 @@ from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
 from ringleader.runtime.groups.rejoin import DONE, JOIN, LEAVE, WAIT
+from ringleader.runtime.lifecycle.refetch_wait import RefetchWaiter
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
-from ringleader.runtime.refetch_wait import RefetchWaiter
 from ringleader.runtime.routing.claims import encode_claims
 from ringleader.storage import layout
 from ringleader.storage.directory import Directory, failure

@@ -22,17 +22,16 @@ import msgspec
 
 from ringleader.consensus.log import Entries
 from ringleader.consensus.ready import SnapshotSource
-from ringleader.runtime.config.cluster import ClusterConfig, Tls
+from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.groups.machine import ReplicaMachine
 from ringleader.runtime.groups.routing import PENDING, Origin
-from ringleader.runtime.membership import standalone
-from ringleader.runtime.membership.joining import JoinClient
-from ringleader.runtime.membership.map import cluster_map
+from ringleader.runtime.lifecycle.joining import Join
+from ringleader.runtime.lifecycle.runner import Runner
+from ringleader.runtime.lifecycle.spec import NodeSpec
 from ringleader.runtime.membership.planner import requests
 from ringleader.runtime.monitor import logs
 from ringleader.runtime.peers import admin
-from ringleader.runtime.runner import Runner
 from ringleader.runtime.runtime import Runtime
 from ringleader.runtime.service import ShardOwner
 
@@ -105,26 +104,27 @@ class CounterService(ShardOwner):
 # --- a program that embeds it -------------------------------------------------------------------
 
 
-class Member(Runner):
+class Member:
     """A node of the counter, on an event loop in a thread of its own."""
 
-    def __init__(self, config: ClusterConfig, name: str, directory: Path) -> None:
-        logger = logs.configure("info", "text", node=name)
-        super().__init__(config, name, directory, logger, lambda: [CounterService()])
+    def __init__(self, spec: NodeSpec) -> None:
+        self.name, self.directory = spec.name, spec.directory
+        logger = logs.configure("info", "text", node=self.name)
+        self._runner = Runner(spec, logger, lambda: [CounterService()], while_serving=self._report)
         self._serving: Future[Runtime] = Future()
         self._stop = asyncio.Event()
         #: The result of `run`.
         self.ended: Future[bool] = Future()
-        threading.Thread(target=self._main, name=name, daemon=True).start()
+        threading.Thread(target=self._main, name=self.name, daemon=True).start()
 
     def _main(self) -> None:
         try:
-            self.ended.set_result(asyncio.run(self.run(self._stop)))
+            self.ended.set_result(asyncio.run(self._runner.run(self._stop)))
         except BaseException as error:
             self.ended.set_exception(error)
             raise
 
-    async def while_serving(self, runtime: Runtime) -> None:
+    async def _report(self, runtime: Runtime) -> None:
         self._serving.set_result(runtime)
 
     @property
@@ -165,14 +165,12 @@ def wait_for(find: Callable[[], Any], what: str) -> Any:
     return found
 
 
-def join(via: Member, key: bytes, directory: Path, ports: dict[str, int]) -> Member:
+def join(via: Member, key: bytes, name: str, directory: Path, ports: dict[str, int]) -> Member:
     """Join the cluster with an invitation's key, as `ringleader join` does, and start the node."""
-    client = JoinClient((HOST, via.runtime.own.peer_port), key, Tls())
-    name = client.terms().name
-    accepted = client.apply(directory, HOST, ports)
-    map = cluster_map.decode(accepted.map)
-    standalone.write_directory(directory, name, key, map, accepted.settings, Tls(), {})
-    return Member(*standalone.load(directory), directory)
+    own = NodeConfig(name, "", "", HOST, **ports)
+    alone = ClusterConfig(name="", shards=1, replicas=1, nodes=(own,))
+    through = [(HOST, via.runtime.own.peer_port)]
+    return Member(NodeSpec(alone, name, directory, join=Join(through, ports, key)))
 
 
 def main(root: Path, consensus: str, free: list[int]) -> dict[str, Any]:
@@ -181,14 +179,14 @@ def main(root: Path, consensus: str, free: list[int]) -> dict[str, Any]:
     settings = {"name": "counter", "shards": 1, "replicas": 3, "consensus": consensus}
     settings |= {"nodes": nodes, "limits": {"patience_ms": 30_000}}
     config = parse_config(settings, service=CounterService.name)
-    a, b, c = (Member(config, name, root / name) for name in "abc")
+    a, b, c = (Member(NodeSpec(config, name, root / name)) for name in "abc")
     seen: dict[str, Any] = {}
     seen["sums"] = [each.call(b"ADD", b"%d" % n) for each, n in ((a, 1), (b, 20), (c, 300))]
     seen["split"] = a.ask(requests.Split(2)).reason
 
     key = secrets.token_bytes(32)
     seen["replace"] = a.ask(requests.Replace("c", "d", key)).outcome
-    d = join(a, key, root / "d", ports["d"])
+    d = join(a, key, "d", root / "d", ports["d"])
     seen["removed node ended"] = c.ended.result(TIMEOUT_S)
     seen["replicas"] = sorted(d.runtime.config.layout.shards[0].replicas)
     (replica,) = d.runtime.shards

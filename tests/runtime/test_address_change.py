@@ -25,13 +25,14 @@ from ringleader.cli.app import app
 from ringleader.errors import IdentityError
 from ringleader.node import serve
 from ringleader.node.node import Node, replicated_services
-from ringleader.runtime import address_change
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config import node_file
 from ringleader.runtime.config.cluster import ClusterConfig, Tls
 from ringleader.runtime.config.parse import load_config
 from ringleader.runtime.datadir import addresses, checksummed, identity, level
 from ringleader.runtime.datadir.addresses import AddressRecord
+from ringleader.runtime.lifecycle import address_change
+from ringleader.runtime.lifecycle.spec import NodeSpec
 from ringleader.runtime.membership.admin_server import AdminServer
 from ringleader.runtime.membership.map import bootstrap, cluster_map, map_file, relocation
 from ringleader.runtime.membership.map.effective import config_at_start, effective, stored_map
@@ -336,7 +337,7 @@ def test_an_address_that_was_set_while_a_node_was_down_takes_one_start(
     monkeypatch.setattr(serve.logs, "configure", Mock())
     grown.n2.close()
     with socket.create_server(("127.0.0.1", old if is_taken else 0)):
-        assert serve.run(grown.config, "n1") == 0
+        assert serve.run(NodeSpec(grown.config, "n1", grown.config.directory("n1"))) == 0
     assert served == ([new] if is_taken else [old, new])
 
 
@@ -352,7 +353,7 @@ def test_a_copy_that_cannot_listen_names_both_commands_and_stays_a_copy(
         socket.create_server(("127.0.0.1", grown.config.node("n1").peer_port)),
         pytest.raises(OSError, match=r"cannot listen.*readdress --dir .*ringleader fork"),
     ):
-        serve.run(grown.config, "n1", directory)
+        serve.run(NodeSpec(grown.config, "n1", directory))
     refused(run("cluster", "remove", "n2", "--dir", directory), "could reach the original cluster")
 
 

@@ -5,18 +5,20 @@ from __future__ import annotations
 import asyncio
 import time
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
 import pytest
 from support.ports import free_ports
 
 from ringleader.errors import ClusterFileError
-from ringleader.node.from_environment import EnvironmentNode
-from ringleader.runtime import environment_settings as settings
-from ringleader.runtime.cluster_wait import ClusterWait
+from ringleader.node.serve import open_backup
 from ringleader.runtime.config import environment
 from ringleader.runtime.datadir import prior_cluster
+from ringleader.runtime.host import SYSTEM
+from ringleader.runtime.lifecycle.cluster_wait import ClusterWait
+from ringleader.runtime.lifecycle.environment import EnvironmentNode
+from ringleader.runtime.lifecycle.runner import Runner
+from ringleader.runtime.lifecycle.spec import NodeSpec
 from ringleader.runtime.monitor import logs
 
 
@@ -33,16 +35,9 @@ def environments(folder: Path) -> list[environment.Environment]:
 
 
 def waits(folder: Path) -> list[ClusterWait]:
-    made = []
-    for env in environments(folder):
-        config, check = (
-            settings.provisional(env, may_bootstrap=True),
-            partial(settings.bootstrapped, env),
-        )
-        made.append(
-            ClusterWait(env, config, settings.proposal(env), check, logs.get_logger("test"))
-        )
-    return made
+    nodes = (EnvironmentNode(env, open_backup) for env in environments(folder))
+    logger = logs.get_logger("test")
+    return [ClusterWait(node, logger, SYSTEM, refetch=False, is_new=False) for node in nodes]
 
 
 @pytest.mark.parametrize("dialled", [0, 1])
@@ -59,7 +54,7 @@ def test_no_cluster_is_created_while_an_earlier_one_dials_any_initial_node(
         assert not list(tmp_path.iterdir())
         nodes[dialled]._server.dialled_s = time.monotonic()
         async with asyncio.timeout(20):
-            assert await tasks[0]
+            await tasks[0]
         stop.set()
         await tasks[1]
         assert (tmp_path / "a" / "bootstrap.json").exists()
@@ -74,14 +69,16 @@ def test_no_cluster_is_created_without_a_backup_that_is_missing(
     monkeypatch.setattr(prior_cluster, "LISTEN_S", 0.0)
     nodes = [
         EnvironmentNode(
-            replace(env, backup=str(tmp_path / "gone")) if env.name in restores else env
+            replace(env, backup=str(tmp_path / "gone")) if env.name in restores else env,
+            open_backup,
         )
         for env in environments(tmp_path)
     ]
 
     async def main() -> None:
         stop, logger = asyncio.Event(), logs.get_logger("test")
-        tasks = [asyncio.create_task(node.wait_for_cluster(logger, stop)) for node in nodes]
+        runners = (Runner(NodeSpec.of_variables(node), logger, list) for node in nodes)
+        tasks = [asyncio.create_task(runner.enter(stop)) for runner in runners]
         done, _ = await asyncio.wait(tasks, timeout=20, return_when=asyncio.FIRST_COMPLETED)
         stop.set()
         await asyncio.gather(*tasks, return_exceptions=True)

@@ -18,13 +18,13 @@ from support.ports import free_ports
 
 from ringleader.errors import ClusterFileError
 from ringleader.node.node import Node
-from ringleader.runtime import name_wait
 from ringleader.runtime.base.loop import new_loop
 from ringleader.runtime.config import environment, node_file
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.names import is_loopback, is_name
 from ringleader.runtime.config.parse import parse_config, to_toml
 from ringleader.runtime.host import SYSTEM
+from ringleader.runtime.lifecycle import name_wait
 from ringleader.runtime.monitor.collect import fetch
 from ringleader.runtime.net import resolver, sockets
 from ringleader.services.locks.hosting.service import _config_text

@@ -1,6 +1,6 @@
 """Runs one node as a process, for `ringleader serve`: signals, logging and the garbage collector.
 
-Everything that does not belong to the process is in `runtime.runner`.
+Everything that does not belong to the process is in `runtime.lifecycle`.
 """
 
 from __future__ import annotations
@@ -10,17 +10,22 @@ import contextlib
 import gc
 import os
 import signal
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 from ringleader._internal.cgroup import read_limits
 from ringleader.node import sizing
+from ringleader.node.backup.file import Backup
+from ringleader.node.backup.restore import restore
 from ringleader.node.node import Node, replicated_services
 from ringleader.node.reload import Reloader
 from ringleader.runtime.base.loop import new_loop
 from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.lifecycle.environment import OpenedBackup
+from ringleader.runtime.lifecycle.runner import Runner
+from ringleader.runtime.lifecycle.spec import NodeSpec
 from ringleader.runtime.monitor import logs
-from ringleader.runtime.runner import Runner
 from ringleader.runtime.runtime import Runtime
 
 #: The number of new objects after which Python collects the youngest generation. A node makes many
@@ -29,63 +34,41 @@ GC_THRESHOLD = 50_000
 _STDERR = 2
 
 
-def run(
-    config: ClusterConfig,
-    name: str,
-    directory: Path | None = None,
-    *,
-    refetch: bool = False,
-    is_new: bool = False,
-    as_written: ClusterConfig | None = None,
-) -> int:
+def run(spec: NodeSpec, fit: Callable[[ClusterConfig], ClusterConfig] = lambda it: it) -> int:
     """Run a node until SIGTERM or SIGINT. Return the exit code: 0, or 1 if it failed while running.
 
-    Args:
-        config: the cluster's settings.
-        name: the node's name.
-        directory: the data directory; by default the one that the cluster file gives.
-        refetch, is_new: the arguments of `Runtime`.
-        as_written: the settings as the cluster file has them, if `config` differs from those. A
-            reload compares the file with them.
-
-    Raises:
-        ClusterFileError, IdentityError, StorageError: the node cannot start.
-        OSError: a port is not available.
-    """
-    where = directory if directory is not None else config.directory(name)
-
-    async def serve(logger: logs.Logger, stop: asyncio.Event, reload: asyncio.Event) -> bool:
-        runner = NodeRunner(
-            fitted(config, where, logger), name, where, logger, replicated_services,
-            refetch=refetch, is_new=is_new,
-        )  # fmt: skip
-        runner.as_written, runner.reload = as_written or config, reload
-        return await runner.run(stop)
-
-    return run_process(config, name, serve)
-
-
-def run_process(
-    config: ClusterConfig,
-    name: str,
-    serve: Callable[[logs.Logger, asyncio.Event, asyncio.Event], Awaitable[bool]],
-) -> int:
-    """Set up the event loop, the signals and the log, and return the exit code of `serve`.
-
-    `serve` gets the log and the events that request a stop and a reload. It returns False if the
-    node has failed.
+    `fit` adapts the settings to the limits of the process. The errors are those of `Runner.run`.
     """
 
     async def main() -> int:
         stop, reload = _signals()
-        logger = logs.configure(config.log_level, config.log_format, node=name)
-        return 0 if await serve(logger, stop, reload) else 1
+        logger = logs.configure(spec.config.log_level, spec.config.log_format, node=spec.name)
+
+        async def follow_reloads(node: Runtime) -> None:
+            assert isinstance(node, Node)
+            await Reloader(node, runner.config, runner.load).follow(reload)
+
+        runner = Runner(
+            spec, logger, replicated_services, build=_build, while_serving=follow_reloads,
+            fit=lambda config: _fitted(fit(config), spec.directory, logger),
+        )  # fmt: skip
+        return 0 if await runner.run(stop) else 1
 
     with asyncio.Runner(loop_factory=new_loop) as loop:
         return loop.run(main())
 
 
-def fitted(config: ClusterConfig, directory: Path, logger: logs.Logger) -> ClusterConfig:
+def open_backup(path: Path) -> OpenedBackup:
+    """Open the store's backup in a file, for a cluster that begins with it."""
+    backup = Backup(path)
+
+    def fill(config: ClusterConfig, name: str, directory: Path, token: int) -> None:
+        restore(backup, config, name, directory, token, lambda *step: None)
+
+    return OpenedBackup(backup.id, backup.manifest.shards, fill)
+
+
+def _fitted(config: ClusterConfig, directory: Path, logger: logs.Logger) -> ClusterConfig:
     """Return the settings with the limits that follow from the cgroup's, and log those."""
     memory_bytes, cpus = read_limits()
     found = sizing.fit(config, memory_bytes, directory)
@@ -96,45 +79,17 @@ def fitted(config: ClusterConfig, directory: Path, logger: logs.Logger) -> Clust
     return found.config
 
 
-class NodeRunner(Runner):
-    """Runs a `Node`, tunes the garbage collector for it, and reloads its settings on request.
-
-    Attributes:
-        as_written: the settings with which a reload compares the cluster file.
-        reload: is set to request a reload.
-        load: reads the settings for a reload, if they come from no file.
-    """
-
-    as_written: ClusterConfig
-    reload: asyncio.Event
-    load: Callable[[], ClusterConfig] | None = None
-
-    def create(self, on_step: Callable[[str], None]) -> Runtime:
-        """Build the node, and exempt the data that it has loaded from garbage collection."""
-        if gc.get_freeze_count():  # free the node that ran at the former address
-            gc.unfreeze()
-            gc.collect()
-        with _exiting_at_sigterm():
-            node = Node(
-                self.config,
-                self.name,
-                self.directory,
-                self.logger,
-                refetch=self.refetch,
-                is_new=self.is_new,
-                on_step=on_step,
-                host=self.host,
-            )
-        node.loaded = self.as_written  # a node that joins must not inherit the fitted limits
+def _build(*arguments: Any, **options: Any) -> Node:
+    """Build a `Node`, and exempt the data that it has loaded from garbage collection."""
+    if gc.get_freeze_count():  # free the node that ran at the former address
+        gc.unfreeze()
         gc.collect()
-        gc.freeze()
-        gc.set_threshold(GC_THRESHOLD, 20, 20)
-        return node
-
-    async def while_serving(self, runtime: Runtime) -> None:
-        """Reload the node's settings each time that SIGHUP arrives."""
-        assert isinstance(runtime, Node)
-        await Reloader(runtime, self.as_written, self.load).follow(self.reload)
+    with _exiting_at_sigterm():
+        node = Node(*arguments, **options)
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(GC_THRESHOLD, 20, 20)
+    return node
 
 
 @contextlib.contextmanager

@@ -23,36 +23,26 @@ from typing import Any, Final, TypeVar
 from ringleader.errors import (
     MisuseError,
     RefusedError,
-    RingleaderError,
     StorageError,
     UnreachableError,
     VersionError,
 )
-from ringleader.replicated.joining import join
-from ringleader.replicated.settings import Settings, for_directory, stored_identity
+from ringleader.replicated.settings import Settings, describe
 from ringleader.runtime.base.loop import new_loop
-from ringleader.runtime.config import node_file
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import identity
-from ringleader.runtime.membership import agent, standalone
-from ringleader.runtime.membership.map.effective import config_at_start
-from ringleader.runtime.membership.planner import goal
+from ringleader.runtime.lifecycle.runner import Runner, submit
+from ringleader.runtime.membership import agent
 from ringleader.runtime.membership.planner.requests import (
     AdminReply,
     AdminRequest,
     Remove,
-    SetPolicy,
 )
 from ringleader.runtime.monitor import logs
-from ringleader.runtime.peers.secret_files import write_certificates
-from ringleader.runtime.runner import Runner
 from ringleader.runtime.runtime import Runtime
 from ringleader.runtime.service import Service
-from ringleader.storage.directory import locked
 
 LOGGER: Final = logging.getLogger("ringleader.replicated")
-#: The pause before a new member asks again for more replicas.
-_ASK_AGAIN_S: Final = 0.5
 _T = TypeVar("_T")
 
 
@@ -91,7 +81,7 @@ class EmbeddedNode:
         self._make_services = make_services
         self._restore = restore
         self._serving: Future[None] = Future()
-        self._runner: MemberRunner | None = None
+        self._runner: Runner | None = None
         self._stopping = threading.Event()
         self._stop = asyncio.Event()
         self._pid = os.getpid()
@@ -175,7 +165,7 @@ class EmbeddedNode:
         last = AdminReply("later", "no coordinator has answered")
         while (left_s := end_s - time.monotonic()) > 0:
             try:
-                last = self.result(self.call(lambda: _submit(self.runtime, request)), left_s)
+                last = self.result(self.call(lambda: submit(self.runtime, request)), left_s)
             except TimeoutError:
                 break
             if last.outcome != "later":
@@ -240,9 +230,19 @@ class EmbeddedNode:
                     stack.callback(shutil.rmtree, self.directory, ignore_errors=True)
                 else:
                     self.directory = self.settings.directory
-                runner = self._runner = self._prepare(logger)
+                spec = self.settings.spec or describe(self.settings, self.directory, self._restore)
+                if self._restore and not (
+                    spec.restore or (spec.directory / identity.FILE_NAME).exists()
+                ):
+                    argument = "join=" if spec.join else "refetch="
+                    logger.warning(
+                        f"the data comes from the other members, as {argument} overrides restore="
+                    )
+                self._runner = Runner(
+                    spec, logger, self._make_services, while_serving=self._on_serving
+                )
                 with asyncio.Runner(loop_factory=new_loop) as loop:
-                    loop.run(self._run(runner))
+                    loop.run(self._run(self._runner))
         except BaseException as error:
             if self._serving.done():
                 logger.error("this member has failed", why=str(error))
@@ -250,42 +250,7 @@ class EmbeddedNode:
         else:
             self.ended.set_result(None)
 
-    def _prepare(self, logger: logs.Logger) -> MemberRunner:
-        """Check the directory, and only then write the certificates, and join if that is due."""
-        settings, name, directory = self.settings, self.name, self.directory
-        fields = stored_identity(settings, directory)
-        has_to_join = fields is None and settings.join
-        used = (fields or {}).get(identity.REFETCH_LABELS, [])
-        refetch = bool(settings.refetch) and settings.refetch not in used and not has_to_join
-        config = for_directory(settings, directory, refetch=refetch)
-        if self._restore is not None and not (has_to_join or refetch):
-            self._restore(config, name, directory)
-        elif self._restore is not None and fields is None:
-            argument = "join=" if has_to_join else "refetch="
-            logger.warning(
-                f"the data comes from the other members, as {argument} overrides restore="
-            )
-        with (
-            locked(directory / "log") if (directory / "log").is_dir() else contextlib.nullcontext()
-        ):
-            if settings.secrets:
-                write_certificates(directory, name, settings.secrets)
-            if has_to_join:
-                join(settings, directory, config.tls, self._stopping)
-                _record_label(directory, settings.refetch)
-                config = for_directory(settings, directory, refetch=False)
-            _override_ports(
-                settings, config_at_start(config, name, directory, refetch=refetch), directory
-            )
-        is_alone = not settings.own.peer_port and not config.is_local
-        runner = MemberRunner(
-            config, name, directory, logger, self._make_services, refetch=refetch, is_new=is_alone
-        )
-        runner.label, runner.on_serving = settings.refetch, self._on_serving
-        runner.replicas = settings.replicas if has_to_join and not settings.replaces else 0
-        return runner
-
-    async def _run(self, runner: MemberRunner) -> None:
+    async def _run(self, runner: Runner) -> None:
         """Run the node on this loop, and raise the reason if it fails."""
 
         def log_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
@@ -300,67 +265,7 @@ class EmbeddedNode:
             why = self.runtime.failed or f"see the log {LOGGER.name}"
             raise StorageError(f"the member {self.name} has failed: {why}")
 
-    def _on_serving(self, runtime: Runtime) -> None:
+    async def _on_serving(self, runtime: Runtime) -> None:
         self.runtime = runtime
         if not self._serving.done():
             self._serving.set_result(None)
-
-
-class MemberRunner(Runner):
-    """Runs a member's node, and keeps the records that its arguments call for.
-
-    Attributes:
-        label: the label of the refetch, which is recorded as used once the refetch has begun.
-        replicas: the number of replicas up to which this new member raises the cluster's, or 0.
-        on_serving: is called with each runtime whose ports are open.
-    """
-
-    label: str
-    replicas: int
-    on_serving: Callable[[Runtime], None]
-
-    def create(self, on_step: Callable[[str], None]) -> Runtime:
-        """Build the runtime, after writing the settings that `ringleader status` reads."""
-        if not self.config.is_local:
-            self.config.check_identity(self.directory, self.name)  # this claims an empty directory
-        node_file.write(self.directory, self.config, self.config.node(self.name).binding)
-        return super().create(on_step)
-
-    async def while_serving(self, runtime: Runtime) -> None:
-        """Report the start. Then a new member asks for a replica, if the cluster has too few."""
-        try:
-            _record_label(self.directory, self.label)
-        except (OSError, RingleaderError) as error:
-            self.logger.error("the next start will refetch again", why=str(error))
-        self.on_serving(runtime)
-        while self.replicas and (map := runtime.agent_host.agent.map) is not None:
-            wanted = min(self.replicas, len(goal.eligible_nodes(map)))
-            if not isinstance(map.policy.replicas, int) or map.policy.replicas >= wanted:
-                break
-            reply = await asyncio.wrap_future(_submit(runtime, SetPolicy(replicas=wanted)))
-            self.logger.info("asked for more replicas", replicas=wanted, why=reply.reason)
-            await asyncio.sleep(_ASK_AGAIN_S)
-        self.replicas = 0
-
-
-def _submit(runtime: Runtime, request: AdminRequest) -> Future[AdminReply]:
-    """Pass an admin request to the node's agent. Call this on the node's loop."""
-    reply: Future[AdminReply] = Future()
-    reply.set_running_or_notify_cancel()
-    runtime.agent_host.enter()
-    runtime.agent_host.agent.submit(request, reply.set_result)
-    return reply
-
-
-def _record_label(directory: Path, label: str) -> None:
-    """Record durably that a refetch label is used up."""
-    if label and label not in (used := identity.read(directory).get(identity.REFETCH_LABELS, [])):
-        identity.update(directory, {identity.REFETCH_LABELS: [*used, label]})
-
-
-def _override_ports(settings: Settings, current: ClusterConfig, directory: Path) -> None:
-    """Make `port` and `http_port` take effect, where the cluster map has other values for them."""
-    name, own, there = settings.name, settings.own, current.node(settings.name)
-    keys = [key for key in ("port", "http_port") if getattr(own, key) != getattr(there, key)]
-    if keys:
-        standalone.override_address(directory, name, {key: getattr(own, key) for key in keys})

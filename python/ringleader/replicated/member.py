@@ -158,12 +158,7 @@ class Member(Generic[T]):
         name: this member's name in the cluster.
     """
 
-    def __init__(
-        self,
-        schema: Schema,
-        settings: Settings,
-        make_node: Callable[..., EmbeddedNode] = EmbeddedNode,
-    ) -> None:
+    def __init__(self, schema: Schema, settings: Settings) -> None:
         if sys.platform == "win32" and (len(settings.config.nodes) > 1 or settings.join):
             raise SettingError(
                 "on Windows, a member can only be a cluster of one, for development: leave out "
@@ -175,7 +170,7 @@ class Member(Generic[T]):
         self._backups = BackupService()
         self._gateway = BackupGateway(self._service, self._backups)
         restore = partial(backups.restore, settings.restore, schema) if settings.restore else None
-        self._node = make_node(settings, self._make_services, restore)
+        self._node = EmbeddedNode(settings, self._make_services, restore)
         self._service.asks_for_replicas = self._node.asks_for_replicas
         self._was_started = False
         self._is_serving = False

@@ -1,7 +1,7 @@
 """Checks the arguments of `replicate`, and turns them into the settings of a node.
 
-`resolve` looks only at the arguments, and `for_directory` compares them with what the member has
-stored. Neither of them writes anything.
+`resolve` looks only at the arguments, and `describe` compares them with what the member has stored.
+Neither of them writes anything.
 """
 
 from __future__ import annotations
@@ -9,8 +9,9 @@ from __future__ import annotations
 import os
 import re
 import ssl
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
@@ -23,9 +24,12 @@ from ringleader.runtime.config.names import HOST, NAME, NAME_RULE, is_host, is_l
 from ringleader.runtime.config.parse import parse_config, read_toml
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.datadir import identity
+from ringleader.runtime.lifecycle.joining import Join
+from ringleader.runtime.lifecycle.spec import NodeSpec
 from ringleader.runtime.membership import joining
 from ringleader.runtime.membership.map.effective import config_at_start, stored_map
 from ringleader.runtime.monitor.certificates import check_certificate
+from ringleader.runtime.net import sockets
 from ringleader.runtime.peers.secret_files import tls_in
 from ringleader.services.objects.hosting import client_tls
 
@@ -73,6 +77,7 @@ class Settings:
         join, replaces, refetch: as in `replicate`, with "" for None.
         restore: the absolute path of the backup with which a new directory begins, or None.
         replicas: the number of replicas up to which a member that joins raises the cluster's.
+        spec: the node's description, if the environment has given it.
     """
 
     name: str
@@ -86,6 +91,7 @@ class Settings:
     refetch: str = ""
     restore: Path | None = None
     replicas: int = 0
+    spec: NodeSpec | None = None
 
     @property
     def own(self) -> NodeConfig:
@@ -388,6 +394,44 @@ def check_refetch_label(refetch: object) -> None:
 # --- the data directory -------------------------------------------------------------------------
 
 
+def describe(
+    settings: Settings, directory: Path, restore: Callable[[ClusterConfig, str, Path], None] | None
+) -> NodeSpec:
+    """Describe the member's node, given what its directory has. `restore` is that of `NodeSpec`.
+
+    The errors are those of `_for_directory`, and SettingError if a new member cannot listen.
+    """
+    own, fields = settings.own, stored_identity(settings, directory)
+    has_to_join = fields is None and settings.join
+    used = (fields or {}).get(identity.REFETCH_LABELS, [])
+    refetch = bool(settings.refetch) and settings.refetch not in used and not has_to_join
+    config = _for_directory(settings, directory, refetch=refetch)
+    address = {"port": own.port, "http_port": own.http_port}
+    spec = NodeSpec(
+        config, own.name, directory, refetch=refetch, label=settings.refetch, address=address,
+        is_new=not own.peer_port and not config.is_local, secrets=settings.secrets,
+        restore=None if has_to_join or refetch else restore,
+    )  # fmt: skip
+    if not has_to_join:
+        return spec
+    ports = address | {"peer_port": own.peer_port}
+    for port in filter(None, map(own.listen_port, ports)):
+        try:  # the cluster must not count on a member that cannot listen
+            sockets.check_port(own.listen, port)
+        except OSError as error:
+            raise SettingError(
+                f"{own.name} cannot listen on {own.listen} port {port}: {error.strerror}: change "
+                "its address, or pass bind="
+            ) from error
+    others = [(node.host, node.peer_port) for node in config.nodes if node.name != own.name]
+    return replace(
+        spec,
+        join=Join(others, ports, replaces=settings.replaces),
+        load=partial(_for_directory, settings, directory, refetch=False),
+        replicas=0 if settings.replaces else settings.replicas,
+    )
+
+
 def stored_identity(settings: Settings, directory: Path) -> dict[str, Any] | None:
     """Return the fields of the directory's identity, or None if it is free for a new member.
 
@@ -419,7 +463,7 @@ def stored_identity(settings: Settings, directory: Path) -> dict[str, Any] | Non
     return fields
 
 
-def for_directory(settings: Settings, directory: Path, *, refetch: bool) -> ClusterConfig:
+def _for_directory(settings: Settings, directory: Path, *, refetch: bool) -> ClusterConfig:
     """Return the configuration with which a member starts in its directory.
 
     While the arguments describe the cluster as it began, they act like a cluster file, and may

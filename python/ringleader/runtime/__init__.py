@@ -2,7 +2,7 @@
 
     service         the interface that a service implements
     runtime         one node: its log, peers, replicas and router, and the turn that drives them
-    runner          the life cycle around a runtime: checks and waits before it, and reasons to stop
+    lifecycle       the description of a node, and the one sequence that starts and stops it
     admission       whether the node may vote, given the history of its data directory
     registry        the replicas that run on the node
     premap          starts and refetches replicas until the node has adopted the cluster map

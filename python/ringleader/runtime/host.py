@@ -123,11 +123,15 @@ class Host:
 
     # --- the network ----------------------------------------------------------------------------
 
+    async def listen_addresses(self, host: str) -> list[str]:
+        """Return this machine's addresses that a host stands for. Raise OSError if it has none."""
+        return await sockets.listen_addresses(host)
+
     async def listen(
         self, factory: Callable[[], asyncio.BaseProtocol], host: str, port: int, backlog: int = 100
     ) -> asyncio.Server:
         """Accept connections on a port at all addresses of a host. Raise OSError if that fails."""
-        addresses = await sockets.listen_addresses(host)
+        addresses = await self.listen_addresses(host)
         loop = asyncio.get_running_loop()
         return await loop.create_server(factory, addresses, port, backlog=backlog)
 

@@ -79,7 +79,7 @@ class Runtime:
     """Runs one node of a cluster: it replicates, routes and moves the groups of its services.
 
     Build it on a running event loop, in any thread. That opens the data directory and loads the
-    data. Then call `start`, and finally `stop`. `runner.Runner` does all of this, together with the
+    data. Then call `start`, and finally `stop`. `Runner` does all of this, together with the
     checks and waits that must come first.
 
     Args:

@@ -1,15 +1,18 @@
-"""Reports the progress of a node's slow start, and explains a port that is not available."""
+"""Opens the ports of a node that starts or waits, and reports how far it has come."""
 
 from __future__ import annotations
 
 import errno
 import os
 import threading
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 
-from ringleader.runtime.config.cluster import NodeConfig
+from ringleader import __version__
+from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
+from ringleader.runtime.datadir import level
 from ringleader.runtime.host import Host
+from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.monitor.logs import Logger
 
@@ -36,6 +39,32 @@ def progress(host: Host, logger: Logger, first: str) -> Iterator[Callable[[str],
         yield steps.append
     finally:
         done.set()
+
+
+def waiting_status(config: ClusterConfig, name: str, started_s: float, why: str) -> LocalNodeStatus:
+    """Return the status of a node that waits before it opens its log: not ready, no shards."""
+    own = config.node(name)
+    return LocalNodeStatus(
+        name=name, dc=own.dc, host=own.host, port=own.port, pid=os.getpid(), version=__version__,
+        level=level.FIRST, knows=level.NEWEST, started=started_s, ready=False, failed=None,
+        waiting=why, consensus=config.consensus, shards=[], peers={},
+    )  # fmt: skip
+
+
+@asynccontextmanager
+async def waiting_ports(
+    own: NodeConfig,
+    health: HealthServer,
+    open_peer_port: Callable[[], Awaitable[None]],
+    close_peer_port: Callable[[], Awaitable[None]],
+) -> AsyncIterator[None]:
+    """Keep the peer port and the HTTP port of a waiting node open. The errors are `listen`'s."""
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(health.stop)
+        stack.push_async_callback(close_peer_port)
+        await listen(own, "peer_port", open_peer_port())
+        await listen_http(own, health)
+        yield
 
 
 async def listen_http(own: NodeConfig, server: HealthServer) -> None:

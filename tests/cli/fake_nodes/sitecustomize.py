@@ -13,7 +13,7 @@ import types
 from typing import Any
 
 
-def run(config: Any, name: str, directory: Any, **options: Any) -> int:
+def run(spec: Any, fit: Any) -> int:
     import asyncio
     import signal
 
@@ -21,6 +21,7 @@ def run(config: Any, name: str, directory: Any, **options: Any) -> int:
 
     from ringleader.runtime.monitor.http_server import HealthServer
 
+    config, name, directory = fit(spec.config), spec.name, spec.directory
     if name in os.environ.get("FAKE_NODE_FAILS", "").split(","):
         print("first line\nthe reason why", flush=True)
         return 3

@@ -38,9 +38,9 @@ def check_readers() -> None:
     from generators import settings
     from ringleader.cli.cluster import join
     from ringleader.errors import ClusterFileError
-    from ringleader.runtime import environment_settings
     from ringleader.runtime.config import environment, node_file
     from ringleader.runtime.config.parse import parse_config
+    from ringleader.runtime.lifecycle.environment import provisional
 
     def values(config):
         return config.limits.keys_max, config.node("a").backlog, config.is_loud
@@ -62,7 +62,7 @@ def check_readers() -> None:
         given |= {"PEERS": "a", "NODE": "a", "DIR": "/nowhere", "BIND": "127.0.0.1"}
         env = environment.read({f"RINGLEADER_{key}": value for key, value in given.items()})
         assert not env.warnings
-        return environment_settings.provisional(env, may_bootstrap=True)
+        return provisional(env, may_bootstrap=True)
 
     assert values(from_variables(LIMITS_KEYS_MAX="7", BACKLOG="8", IS_LOUD="yes")) == (7, 8, True)
     with pytest.raises(ClusterFileError, match="RINGLEADER_BACKLOG: 100 is not between 1 and 99"):

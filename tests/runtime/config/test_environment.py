@@ -11,9 +11,9 @@ from click.testing import CliRunner, Result
 
 from ringleader.cli.app import app
 from ringleader.errors import ClusterFileError
-from ringleader.runtime import environment_settings
 from ringleader.runtime.config import environment
 from ringleader.runtime.config.cluster_secret import new_secret
+from ringleader.runtime.lifecycle.environment import provisional
 
 SECRET = new_secret()
 BASE = {"PEERS": "a.db,b.db,c.db", "NODE": "a", "SECRET": SECRET, "DIR": "/nowhere"}
@@ -117,4 +117,4 @@ def test_random_values_raise_only_errors_of_the_settings() -> None:
         given = {rng.choice(names): "".join(rng.choices(pieces, k=rng.randint(1, 5)))}
         with contextlib.suppress(ClusterFileError):
             env = environment.read(variables(**{"SHARDS": "1", **given}))
-            environment_settings.provisional(env, may_bootstrap=rng.random() < 0.5)
+            provisional(env, may_bootstrap=rng.random() < 0.5)

@@ -13,9 +13,9 @@ import pytest
 from support.certificates import Authority
 
 from ringleader.errors import ClusterFileError
-from ringleader.runtime import runner
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.lifecycle import runner
 from ringleader.runtime.monitor.certificates import CertificateProblems, check_certificate
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "operations.md"

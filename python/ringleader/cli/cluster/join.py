@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from dataclasses import replace
 from pathlib import Path
@@ -107,7 +108,7 @@ def _terms(client: JoinClient, address: tuple[str, int], tls: Tls) -> JoinTerms:
     from ringleader.cli.cluster import resp, wrong_port
 
     try:
-        return client.terms()
+        return asyncio.run(client.terms())
     except (RefusedError, UnreachableError) as error:
         if isinstance(error, RefusedError) and error.__cause__ is None:
             raise  # a node has refused, with its own reason
@@ -130,12 +131,13 @@ def _join(
     ports: dict[str, int],
     tls: Tls,
 ) -> None:
-    """Check the new node's ports and certificates, join the cluster, and write the
-    data directory.
-    """
-    from ringleader.runtime.membership import joining, standalone
-    from ringleader.runtime.membership.map.cluster_map import decode
-    from ringleader.runtime.monitor import certificates
+    """Describe the new node by the cluster's terms, check that, and join without serving."""
+    from ringleader.runtime.lifecycle.joining import Join
+    from ringleader.runtime.lifecycle.runner import Runner
+    from ringleader.runtime.lifecycle.spec import NodeSpec
+    from ringleader.runtime.membership import joining
+    from ringleader.runtime.membership.map.effective import stored_map
+    from ringleader.runtime.monitor import certificates, logs
     from ringleader.storage import durable
 
     if host in ("0.0.0.0", "::"):
@@ -160,10 +162,12 @@ def _join(
     alone = ClusterConfig(name="", shards=1, replicas=1, nodes=(own,), tls=tls)
     if faults := certificates.check_certificate(alone, name).faults:
         raise SettingError("\n".join(faults))
+    spec = NodeSpec(alone, name, folder, join=Join([address], ports, key))
+    runner = Runner(spec, logs.get_logger("join"), list)
     with durable.removed_if_empty(folder), working("joining"):
-        accepted = client.apply(folder, host, ports)
-    map = decode(accepted.map)
-    standalone.write_directory(folder, name, key, map, accepted.settings, tls, binding)
+        asyncio.run(runner.enter(asyncio.Event()))
+    map = stored_map(folder)
+    assert map is not None
     count = sum(name in shard.goal for shard in map.slot_shards)
     coming = "1 shard is moving to it" if count == 1 else f"{count} shards are moving to it"
     click.echo(f"{name} joined {map.head.name} at epoch {map.epoch}; {coming}")

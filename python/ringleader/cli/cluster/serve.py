@@ -23,8 +23,8 @@ from ringleader.errors import ClusterFileError
 from ringleader.limits import OBJECT_CLIENTS_MAX
 
 if TYPE_CHECKING:
-    from ringleader.node.from_environment import EnvironmentNode
     from ringleader.runtime.config.cluster import ClusterConfig
+    from ringleader.runtime.lifecycle.spec import NodeSpec
 
 #: The open files that a node needs besides connections: the log, snapshots, ports and Python's own.
 OTHER_FILES = 256
@@ -124,67 +124,56 @@ def serve(
         raise click.UsageError(
             "Give only one: --refetch is for a node that held data, --new for one that never did."
         )
+    from ringleader.node import serve as process
     from ringleader.runtime.config import environment
+    from ringleader.runtime.lifecycle.environment import EnvironmentNode
+    from ringleader.runtime.lifecycle.spec import NodeSpec
 
     if file is None and environment.is_selected():
-        from ringleader.node.from_environment import EnvironmentNode
-
         env = environment.read(name=name, directory=directory)
-        _serve_environment(EnvironmentNode(env, refetch=refetch, is_new=is_new), check, until_eof)
+        node = EnvironmentNode(env, process.open_backup, refetch=refetch)
+        # An orchestrator would restart a removed node that exits.
+        spec = NodeSpec.of_variables(node, is_new=is_new, outlives_removal=True)
+    else:
+        spec = NodeSpec(*_node(file, name, directory), refetch=refetch, is_new=is_new)
+    if check:
+        warnings, summary = _check(spec)
+        click.echo("".join(f"warning: {warning}\n" for warning in warnings) + summary)
         return
+    with _serving(until_eof=until_eof):
+        code = process.run(spec, _with_files)
+    _exit(code, until_eof=until_eof)
+
+
+def _check(spec: NodeSpec) -> tuple[list[str], str]:
+    """Check a node's settings and data. Return the warnings, and what the node would do."""
     from ringleader._internal.cgroup import read_limits
     from ringleader.node import sizing
     from ringleader.runtime.datadir import identity
-    from ringleader.runtime.membership.map.effective import (
-        config_at_start,
-        ignored_settings,
-        stored_map,
-    )
+    from ringleader.runtime.membership.map import effective
     from ringleader.runtime.monitor import certificates
     from ringleader.services.locks.hosting.membership import LockMembership
 
-    config, name, data = _node(file, name, directory)
-    if check:
-        written, config = config, config_at_start(config, name, data)
-        node = config.node(name)
-        found = certificates.check_certificate(config, name)
-        if faults := found.fatal + found.faults:
-            raise ClusterFileError("\n".join(faults))
-        if (data / identity.FILE_NAME).exists():
-            config.check_identity(data, name)
-            LockMembership.of(written, data)
-        last = stored_map(data)
-        ignored = ignored_settings(written, last) if last else ()
-        fitted = sizing.fit(config, read_limits().memory_bytes, data)
-        for warning in (*found.advice, *config.warnings(), *ignored, *fitted.warnings):
-            click.echo(f"warning: {warning}")
-        own = len(config.layout.of(name))
-        click.echo(
-            f"{config.name}: {len(config.nodes)} nodes, "
-            f"{config.shards} shard{'s' * (config.shards != 1)} by "
-            f"{config.consensus}; {name} holds {own} of them in {data}, and serves clients at "
-            f"{node.listen}:{node.listen_port('port')}"
-        )
-        return
-    from ringleader.node.serve import run
-
-    with _serving(until_eof=until_eof):
-        code = run(
-            _with_files(config), name, data, refetch=refetch, is_new=is_new, as_written=config
-        )
-    _exit(code, until_eof=until_eof)
-
-
-def _serve_environment(node: EnvironmentNode, check: bool, until_eof: bool) -> None:
-    """Run a node that its environment configures, or only say what it would do."""
-    if check:
-        warnings, summary = node.describe()
-        for line in (*(f"warning: {warning}" for warning in warnings), summary):
-            click.echo(line)
-        return
-    with _serving(until_eof=until_eof):
-        code = node.run(_with_files)
-    _exit(code, until_eof=until_eof)
+    written, name, data, memory = spec.config, spec.name, spec.directory, read_limits().memory_bytes
+    if spec.variables:
+        warnings, summary = spec.variables.describe()
+        return [*warnings, *sizing.fit(spec.variables.current or written, memory).warnings], summary
+    config = effective.config_at_start(written, name, data)
+    node, found = config.node(name), certificates.check_certificate(config, name)
+    if faults := found.fatal + found.faults:
+        raise ClusterFileError("\n".join(faults))
+    if (data / identity.FILE_NAME).exists():
+        config.check_identity(data, name)
+        LockMembership.of(written, data)
+    last = effective.stored_map(data)
+    ignored = effective.ignored_settings(written, last) if last else ()
+    fitted = sizing.fit(config, memory, data)
+    return [*found.advice, *config.warnings(), *ignored, *fitted.warnings], (
+        f"{config.name}: {len(config.nodes)} nodes, {config.shards} "
+        f"shard{'s' * (config.shards != 1)} by {config.consensus}; {name} holds "
+        f"{len(config.layout.of(name))} of them in {data}, and serves clients at "
+        f"{node.listen}:{node.listen_port('port')}"
+    )
 
 
 @contextlib.contextmanager

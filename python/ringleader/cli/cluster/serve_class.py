@@ -276,9 +276,8 @@ def _run_from_environment(
         member, node = member_of(cls, env, **options)
         if check:
             warnings, summary = node.describe()
-            for warning in warnings:
-                click.echo(f"warning: {warning}")
-            click.echo(f"{target} can be replicated. {summary}")
+            lines = "".join(f"warning: {warning}\n" for warning in warnings)
+            click.echo(f"{lines}{target} can be replicated. {summary}")
             return 0
         is_signalled = _set_up_process(node.provisional.log_level)
         while True:

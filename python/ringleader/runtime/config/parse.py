@@ -79,9 +79,9 @@ def load_config(path: str | os.PathLike[str], *, secrets: bool = True) -> Cluste
 
 def read_toml(path: str | os.PathLike[str]) -> dict[str, Any]:
     """Read and decode a TOML file of bounded size. Raises ClusterFileError if that fails."""
-    where = os.fspath(path)
-    try:
-        with open(where, "rb") as file:
+    where = str(path) if hasattr(path, "open") else os.fspath(path)
+    try:  # a path of a `Host` opens itself
+        with path.open("rb") if hasattr(path, "open") else open(where, "rb") as file:
             content = file.read(limits.CLUSTER_FILE_BYTES_MAX + 1)
     except OSError as error:
         raise ClusterFileError(f"{where}: {error.strerror}") from error

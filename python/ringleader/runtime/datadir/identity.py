@@ -61,7 +61,7 @@ PRIOR_CLUSTER = "earlier"
 NEW = "new"
 #: The incarnation of the newest log; missing until the first log has begun.
 _LOG = "log"
-#: The labels with which a program has asked for a refetch (`replicated.embedded`).
+#: The labels with which a program has asked for a refetch (`NodeSpec.label`).
 REFETCH_LABELS = "refetched"
 #: The folder with the TLS files that follow from a cluster's secret. A node needs them to join.
 CERTIFICATES = "certificates"

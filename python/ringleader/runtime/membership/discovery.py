@@ -3,7 +3,7 @@
 A node that is configured by its environment knows only its own datacenter and zone. But all initial
 nodes must begin with the same description of the cluster, because the placement of the shards
 follows from it. So one of them asks the others, and stores a `BootstrapRecord`, which they copy.
-`runtime.cluster_wait` has the rules.
+`runtime.lifecycle.cluster_wait` has the rules.
 
 The key of the RPC is public. TLS authenticates both sides, unless all nodes are on one machine.
 """

@@ -19,8 +19,6 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import os
-import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final, TypeVar
@@ -32,6 +30,7 @@ from ringleader.errors import FormatError, RefusedError, SettingError, Unreachab
 from ringleader.limits import DISK_ID_BYTES
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.datadir import checksummed, level
+from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.net import sockets
 from ringleader.runtime.net.tls import peer_dial
 from ringleader.runtime.peers.rpc import rpc_call
@@ -44,7 +43,7 @@ INVITE_KEY: Final = b"ringleader invite 1"
 FILE_NAME: Final = "joining.json"
 #: How long a joining node waits for the cluster to have a coordinator.
 TIMEOUT_S: Final = 30.0
-_AGAIN_S = 0.2
+AGAIN_S: Final = 0.2
 _T = TypeVar("_T")
 
 
@@ -115,19 +114,19 @@ class Invited(Struct, tag="Invited"):
     """The reply to an `InvitationRequest` after which the machine may apply."""
 
 
-def stored_token(directory: Path) -> bytes:
+def stored_token(directory: Path, host: Host) -> bytes:
     """Return the join token in a data directory. If there is none, make and store one first."""
     path = directory / FILE_NAME
     if (fields := checksummed.read(path) if path.exists() else None) is None:
-        fields = {"token": os.urandom(32).hex()}
+        fields = {"token": host.random_bytes(32).hex()}
         durable.make_directory(directory)
         checksummed.write(path, fields)
     return bytes.fromhex(fields["token"])
 
 
-def own_key(directory: Path) -> bytes:
+def own_key(directory: Path, host: Host) -> bytes:
     """Return the key of a machine's own `InvitationRequest`, which follows from its join token."""
-    return hashlib.sha256(INVITE_KEY + stored_token(directory)).digest()
+    return hashlib.sha256(INVITE_KEY + stored_token(directory, host)).digest()
 
 
 def disk_of(token: bytes, key: bytes) -> bytes:
@@ -179,27 +178,33 @@ def _option(kind: str) -> str:
 class JoinClient:
     """Joins a cluster by calling one of its nodes with the secret of an invitation.
 
-    Its methods block. They raise RefusedError if the cluster refuses, UnreachableError if it does
-    not answer or has no coordinator in time, and FormatError for a malformed reply.
+    Its methods raise RefusedError if the cluster refuses, UnreachableError if it does not
+    answer or has no coordinator in time, and FormatError for a malformed reply.
     """
 
     def __init__(
-        self, address: tuple[str, int], key: bytes, tls: Tls, timeout_s: float | None = None
+        self,
+        address: tuple[str, int],
+        key: bytes,
+        tls: Tls,
+        timeout_s: float | None = None,
+        host: Host = SYSTEM,
     ) -> None:
+        self._host = host
         self._timeout_s = timeout_s or TIMEOUT_S
         self._address = address
         self._key = key
         self._context = peer_dial(tls)
 
-    def request_invitation(self, request: InvitationRequest) -> None:
+    async def request_invitation(self, request: InvitationRequest) -> None:
         """Have the cluster invite this machine, by its certificate. Repeating this is safe."""
-        self._ask(msgspec.msgpack.encode(request), Invited)
+        await self._ask(msgspec.msgpack.encode(request), Invited)
 
-    def terms(self) -> JoinTerms:
+    async def terms(self) -> JoinTerms:
         """Fetch the invited name and the cluster's ports and TLS setting. This changes nothing."""
-        return self._ask(b"", JoinTerms)
+        return await self._ask(b"", JoinTerms)
 
-    def apply(self, directory: Path, host: str, ports: dict[str, int]) -> JoinAccepted:
+    async def apply(self, directory: Path, host: str, ports: dict[str, int]) -> JoinAccepted:
         """Add this machine to the cluster map, and return the map and the settings for its node.
 
         The join token is stored in `FILE_NAME` in `directory`. The caller deletes that file once it
@@ -208,10 +213,12 @@ class JoinClient:
         """
         path = directory / FILE_NAME
         on_refusal = None if path.exists() and checksummed.read(path) else path.unlink
-        application = JoinApplication(stored_token(directory), host, ports, level.NEWEST)
-        return self._ask(msgspec.msgpack.encode(application), JoinAccepted, on_refusal)
+        application = JoinApplication(
+            stored_token(directory, self._host), host, ports, level.NEWEST
+        )
+        return await self._ask(msgspec.msgpack.encode(application), JoinAccepted, on_refusal)
 
-    def _ask(
+    async def _ask(
         self, request: bytes, kind: type[_T], on_refusal: Callable[[], None] | None = None
     ) -> _T:
         """Send a request of the join protocol, and retry it while the cluster says to try again.
@@ -221,9 +228,11 @@ class JoinClient:
         `on_refusal` is called only if the request has certainly had no effect.
         """
         purpose, key = (INVITE, INVITE_KEY) if kind is Invited else (PURPOSE, self._key)
-        end_s = time.monotonic() + self._timeout_s
+        end_s = self._host.monotonic_s() + self._timeout_s
         while True:
-            reply = asyncio.run(rpc_call(self._address, self._context, purpose, key, request))
+            reply = await rpc_call(
+                self._address, self._context, purpose, key, request, host=self._host
+            )
             answer: _T | JoinDenied = decoded(reply, kind | JoinDenied)  # type: ignore[arg-type]
             if not isinstance(answer, JoinDenied):
                 return answer
@@ -232,6 +241,6 @@ class JoinClient:
                     on_refusal()
                 raise RefusedError(answer.why)
             on_refusal = None  # this request may still take effect
-            if time.monotonic() > end_s:
+            if self._host.monotonic_s() > end_s:
                 raise UnreachableError(answer.why)
-            time.sleep(_AGAIN_S)
+            await asyncio.sleep(AGAIN_S)

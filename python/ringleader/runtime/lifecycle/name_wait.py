@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from ringleader.runtime.config.cluster import NodeConfig
 from ringleader.runtime.config.names import is_name
+from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.monitor.logs import Logger
@@ -32,6 +33,7 @@ async def wait(
     logger: Logger,
     stop: asyncio.Event,
     until: Callable[[], Coroutine[Any, Any, None]] | None = None,
+    host: Host = SYSTEM,
 ) -> bool:
     """Wait until the node can listen at its host. Return False if `stop` or `until` ends first.
 
@@ -46,7 +48,7 @@ async def wait(
         nonlocal why
         while True:
             try:
-                await sockets.listen_addresses(own.listen)
+                await host.listen_addresses(own.listen)
                 return
             except OSError as error:
                 why = error.strerror or str(error)
@@ -55,7 +57,7 @@ async def wait(
     def status() -> LocalNodeStatus:
         return LocalNodeStatus(name=own.name, pid=os.getpid(), ready=False, waiting=why, shards=[])
 
-    health = HealthServer(status)
+    health = HealthServer(status, host=host)
     resolved = asyncio.create_task(resolve(), name="own name")
     tasks: list[asyncio.Task[Any]] = [resolved, asyncio.create_task(stop.wait(), name="stop")]
     try:

@@ -17,21 +17,19 @@ from typing import Final
 
 from ringleader.errors import RingleaderError
 from ringleader.limits import PEER_REFUSED_SECONDS
-from ringleader.runtime import name_wait
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.datadir import addresses, disks, identity
 from ringleader.runtime.host import SYSTEM, Host
+from ringleader.runtime.lifecycle import name_wait
+from ringleader.runtime.lifecycle.refetch_wait import RefetchWaiter
 from ringleader.runtime.membership import agent
 from ringleader.runtime.membership.map import relocation
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.map.effective import ADDRESS, config_at_start, stored_map
-from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.monitor.logs import Logger
-from ringleader.runtime.refetch_wait import RefetchWaiter
 from ringleader.runtime.runtime import Runtime
 from ringleader.runtime.service import Service
-from ringleader.runtime.start import listen, listen_http
 
 #: The seconds that a node waits until the map with its new address is on its disk.
 SAVE_S_MAX: Final = 10.0
@@ -86,7 +84,7 @@ async def wait(
             if (map or known.used) and not relocation.unchanged(now, known, map):
                 logger.warning("all nodes have new addresses", advice=_IF_A_COPY)
             return True
-        if not await name_wait.wait(config.node(name), logger, stop):
+        if not await name_wait.wait(config.node(name), logger, stop, host=host):
             break
         node = _AddressWaiter(written, name, directory, make_services(), host)
         node.why = explain(written, config, name, directory, map, awaited)
@@ -106,18 +104,14 @@ async def _listen(
 
     Return False if `stop` is set, or if `ringleader readdress` has changed the recorded addresses.
     """
-    own, peers = node.own, node.peers
+    peers = node.peers
     peers.dialer.only_dials_back = True
-    health = HealthServer(node.status, node.metrics.page, host=peers.host)
     async with contextlib.AsyncExitStack() as stack:
         if (directory / "log").is_dir():
             stack.enter_context(peers.host.lock_log(directory / "log"))
         addresses.update(directory, is_waiting=True)
         known = addresses.read(directory)
-        stack.push_async_callback(health.stop)
-        stack.push_async_callback(peers.stop)
-        await listen(own, "peer_port", peers.start())
-        await listen_http(own, health)
+        await stack.enter_async_context(node.ports())
         logger.warning("this node waits at a new address", why=node.why)
         while not stop.is_set() and addresses.read(directory) == known:
             for peer in peers.status():

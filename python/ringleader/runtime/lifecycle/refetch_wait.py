@@ -12,20 +12,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
 
-from ringleader import __version__
-from ringleader.runtime import name_wait
 from ringleader.runtime.admission import QUIET_WAIT_S, has_other_copies, unfetchable_group
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import disks, identity, level
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
 from ringleader.runtime.host import SYSTEM, Host
+from ringleader.runtime.lifecycle import name_wait
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
 from ringleader.runtime.membership.map.effective import config_at_start, layout_of, stored_map
 from ringleader.runtime.monitor.health import LocalNodeStatus
@@ -40,7 +38,7 @@ from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.routing.claims import decode_claims, encode_claims
 from ringleader.runtime.service import Service, is_shard
 from ringleader.runtime.service_set import ServiceSet
-from ringleader.runtime.start import listen, listen_http
+from ringleader.runtime.start import waiting_ports, waiting_status
 
 #: The fields of the handshake which say that this node has no data and does not vote.
 _WITHOUT_DATA = {"state": disks.LOST, "refetched": True, "made_at": level.FIRST}
@@ -175,23 +173,14 @@ class RefetchWaiter:
         own, waiting = self.own, self.waiting or "it is about to fetch its shards"
         reserved = self._services.reserved_group
         status = reserved.waiting_status(own) if reserved else LocalNodeStatus()
-        return status | LocalNodeStatus(
-            name=own.name,
-            dc=own.dc,
-            pid=os.getpid(),
-            version=__version__,
-            level=self.peers.level.active,
-            knows=level.NEWEST,
-            host=own.host,
-            port=own.port,
-            started=self.started_s,
-            ready=False,
-            failed=None,
-            waiting=waiting,
-            consensus=self.config.consensus,
-            shards=[],
-            peers={peer["name"]: peer for peer in self.peers.status()},
-        )
+        status |= waiting_status(self.config, own.name, self.started_s, waiting)
+        peers = {peer["name"]: peer for peer in self.peers.status()}
+        return status | LocalNodeStatus(level=self.peers.level.active, peers=peers)
+
+    def ports(self) -> contextlib.AbstractAsyncContextManager[None]:
+        """Return the context in which the peer port and the HTTP port are open."""
+        health = HealthServer(self.status, self.metrics.page, host=self.peers.host)
+        return waiting_ports(self.own, health, self.peers.start, self.peers.stop)
 
 
 async def wait(
@@ -212,17 +201,12 @@ async def wait(
     if unfetchable_group(config_at_start(config, name, directory, refetch=True), name, directory):
         return True  # `Runtime` refuses, and says why
     waiter = RefetchWaiter(config, name, directory, services, host)
-    if not await name_wait.wait(waiter.own, logger, stop):
+    if not await name_wait.wait(waiter.own, logger, stop, host=host):
         return False
-    health = HealthServer(waiter.status, waiter.metrics.page, host=host)
     async with contextlib.AsyncExitStack() as stack:
         if waiter.has_log:
             stack.enter_context(host.lock_log(directory / "log"))
-        stack.push_async_callback(health.stop)
-        stack.push_async_callback(waiter.peers.stop)
-        own = waiter.own
-        await listen(own, "peer_port", waiter.peers.start())
-        await listen_http(own, health)
+        await stack.enter_async_context(waiter.ports())
         logged, quiet_until_s = "", host.monotonic_s() + QUIET_WAIT_S
         while not stop.is_set() and (why := waiter.waiting):
             if why != logged and host.monotonic_s() > quiet_until_s:

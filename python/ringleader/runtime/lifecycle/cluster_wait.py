@@ -17,31 +17,29 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
-import contextlib
 import math
-import os
 import threading
-import time
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
-from ringleader import __version__
 from ringleader.errors import ClusterFileError, FormatError, RefusedError, UnreachableError
 from ringleader.runtime.admission import QUIET_WAIT_S
-from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.config.environment import Environment, Peer, variable_of
-from ringleader.runtime.datadir import identity, level, prior_cluster
-from ringleader.runtime.host import SYSTEM
+from ringleader.runtime.config.cluster import PORTS
+from ringleader.runtime.config.environment import Peer, variable_of
+from ringleader.runtime.datadir import identity, prior_cluster
+from ringleader.runtime.host import Host
+from ringleader.runtime.lifecycle.environment import EnvironmentNode, bootstrapped, proposal
+from ringleader.runtime.lifecycle.joining import Join, attempt
 from ringleader.runtime.membership import discovery, joining, standalone
 from ringleader.runtime.membership.discovery import BootstrapRecord, DiscoveryReply
-from ringleader.runtime.membership.map import cluster_map
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.net import resolver, tls
 from ringleader.runtime.peers.rpc_server import RpcServer
-from ringleader.runtime.start import listen, listen_http
+from ringleader.runtime.start import listen, waiting_ports, waiting_status
 
 #: The pause between two rounds is a tenth of the wait so far, within these bounds.
 _PAUSE_S_MIN: Final = 0.2
@@ -56,32 +54,17 @@ class ClusterWait:
     """Waits until a node has created or joined a cluster, and writes its data directory.
 
     Args:
-        config: the node's validated settings, with its own address and its TLS files.
-        proposal: the cluster that this node would create.
-        check: raises ClusterFileError if the node could not run with this description.
-        restore: fills the directory from the backup of a description. It may block.
-        backup_fault: why the backup of `proposal` cannot be used, or "". It is raised as
-            ClusterFileError once the node would begin a new cluster from a backup.
         refetch: whether an initial node copies the stored record instead of joining, because the
             caller then starts it with `--refetch`.
         is_new: whether to create a cluster although nodes of an earlier one connect.
     """
 
     def __init__(
-        self,
-        env: Environment,
-        config: ClusterConfig,
-        proposal: BootstrapRecord,
-        check: Callable[[BootstrapRecord], object],
-        logger: Logger,
-        *,
-        restore: Callable[[BootstrapRecord], None] = lambda record: None,
-        backup_fault: str = "",
-        refetch: bool = False,
-        is_new: bool = False,
+        self, node: EnvironmentNode, logger: Logger, host: Host, *, refetch: bool, is_new: bool
     ) -> None:
-        self._env, self._config, self._proposal, self._check = env, config, proposal, check
-        self._logger, self._refetch, self._is_new = logger, refetch, is_new
+        env, config = self._env, self._config = node.env, node.provisional
+        self._node, self._proposal = node, proposal(env, node.backup_id)
+        self._logger, self._host, self._refetch, self._is_new = logger, host, refetch, is_new
         self._name, self._directory, self._own = env.name, env.directory, config.node(env.name)
         self._others = [peer for peer in env.peers if peer.name != env.name]
         self._context = tls.peer_dial(config.tls)
@@ -89,44 +72,38 @@ class ClusterWait:
         self._was_removed = (env.directory / identity.FILE_NAME).exists()
         #: Whether this node knows of a running cluster, and so must not create another one.
         self._knows_cluster = self._was_removed or (env.directory / joining.FILE_NAME).exists()
-        self._restore, self._backup_fault = restore, backup_fault
         self._record = None if self._knows_cluster else discovery.read_bootstrap(env.directory)
-        self._started_s = time.time()
+        self._started_s = self._host.wall_s()
         self._listening_since_s = math.inf
         self._why = "it asks its peers for their cluster"
 
-    async def run(self, stop: asyncio.Event) -> bool:
-        """Return True once the node has a cluster map or a bootstrap record, or False on `stop`.
+    async def run(self, stop: asyncio.Event) -> None:
+        """Return once the node has a cluster map or a bootstrap record, or `stop` is set.
 
         Raises:
-            ClusterFileError: the variables do not fit the cluster.
+            ClusterFileError: the variables do not fit the cluster, or its backup cannot be used.
             OSError: a port is not available, or the directory cannot be written.
         """
-        own, health = self._own, HealthServer(self._status, Metrics(self._status).page)
-        async with contextlib.AsyncExitStack() as stack:
-            stack.push_async_callback(health.stop)
-            stack.push_async_callback(self._server.stop)
-            context = tls.peer_port(self._config.tls)
-            port = own.listen_port("peer_port")
-            await listen(own, "peer_port", self._server.start(own.listen, port, context))
-            self._listening_since_s = time.monotonic()
-            await listen_http(own, health)
+        own, server, context = self._own, self._server, tls.peer_port(self._config.tls)
+        opening = partial(server.start, own.listen, own.listen_port("peer_port"), context)
+        health = HealthServer(self._status, Metrics(self._status).page, host=self._host)
+        async with waiting_ports(own, health, opening, server.stop):
+            self._listening_since_s = self._host.monotonic_s()
             rounds, stopped = asyncio.create_task(self._rounds()), asyncio.create_task(stop.wait())
-            stack.callback(rounds.cancel)
-            stack.callback(stopped.cancel)
-            await asyncio.wait((rounds, stopped), return_when=asyncio.FIRST_COMPLETED)
-            if rounds.done():
-                rounds.result()
-        return not stop.is_set()
+            try:
+                await asyncio.wait((rounds, stopped), return_when=asyncio.FIRST_COMPLETED)
+                if rounds.done():
+                    rounds.result()
+            finally:
+                rounds.cancel()
+                stopped.cancel()
 
     def _reply(self, asker: str) -> DiscoveryReply:
         """Return this node's answer to another node without data."""
         is_free = not (self._knows_cluster or self._record)
-        proposal = self._proposal if is_free else None
+        mine = self._proposal if is_free else None
         name, cluster = self._name, self._config.name
-        return DiscoveryReply(
-            name, cluster, proposal, self._record, wait_reason=self._wait_reason()
-        )
+        return DiscoveryReply(name, cluster, mine, self._record, wait_reason=self._wait_reason())
 
     def _wait_reason(self) -> str:
         """Return why this node cannot rule out that an earlier cluster still runs, or ""."""
@@ -136,25 +113,19 @@ class ClusterWait:
                 f"a node of a running cluster connects to {self._name}, so it creates no new one: "
                 "add that cluster's other nodes to RINGLEADER_PEERS, or stop them"
             )
-        if time.monotonic() < self._listening_since_s + prior_cluster.LISTEN_S:
+        if self._host.monotonic_s() < self._listening_since_s + prior_cluster.LISTEN_S:
             return f"{self._name} listens briefly for nodes of an earlier cluster"
         return ""
 
     def _status(self) -> LocalNodeStatus:
         """Return the status of a node that is in no cluster: not ready, no shards."""
-        own = self._own
-        return LocalNodeStatus(
-            name=own.name, dc=own.dc, host=own.host, port=own.port, pid=os.getpid(),
-            version=__version__, level=level.FIRST, knows=level.NEWEST, started=self._started_s,
-            ready=False, failed=None, waiting=self._why, consensus=self._config.consensus,
-            shards=[], peers={},
-        )  # fmt: skip
+        return waiting_status(self._config, self._name, self._started_s, self._why)
 
     async def _rounds(self) -> None:
         """Ask the peers until the node is in a cluster, and log why it waits."""
-        began_s, logged, logged_s = time.monotonic(), "", 0.0
+        began_s, logged, logged_s = self._host.monotonic_s(), "", 0.0
         while not self._record and (why := await self._round()):
-            self._why, now_s = why, time.monotonic()
+            self._why, now_s = why, self._host.monotonic_s()
             is_due = why != logged or now_s > logged_s + _LOG_AGAIN_S
             if is_due and (self._was_removed or now_s > began_s + QUIET_WAIT_S):
                 self._logger.warning("this node is in no cluster, and waits", why=why)
@@ -162,7 +133,8 @@ class ClusterWait:
             await asyncio.sleep(min(max(_PAUSE_S_MIN, (now_s - began_s) / 10), _PAUSE_S_MAX))
         if self._record and self._record.backup and not self._refetch:
             self._why = "it is restoring a backup"
-            await _in_daemon_thread(self._restore, self._record)
+            await _in_daemon_thread(self._node.restore, self._record)
+            self._logger.warning("restored a backup", file=self._env.backup)
 
     async def _round(self) -> str:
         """Ask all peers once, and apply the rules. Return why the node must wait, or ""."""
@@ -212,8 +184,8 @@ class ClusterWait:
     def _bootstrap(self, answers: dict[Peer, DiscoveryReply]) -> str:
         """Create the cluster, if that is this node's task and is safe. Return why not, or ""."""
         mine = self._proposal
-        if self._backup_fault and all(it.proposal for it in answers.values()):
-            raise ClusterFileError(self._backup_fault)
+        if self._node.backup_fault and all(it.proposal for it in answers.values()):
+            raise ClusterFileError(self._node.backup_fault)
         nodes = {node["name"]: node for node in mine.nodes}
         for peer, answer in answers.items():
             if (theirs := answer.proposal) is None:
@@ -224,9 +196,9 @@ class ClusterWait:
             if variable := _difference(mine, theirs):
                 return f"{peer.name} has another {variable}: give all initial nodes the same"
             nodes[peer.name] = next(it for it in theirs.nodes if it["name"] == peer.name)
-        token = int(time.time()) if mine.backup else 0
+        token = int(self._host.wall_s()) if mine.backup else 0
         record = BootstrapRecord(mine.cluster, list(nodes.values()), mine.backup, token)
-        self._check(record)
+        bootstrapped(self._env, record)  # this checks that the node could run with it
         if (first := min(nodes)) != self._name:
             return f"it waits for {first} to create the cluster"
         reasons = self._wait_reason(), *(it.wait_reason for it in answers.values())
@@ -237,9 +209,9 @@ class ClusterWait:
 
     def _store(self, record: BootstrapRecord) -> str:
         """Make this node an initial node of the described cluster."""
-        if self._backup_fault and record.backup:
-            raise ClusterFileError(self._backup_fault)
-        self._check(record)
+        if self._node.backup_fault and record.backup:
+            raise ClusterFileError(self._node.backup_fault)
+        bootstrapped(self._env, record)  # this checks that the node could run with it
         discovery.write_bootstrap(self._directory, record)
         self._record = record
         return ""
@@ -266,11 +238,11 @@ class ClusterWait:
         own = self._own
         for key in self._config.port_kinds:  # the cluster must not count on a node that fails
             if key not in ("peer_port", "http_port"):
-                await listen(own, key, _try_port(own.listen, own.listen_port(key)))
+                await listen(own, key, self._try_port(own.listen_port(key)))
         why = ""
         for peer in running:
             try:
-                await _in_daemon_thread(self._join, peer, newest.is_member)
+                await self._join(peer, newest.is_member)
             except RefusedError as error:
                 return f"the cluster refuses it: {error}"
             except (UnreachableError, FormatError) as error:
@@ -284,30 +256,30 @@ class ClusterWait:
             )
         return why
 
-    def _join(self, peer: Peer, is_member: bool) -> None:
-        """Join through one peer, and write the data directory. This blocks."""
+    async def _try_port(self, port: int) -> None:
+        """Open a port and close it again. Raises OSError if it is not available."""
+        if port:
+            (await self._host.listen(asyncio.Protocol, self._own.listen, port)).close()
+
+    def _forget_removal(self) -> None:
+        """Prepare the directory of a removed node, which is invited again, for its join."""
+        if self._was_removed:
+            if kept := standalone.reset(self._directory):
+                self._logger.warning("moved the old log aside", kept=str(kept))
+            self._was_removed = False
+
+    async def _join(self, peer: Peer, is_member: bool) -> None:
+        """Join through one peer, and write the data directory."""
         own, directory, config = self._own, self._directory, self._config
         try:
-            resolver.look_up(own.host, own.peer_port)
+            await resolver.resolve(own.host, own.peer_port)
         except OSError as error:
             raise UnreachableError(
                 f"its own name {own.host} does not resolve: check RINGLEADER_HOST"
             ) from error
-        key, replaces = joining.own_key(directory), own.name if is_member else ""
-        client = joining.JoinClient((peer.host, peer.port), key, config.tls, _JOIN_TIMEOUT_S)
-        place = own.dc or None, own.zone, own.weight
-        request = joining.InvitationRequest(config.service, own.name, key, replaces, *place)
-        client.request_invitation(request)
-        if self._was_removed:
-            if kept := standalone.reset(directory):
-                self._logger.warning("moved the old log aside", kept=str(kept))
-            self._was_removed = False
-        ports = {kind: getattr(own, kind) for kind in cluster_map.PORTS}
-        accepted = client.apply(directory, own.host, ports)
-        map = cluster_map.decode(accepted.map)
-        standalone.write_directory(
-            directory, own.name, key, map, accepted.settings, config.tls, own.binding
-        )
+        ports, replaces = {kind: getattr(own, kind) for kind in PORTS}, own.name * is_member
+        join = Join([(peer.host, peer.port)], ports, replaces=replaces, timeout_s=_JOIN_TIMEOUT_S)
+        map = await attempt(join, config, own.name, directory, self._host, self._forget_removal)
         standalone.delete_passwords(directory)  # the node has them from its environment
         if is_member:
             self._logger.warning("its directory was empty: fetching all shards from other replicas")
@@ -326,12 +298,6 @@ def _difference(mine: BootstrapRecord, theirs: BootstrapRecord) -> str:
         for it in (mine, theirs)
     )
     return variable_of("nodes") if first != second else ""
-
-
-async def _try_port(host: str, port: int) -> None:
-    """Open a port and close it again. Raises OSError if it is not available."""
-    if port:
-        (await SYSTEM.listen(asyncio.Protocol, host, port)).close()
 
 
 async def _in_daemon_thread(function: Callable[..., None], *args: object) -> None:

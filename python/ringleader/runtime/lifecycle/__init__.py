@@ -1,0 +1,1 @@
+"""The one way to start a node: a `NodeSpec` describes it, and a `Runner` takes it from there."""
