@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from ringleader.node.backup.source import BackupSource
+from ringleader.node.backup.source import BackupService
 from ringleader.node.console.data import DataConsoleService
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.host import SYSTEM, Host
-from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.runtime import Runtime
-from ringleader.runtime.service import ClusterListener, ServiceContext, Worker
 from ringleader.services.locks.hosting.service import LockService
 from ringleader.services.store.redis.server import RedisServer
 from ringleader.services.store.service import StoreService
@@ -42,7 +40,8 @@ class Node(Runtime):
         host: Host = SYSTEM,
     ) -> None:
         self.store, self.locks = replicated_services()
-        services = self.store, self.locks, _BackupService(self), DataConsoleService(self)
+        self.store.backups = backups = BackupService(self.locks)
+        services = self.store, self.locks, backups, DataConsoleService(self)
         super().__init__(
             config,
             name,
@@ -59,27 +58,3 @@ class Node(Runtime):
     def server(self) -> RedisServer:
         """The server of the node's Redis clients."""
         return self.store.server
-
-
-class _BackupService(Worker, ClusterListener):
-    """Serves snapshots of the shards and of the lock service, through the store's Redis port."""
-
-    def __init__(self, node: Node) -> None:
-        self._node = node
-
-    def attach(self, runtime: ServiceContext) -> None:
-        """Give the store the object that answers CLUSTER BACKUP."""
-        super().attach(runtime)
-        node = self._node
-        self._source = BackupSource(
-            node.registry.serving, node.locks, node.admission.disks.restored, runtime
-        )
-        node.store.backups = self._source
-
-    def use_map(self, map: ClusterMap) -> None:
-        """Take the policies that a backup saves from a newer cluster map."""
-        self._source.map = map
-
-    def poll(self) -> None:
-        """End the backup transfers whose clients have left, or that have waited too long."""
-        self._source.poll()

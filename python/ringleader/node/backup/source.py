@@ -20,9 +20,8 @@ from __future__ import annotations
 
 import hashlib
 import hmac
-from collections.abc import Mapping
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
 
@@ -36,70 +35,68 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir.level import FREEZES, TRANSACTIONS
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.routing import Origin, ReplyWaiter
-from ringleader.runtime.membership.map.cluster_map import EMPTY
-from ringleader.runtime.service import ServiceContext
+from ringleader.runtime.membership.map.cluster_map import EMPTY, ClusterMap
+from ringleader.runtime.service import ClusterListener, ServiceContext, Worker
 from ringleader.services.locks.hosting.service import LockService
 from ringleader.services.locks.tree import CONFIG
+
+if TYPE_CHECKING:  # `ringleader backup` imports this module, and needs no node
+    from ringleader.runtime.runtime import Runtime
 
 _CALLS: Final = {b"FREEZE": FREEZE, b"THAW": THAW}
 _NO_PERMISSION: Final = "NOPERM a backup of the lock service needs the password in locks.super_file"
 
 
-class BackupSource:
-    """Answers a node's CLUSTER BACKUP commands, with one transfer per client connection.
+class BackupService(Worker, ClusterListener):
+    """Answers a node's CLUSTER BACKUP commands, with one transfer per client connection."""
 
-    `restored` identifies the restore that the cluster began with, or is empty. The attribute `map`
-    is the newest cluster map.
-    """
-
-    def __init__(
-        self,
-        groups: Mapping[int, Replica],
-        locks: LockService,
-        restored: bytes,
-        runtime: ServiceContext,
-    ) -> None:
-        self.map = EMPTY
-        self._groups = groups
-        self._runtime = runtime
+    def __init__(self, locks: LockService) -> None:
         self._locks = locks
-        self._restored = restored
-        self._transfers = SnapshotTransfers(groups.get, lambda: locks.config, lambda: locks.wake())
+        self._map = EMPTY
+
+    def attach(self, runtime: ServiceContext) -> None:
+        """Bind the service to its runtime, without any transfer."""
+        super().attach(runtime)
+        node = cast("Runtime", runtime)
+        groups = node.registry.serving
+        #: Identifies the restore that the cluster began with, or is empty.
+        self._restored = node.admission.disks.restored
+        self._transfers = SnapshotTransfers(groups.get, lambda: runtime.config, runtime.wake)
         self._pauses = BackupPauses(runtime.router, runtime.wake)
         self._freezes = BackupFreezes(runtime.router, groups, self._lapse_s, runtime.wake)
         self._held = HeldSnapshots(
             groups.get, self._is_shard, self._description, self._is_public, runtime.wake
         )
 
-    @property
-    def _config(self) -> ClusterConfig:
-        return self._locks.config
+    def use_map(self, map: ClusterMap) -> None:
+        """Take the policies that a backup saves from a newer cluster map."""
+        self._map = map
 
     @property
     def _must_pause(self) -> bool:
         """Whether the cluster may have transactions across shards."""
-        return self._runtime.level.active >= TRANSACTIONS
+        return self.runtime.level.active >= TRANSACTIONS
 
     @property
     def _may_freeze(self) -> bool:
         """Whether all nodes can freeze the groups that they lead."""
-        return self._runtime.level.active >= FREEZES
+        return self.runtime.level.active >= FREEZES
 
     def _lapse_s(self) -> float:
         """Return the longest election timeout. No freeze lasts longer."""
-        return 2 * self._config.election_ms / 1000
+        return 2 * self.runtime.config.election_ms / 1000
 
     def _is_shard(self, number: int) -> bool:
         """Return whether a group is a shard of database 0."""
-        shards = self._config.layout.shards
+        shards = self.runtime.config.layout.shards
         return number < len(shards) and bool(shards[number].slots)
 
     def layout(self) -> bytes:
         """Return the encoded placement of all groups, from which the client chooses its sources."""
-        policies = msgspec.json.encode(Policies.of(self.map))
+        policies = msgspec.json.encode(Policies.of(self._map))
         flags = b',"pauses":true' * self._must_pause + b',"freezes":true' * self._may_freeze
         more = b',"policies":%b%b}' % (policies, flags)
-        return outline.encode(self._config).removesuffix(b"}") + more
+        return outline.encode(self.runtime.config).removesuffix(b"}") + more
 
     def coordinate(
         self, origin: Origin, step: bytes, args: list[bytes], waiter: ReplyWaiter
@@ -125,7 +122,7 @@ class BackupSource:
     def begin(self, origin: Origin, group: int, password: bytes, waiter: ReplyWaiter) -> Reply:
         """Start a backup of one group for a client, as `SnapshotTransfers.begin` does."""
         known = int(password) if password.isdigit() and len(password) < 3 else 0
-        if group != CELL_GROUP and known < count_open_databases(self._config):
+        if group != CELL_GROUP and known < count_open_databases(self.runtime.config):
             raise CommandError(
                 "TRYAGAIN the cluster has databases that this backup would miss: make it with the "
                 "release that the nodes run"
@@ -179,17 +176,17 @@ class BackupSource:
         machine: Any = replica.machine
         if not self._is_shard(replica.number):
             return False
-        is_alone = len(self._config.layout.slot_shards) == 1 and not machine.generation
+        is_alone = len(self.runtime.config.layout.slot_shards) == 1 and not machine.generation
         # A session shows that another node has seen the level rise, even if this one has not.
         return not is_alone and (self._must_pause or machine.records.opened > 0)
 
     def _log(self, group: int, index: int) -> None:
-        self._locks.logger.info("serving a backup", of=self.map.title(group), index=index)
+        self.runtime.logger.info("serving a backup", of=self._map.title(group), index=index)
 
     def _description(self, replica: Replica) -> Reply:
         """Describe the current state of a replica, and its cluster."""
         machine: Any = replica.machine
-        cluster = self._config.identity().cluster_id
+        cluster = self.runtime.config.identity().cluster_id
         has_cell = int(self._locks.lock_membership.is_bootstrapped)
         index = replica.applied_index
         generation = 0 if replica.number == CELL_GROUP else machine.generation
@@ -197,7 +194,7 @@ class BackupSource:
 
     def next(self, origin: Origin, waiter: ReplyWaiter) -> Reply:
         """Send a client the next piece of its snapshot, as `SnapshotTransfers.next` does."""
-        size = min(BACKUP_PIECE_BYTES, self._config.limits.client_output_bytes_max // 2)
+        size = min(BACKUP_PIECE_BYTES, self.runtime.config.limits.client_output_bytes_max // 2)
         self._held.keep(origin)
         return self._transfers.next(origin, waiter, size)
 

@@ -271,7 +271,7 @@ def _database_goal(
         spread.chosen, replicas=replicas, leaders=leaders, load=load,
         planned=planned, held=group.nodes, avoided=avoided, rebalance=rebalance,
     )  # fmt: skip
-    is_stopped = holds_data(group) and not has_quorum(map, group.nodes, observed)
+    is_stopped = not group.is_opening and not has_quorum(map, group.nodes, observed)
     if is_stopped and meets_policy(map, number, planned):
         nodes = [map.nodes[name] for name in planned]  # it must wait for its nodes to return
     else:
@@ -281,11 +281,6 @@ def _database_goal(
     return spread.leader_first(
         nodes, leaders, load, planned=planned, avoided=avoided, rebalance=rebalance
     )
-
-
-def holds_data(group: GroupDescriptor) -> bool:
-    """Return whether a group may hold data, as all do but a database that is not open yet."""
-    return group.database is None or group.database.is_open
 
 
 def service_groups(map: ClusterMap) -> list[GroupDescriptor]:

@@ -349,7 +349,7 @@ def check_gone(map: ClusterMap, name: str, observed: Observations) -> None:
     if name not in observed.down:
         raise AdminRequestRefused(f"{name} is up: remove it without --gone, or stop it first")
     for number, group in map.groups.items():
-        if name in group.nodes and len(group.nodes) == 2 and goal.holds_data(group):
+        if name in group.nodes and len(group.nodes) == 2 and not group.is_opening:
             (other,) = set(group.nodes) - {name}
             if (
                 map.nodes[other].is_gone
@@ -375,7 +375,7 @@ def check_lost_disk(map: ClusterMap, name: str, observed: Observations) -> NodeD
     if name not in observed.down:
         raise AdminRequestRefused(f"another process runs as {name}: give each node its own name")
     for number, group in map.groups.items():
-        if name not in group.nodes or not goal.holds_data(group):
+        if name not in group.nodes or group.is_opening:
             continue
         lost = f"{name} has an empty directory, and {group.title}"
         if not (others := set(group.nodes) - {name}):
@@ -408,7 +408,7 @@ def check_majorities(old: ClusterMap, new: ClusterMap, observed: Observations) -
         before = goal.planned_nodes(old.groups[number]) if number in old.groups else ()
         if group.goal and set(group.goal) != set(before):
             for nodes, verb in ((group.nodes, "has"), (group.goal, "would have")):
-                is_needed = verb != "has" or goal.holds_data(group)
+                is_needed = verb != "has" or not group.is_opening
                 if is_needed and not goal.has_quorum(new, nodes, observed):
                     down = sorted(name for name in nodes if name in observed.down)
                     remedy = f"first start {listed(down)}"
