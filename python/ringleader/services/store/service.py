@@ -13,7 +13,6 @@ from ringleader.limits import COORDINATOR_BACKOFF_S_MIN, COORDINATOR_DEFER_S, CO
 from ringleader.runtime.base.deadline import Deadline
 from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.replica import Replica
-from ringleader.runtime.groups.routing import Backups, Topology
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas, skip_lease_wait
 from ringleader.runtime.membership.splitter import Reports
@@ -29,6 +28,7 @@ from ringleader.services.store.machine.keys import sweeping
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.redis import pubsub
+from ringleader.services.store.redis.cluster_info import Backups, Topology
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.server import ClientSettings, RedisServer
 from ringleader.services.store.split_log import SplitLog

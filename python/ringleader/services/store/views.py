@@ -8,12 +8,12 @@ from typing import Any
 
 from ringleader import __version__
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.groups.routing import NodeView, ShardView, Topology
 from ringleader.runtime.host import resident_bytes
 from ringleader.runtime.monitor.health import TransactionsStatus
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.routing.router import Router
 from ringleader.runtime.service import ServiceContext
+from ringleader.services.store.redis.cluster_info import NodeView, ShardView, Topology
 from ringleader.services.store.redis.state import ServerState
 from ringleader.services.store.transactions.coordinator import Coordinator
 

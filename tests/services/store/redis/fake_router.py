@@ -13,20 +13,13 @@ from ringleader.runtime.config.slots import shard_ranges, shard_table
 from ringleader.runtime.datadir.level import NEWEST, Level
 from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.runtime.groups.machine import NO_BATCH
-from ringleader.runtime.groups.routing import (
-    PENDING,
-    LeasedReader,
-    NodeView,
-    Origin,
-    ReplyWaiter,
-    ShardView,
-    Topology,
-)
+from ringleader.runtime.groups.routing import PENDING, LeasedReader, Origin, ReplyWaiter
 from ringleader.services.store.lua.sandbox import Sandbox
 from ringleader.services.store.machine.commands import DataCommand, find
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.store import Store, encode_batch
 from ringleader.services.store.machine.trial import Trial
+from ringleader.services.store.redis.cluster_info import NodeView, ShardView, Topology
 
 NOW_MS = 1_700_000_000_000
 SANDBOX = Sandbox()

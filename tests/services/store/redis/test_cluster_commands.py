@@ -9,7 +9,7 @@ from services.store.redis.conversation import Talk
 from services.store.redis.fake_router import FakeRouter
 
 from ringleader.runtime.datadir.level import Level
-from ringleader.runtime.groups.routing import NodeView, ShardView, Topology
+from ringleader.services.store.redis.cluster_info import NodeView, ShardView, Topology
 
 IDS = {
     name: letter * 40 for name, letter in zip(("e1", "e2", "u1", "u2", "a1"), "12345", strict=True)

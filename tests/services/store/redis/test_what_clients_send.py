@@ -15,9 +15,9 @@ from ringleader.kernels import keyspace
 from ringleader.limits import STORE_STEP_BYTES, STORE_STEP_ITEMS
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.config.slots import shard_table
-from ringleader.runtime.groups.routing import Topology
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.redis import cursors
+from ringleader.services.store.redis.cluster_info import Topology
 
 INCR = "f4a7da3e5d8ea3b46642af08427151cae0190400"
 EXTEND = "f335028e570b0f7f958d558097d9857b8dd9b09b"

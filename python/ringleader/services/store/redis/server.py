@@ -44,9 +44,10 @@ from ringleader.limits import (
     CLIENTS_BYTES_MAX,
     CLIENTS_MAX,
 )
-from ringleader.runtime.groups.routing import ClusterInfo, CommandRouter
+from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.net.listener import TlsListener, is_local_connection, keep_alive
+from ringleader.services.store.redis.cluster_info import ClusterInfo
 from ringleader.services.store.redis.commands.table import TABLE
 from ringleader.services.store.redis.connection import RedisConnection, WriteBatch
 from ringleader.services.store.redis.memory_limiter import ClientMemoryLimiter, pop_for_turn

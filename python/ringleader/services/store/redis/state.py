@@ -17,9 +17,10 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base.scheduler import DeferredReply
 from ringleader.runtime.config.password import plain
-from ringleader.runtime.groups.routing import ClusterInfo, CommandRouter
+from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.services.store.redis import stats
 from ringleader.services.store.redis.blocked import BlockedCommands
+from ringleader.services.store.redis.cluster_info import ClusterInfo
 from ringleader.services.store.redis.dispatch import Entry
 from ringleader.services.store.redis.pubsub import PubSub
 from ringleader.services.store.redis.redirects import Redirects

@@ -26,8 +26,9 @@ from typing import Final
 
 from ringleader.runtime.base.replies import OK, CommandError, Reply
 from ringleader.runtime.config.slots import SLOTS, slot_of
-from ringleader.runtime.groups.routing import NodeView, ReplyWaiter, ShardView, Topology
+from ringleader.runtime.groups.routing import ReplyWaiter
 from ringleader.services.store.machine.commands import INTERNAL
+from ringleader.services.store.redis.cluster_info import NodeView, ShardView, Topology
 from ringleader.services.store.redis.commands.connection import integer
 from ringleader.services.store.redis.dispatch import FanOut, LocalCommand, Subcommands, wrong_arity
 from ringleader.services.store.redis.session import RedisSession
