@@ -1,5 +1,6 @@
 #include "jump.h"
 
+#include "neon.h"
 #include "simd.h"
 #include "xxh3_words.h" /* the vector multiplication of AVX2 */
 
@@ -136,6 +137,43 @@ RL_TARGET_AVX512 static size_t buckets_avx512(const uint64_t *hashes, size_t cou
     }
     return i;
 }
+#elif RL_NEON
+enum { LANES = 8 };
+
+/* A lane that has ended goes on jumping, ever further past the end. */
+static size_t buckets_neon(const uint64_t *hashes, size_t count, uint32_t bucket_count,
+                           uint32_t *out) {
+    const float64x2_t two31 = vdupq_n_f64(2147483648.0), unit = vdupq_n_f64(1.0);
+    const float64x2_t end = vdupq_n_f64((double)bucket_count);
+    size_t i = 0;
+    for (; i + LANES <= count; i += LANES) {
+        rl_neon_halves hash[LANES / 4];
+        float64x2_t bucket[LANES / 2], next[LANES / 2];
+        for (int v = 0; v < LANES / 4; v++) hash[v] = rl_neon_load(hashes + i + 4 * v);
+        for (int v = 0; v < LANES / 2; v++) bucket[v] = next[v] = vdupq_n_f64(0);
+        uint64x2_t running;
+        do {
+            uint64x2_t share[LANES / 2];
+            for (int v = 0; v < LANES / 4; v++) {
+                hash[v] = rl_neon_product(hash[v], JUMP_MULTIPLIER, 1);
+                const uint32x4_t top = vshrq_n_u32(hash[v].high, 1), one = vdupq_n_u32(1);
+                share[2 * v] = vaddl_u32(vget_low_u32(top), vget_low_u32(one));
+                share[2 * v + 1] = vaddl_high_u32(top, one);
+            }
+            running = vdupq_n_u64(0);
+            for (int v = 0; v < LANES / 2; v++) {
+                const float64x2_t quotient = vdivq_f64(two31, vcvtq_f64_u64(share[v]));
+                next[v] = vrndq_f64(vmulq_f64(vaddq_f64(next[v], unit), quotient));
+                const uint64x2_t runs = vcltq_f64(next[v], end);
+                bucket[v] = vbslq_f64(runs, next[v], bucket[v]);
+                running = vorrq_u64(running, runs);
+            }
+        } while (vmaxvq_u32(vreinterpretq_u32_u64(running)) != 0);
+        for (int v = 0; v < LANES / 2; v++)
+            vst1_u32(out + i + 2 * v, vmovn_u64(vcvtq_u64_f64(bucket[v])));
+    }
+    return i;
+}
 #endif
 
 void rl_jump_buckets(const uint64_t *hashes, size_t count, uint32_t bucket_count, uint32_t *out) {
@@ -146,6 +184,8 @@ void rl_jump_buckets(const uint64_t *hashes, size_t count, uint32_t bucket_count
     } else if (rl_simd() >= RL_SIMD_AVX2) {
         done = buckets_avx2(hashes, count, bucket_count, out);
     }
+#elif RL_NEON
+    if (rl_simd() == RL_SIMD_NEON) done = buckets_neon(hashes, count, bucket_count, out);
 #endif
     buckets_scalar(hashes + done, count - done, bucket_count, out + done);
 }

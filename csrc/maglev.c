@@ -229,8 +229,8 @@ static void owners(const rl_placer *placer, const uint64_t *hashes, size_t count
 
 static void word_owners(const rl_placer *placer, const uint64_t *words, size_t count,
                         uint32_t *out) {
-    const rl_maglev *maglev = (const rl_maglev *)placer;
 #if RL_X86_64
+    const rl_maglev *maglev = (const rl_maglev *)placer;
     if (rl_simd() >= RL_SIMD_AVX512 && placer->hasher.kind == RL_HASH_XXH3) {
         xxh3_owners_avx512(maglev, words, count, out);
         return;

@@ -1,5 +1,6 @@
 #include "md5.h"
 
+#include "neon.h"
 #include "simd.h"
 
 #if RL_X86_64
@@ -120,7 +121,7 @@ void rl_md5(const uint8_t *data, size_t size, uint8_t digest[RL_MD5_BYTES]) {
     for (size_t i = 0; i < 4; i++) rl_store32(digest + 4 * i, state[i]);
 }
 
-#if RL_X86_64
+#if RL_X86_64 || RL_NEON
 
 /* One padded block of each of LANES_MAX keys, word by word across the keys. */
 typedef struct lanes {
@@ -134,6 +135,37 @@ static void lane_fill(lanes *in, size_t lane, rl_span span) {
     rl_store64(block + BLOCK_BYTES - 8, (uint64_t)span.size << 3);
     for (size_t i = 0; i < BLOCK_WORDS; i++) in->words[i][lane] = rl_load32(block + 4 * i);
 }
+
+#if RL_NEON
+
+#define F(b, c, d) vbslq_u32(b, c, d)
+#define G(b, c, d) vbslq_u32(d, b, c)
+#define H(b, c, d) veorq_u32(b, veorq_u32(c, d))
+#define I(b, c, d) veorq_u32(c, vornq_u32(b, d))
+/* A step waits for the one before, so four vectors take turns. */
+#define STEP(f, a, b, c, d, word, rotation, constant)                                       \
+    for (size_t v = 0; v < 4; v++) {                                                        \
+        uint32x4_t sum = vaddq_u32(vld1q_u32(in->words[word] + 4 * v), vdupq_n_u32(constant)); \
+        sum = vaddq_u32(vaddq_u32(a[v], sum), f(b[v], c[v], d[v]));                         \
+        a[v] = vaddq_u32(b[v], vsriq_n_u32(vshlq_n_u32(sum, rotation), sum, 32 - rotation)); \
+    }
+
+static void lanes_neon(const lanes *in, uint32_t out[4][LANES_MAX]) {
+    uint32x4_t a[4], b[4], c[4], d[4];
+    for (size_t v = 0; v < 4; v++) {
+        a[v] = vdupq_n_u32(start[0]), b[v] = vdupq_n_u32(start[1]);
+        c[v] = vdupq_n_u32(start[2]), d[v] = vdupq_n_u32(start[3]);
+    }
+    STEPS
+    for (size_t v = 0; v < 4; v++) {
+        vst1q_u32(out[0] + 4 * v, vaddq_u32(a[v], vdupq_n_u32(start[0])));
+        vst1q_u32(out[1] + 4 * v, vaddq_u32(b[v], vdupq_n_u32(start[1])));
+        vst1q_u32(out[2] + 4 * v, vaddq_u32(c[v], vdupq_n_u32(start[2])));
+        vst1q_u32(out[3] + 4 * v, vaddq_u32(d[v], vdupq_n_u32(start[3])));
+    }
+}
+
+#else
 
 #define NOT(x) _mm256_xor_si256(x, _mm256_set1_epi32(-1))
 #define F(b, c, d) _mm256_xor_si256(d, _mm256_and_si256(b, _mm256_xor_si256(c, d)))
@@ -193,6 +225,8 @@ RL_TARGET_AVX512 static void lanes_avx512(const lanes *in, uint32_t out[4][LANES
     _mm512_storeu_si512(out[3], _mm512_add_epi32(d, d0));
 }
 
+#endif
+
 #undef F
 #undef G
 #undef H
@@ -203,11 +237,15 @@ RL_TARGET_AVX512 static void lanes_avx512(const lanes *in, uint32_t out[4][LANES
 /* Lanes from `used` on hash what they hold from before; nobody reads the result. */
 static void lanes_finish(const lanes *in, const size_t *places, size_t used, uint8_t *digests) {
     uint32_t out[4][LANES_MAX];
+#if RL_NEON
+    lanes_neon(in, out);
+#else
     if (rl_simd() >= RL_SIMD_AVX512) {
         lanes_avx512(in, out);
     } else {
         lanes_avx2(in, out);
     }
+#endif
     for (size_t lane = 0; lane < used; lane++) {
         uint8_t *digest = digests + RL_MD5_BYTES * places[lane];
         for (size_t i = 0; i < 4; i++) rl_store32(digest + 4 * i, out[i][lane]);
@@ -215,7 +253,7 @@ static void lanes_finish(const lanes *in, const size_t *places, size_t used, uin
 }
 
 /* So many keys are done sooner one by one than in lanes that stand mostly empty. */
-enum { FEW = 2 };
+enum { FEW = RL_NEON ? 5 : 2 };
 
 static void spans_in_lanes(const rl_span *spans, size_t count, uint8_t *digests) {
     lanes in = {{{0}}};
@@ -246,8 +284,8 @@ static void spans_in_lanes(const rl_span *spans, size_t count, uint8_t *digests)
 #endif
 
 void rl_md5_spans(const rl_span *spans, size_t count, uint8_t *digests) {
-#if RL_X86_64
-    if (count > FEW && rl_simd() >= RL_SIMD_AVX2) {
+#if RL_X86_64 || RL_NEON
+    if (count > FEW && rl_simd() > RL_SIMD_SCALAR) {
         spans_in_lanes(spans, count, digests);
         return;
     }

@@ -3,6 +3,7 @@
 #include <assert.h>
 
 #include "halves.h"
+#include "neon.h"
 #include "simd.h"
 
 #if RL_X86_64
@@ -229,6 +230,65 @@ RL_TARGET_AVX512 static size_t owners_avx512(const rl_multiprobe *multi, const u
     }
     return i;
 }
+#elif RL_NEON
+/* rehash_avx2() for four numbers. */
+RL_INLINE uint32x4_t rehash_neon(uint64x2_t first, uint64x2_t last) {
+    rl_neon_halves z = rl_neon_halves_of(veorq_u64(first, vshrq_n_u64(first, 30)),
+                                         veorq_u64(last, vshrq_n_u64(last, 30)));
+    z = rl_neon_product(z, 0xBF58476D1CE4E5B9u, 0);
+    z.low = veorq_u32(z.low, vsliq_n_u32(vshrq_n_u32(z.low, 27), z.high, 5));
+    z.high = veorq_u32(z.high, vshrq_n_u32(z.high, 27));
+    return rl_neon_product(z, 0x94D049BB133111EBu, 0).high;
+}
+
+/* filter_avx2() for four keys. */
+RL_INLINE void filter_neon(const rl_multiprobe *multi, const uint64_t *hashes, uint32_t *out) {
+    enum { TURNS = 32, IN_BUCKET = (1 << STEP_BITS) - 1 };
+    const rl_ring *ring = &multi->ring;
+    const int32x4_t to_step = vdupq_n_s32(STEP_BITS + (int)ring->start_bits - 32);
+    const uint64x2_t gamma = vdupq_n_u64(0x9E3779B97F4A7C15u);
+    uint64x2_t first = vld1q_u64(hashes), last = vld1q_u64(hashes + 2);
+    int32x4_t least = vdupq_n_s32(INT32_MAX), second = least;
+    uint32x4_t winner = vdupq_n_u32(0);
+    for (uint32_t done = 0; done < multi->probes; done += TURNS) {
+        const uint32_t turns = multi->probes - done < TURNS ? multi->probes - done : TURNS;
+        uint32x4_t probes[TURNS];
+        uint32_t buckets[TURNS][4];
+        for (uint32_t turn = 0; turn < turns; turn++) {
+            probes[turn] = vshlq_u32(rehash_neon(first, last), to_step);
+            vst1q_u32(buckets[turn], vshrq_n_u32(probes[turn], STEP_BITS));
+            first = vaddq_u64(first, gamma);
+            last = vaddq_u64(last, gamma);
+        }
+        for (uint32_t turn = 0; turn < turns; turn++) {
+            const uint32x4_t probe = probes[turn], own = vandq_u32(probe, vdupq_n_u32(IN_BUCKET));
+            uint32x4_t both = vld1q_dup_u32(multi->steps + buckets[turn][0]);
+            both = vld1q_lane_u32(multi->steps + buckets[turn][1], both, 1);
+            both = vld1q_lane_u32(multi->steps + buckets[turn][2], both, 2);
+            both = vld1q_lane_u32(multi->steps + buckets[turn][3], both, 3);
+            const uint32x4_t nearer =
+                vminq_u32(vsubq_u32(vandq_u32(both, vdupq_n_u32(STEPS_MAX)), own),
+                          vsubq_u32(vshrq_n_u32(both, 16), own));
+            const int32x4_t distance = vreinterpretq_s32_u32(nearer); /* below 0 is as good as 0 */
+            winner = vbslq_u32(vcgtq_s32(least, distance), probe, winner);
+            second = vminq_s32(second, vmaxq_s32(least, distance));
+            least = vminq_s32(least, distance);
+        }
+    }
+    const uint32x4_t known =
+        vandq_u32(vcgtzq_s32(least), vcltq_s32(least, vdupq_n_s32(STEPS_MAX - IN_BUCKET)));
+    uint32_t winners[4], is_certain[4];
+    vst1q_u32(winners, winner);
+    vst1q_u32(is_certain, vandq_u32(known, vcgtq_s32(vsubq_s32(second, least), vdupq_n_s32(1))));
+    for (size_t i = 0; i < 4; i++) {
+        const uint64_t probe = (uint64_t)winners[i] << (64 - STEP_BITS - ring->start_bits);
+        if (RL_LIKELY(is_certain[i])) {
+            out[i] = ring->owners[rl_ring_find(ring, probe)];
+        } else {
+            owners_scalar(multi, hashes + i, 1, out + i);
+        }
+    }
+}
 #endif
 
 static void owners(const rl_placer *placer, const uint64_t *hashes, size_t count, uint32_t *out) {
@@ -240,6 +300,9 @@ static void owners(const rl_placer *placer, const uint64_t *hashes, size_t count
     } else if (rl_simd() >= RL_SIMD_AVX2 && multi->steps != NULL) {
         done = owners_avx2(multi, hashes, count, out);
     }
+#elif RL_NEON
+    if (rl_simd() == RL_SIMD_NEON && multi->steps != NULL)
+        for (; done + 4 <= count; done += 4) filter_neon(multi, hashes + done, out + done);
 #endif
     owners_scalar(multi, hashes + done, count - done, out + done);
 }
@@ -324,7 +387,7 @@ int rl_multiprobe_filters(size_t count, uint32_t probes) {
      * has nothing to choose. */
     const uint32_t bits = rl_multiprobe_bits(count);
     const double density = (double)count / (double)((size_t)1 << bits);
-    return rl_simd_supported() >= RL_SIMD_AVX2 && bits + STEP_BITS <= 31 && probes > 1 &&
+    return rl_simd_supported() > RL_SIMD_SCALAR && bits + STEP_BITS <= 31 && probes > 1 &&
            probes * density * density / 6 < 0.25;
 }
 

@@ -3,6 +3,7 @@
 #include "halves.h"
 #include "mix.h"
 #include "murmur3.h"
+#include "neon.h"
 #include "simd.h"
 
 /* Every operation below rounds on its own: times are part of the format. */
@@ -428,6 +429,84 @@ RL_TARGET_AVX512 static size_t weighted_avx512(const rl_rendezvous *state, const
     return i;
 }
 
+#elif RL_NEON
+
+/* The filter of AVX2 above, with the same marks and the same bounds. */
+enum { RUN = 256, VECTORS = 2 };
+
+RL_INLINE uint32x4_t certain_neon(const rl_rendezvous *state, const uint32_t *at, uint32x4_t least,
+                                  uint32x4_t second, const int even) {
+    if (even) return vcgtq_u32(vshrq_n_u32(second, 8), vshrq_n_u32(least, 8));
+    const float *ratios = state->ratios;
+    const float four[4] = {ratios[at[0]], ratios[at[1]], ratios[at[2]], ratios[at[3]]};
+    const uint32x4_t places = vdupq_n_u32(RUN - 1);
+    const float32x4_t ratio = vld1q_f32(four), half = vdupq_n_f32(0.5f);
+    const float32x4_t most = vaddq_f32(vreinterpretq_f32_u32(vorrq_u32(least, places)), ratio);
+    const float32x4_t x = vmulq_n_f32(vdivq_f32(most, ratio), 1.0f / (1u << 31));
+    const float32x4_t factor =
+        vaddq_f32(vdupq_n_f32(1 + 1.0f / (1 << 18)), vmulq_f32(x, vaddq_f32(half, x)));
+    const float32x4_t next = vreinterpretq_f32_u32(vbicq_u32(second, places));
+    return vandq_u32(vcltq_f32(x, half), vcltq_f32(vmulq_f32(most, factor), next));
+}
+
+/* The owners of 4 * VECTORS hashes. `even` is a constant wherever it is used. */
+RL_INLINE void filter_neon(const rl_rendezvous *state, const uint64_t *hashes, uint32_t *out,
+                           const int even) {
+    const uint32_t entries = state->starts[1];
+    const uint32x4_t places = vdupq_n_u32(RUN - 1);
+    rl_neon_halves hash[VECTORS];
+    uint32x4_t least[VECTORS], second[VECTORS], run[VECTORS], before[VECTORS];
+    for (int v = 0; v < VECTORS; v++) {
+        hash[v] = rl_neon_load(hashes + 4 * v);
+        least[v] = second[v] = vdupq_n_u32(UINT32_MAX);
+        run[v] = vdupq_n_u32(0);
+    }
+    for (uint32_t first = 0, end; first < entries; first = end) {
+        end = entries - first > RUN ? first + RUN : entries;
+        uint32x4_t place = vdupq_n_u32(0);
+        for (int v = 0; v < VECTORS; v++) before[v] = least[v];
+        for (uint32_t j = first; j < end; j++) {
+            const uint32x4_t salt = vreinterpretq_u32_u64(vld1q_dup_u64(state->salts + j));
+            for (int v = 0; v < VECTORS; v++) { /* rl_mix */
+                rl_neon_halves x = {veorq_u32(hash[v].low, vdupq_laneq_u32(salt, 0)),
+                                    veorq_u32(hash[v].high, vdupq_laneq_u32(salt, 1))};
+                x = rl_neon_product(x, RL_MIX_1, 0);
+                x.low = veorq_u32(x.low, x.high);
+                uint32x4_t mark = rl_neon_product(x, RL_MIX_2, 0).high;
+                if (!even)
+                    mark = vreinterpretq_u32_f32(
+                        vmulq_n_f32(vcvtq_f32_u32(vshrq_n_u32(mark, 1)), state->ratios[j]));
+                mark = vbslq_u32(places, place, mark);
+                second[v] = vminq_u32(second[v], vmaxq_u32(least[v], mark));
+                least[v] = vminq_u32(least[v], mark);
+            }
+            place = vaddq_u32(place, vdupq_n_u32(1));
+        }
+        for (int v = 0; v < VECTORS; v++)
+            run[v] = vbslq_u32(vceqq_u32(least[v], before[v]), run[v], vdupq_n_u32(first));
+    }
+    uint32_t at[4 * VECTORS], is_certain[4 * VECTORS];
+    for (int v = 0; v < VECTORS; v++) {
+        vst1q_u32(at + 4 * v, vbslq_u32(places, least[v], run[v]));
+        vst1q_u32(is_certain + 4 * v, certain_neon(state, at + 4 * v, least[v], second[v], even));
+    }
+    for (int i = 0; i < 4 * VECTORS; i++)
+        out[i] = is_certain[i] ? state->targets[at[i]] : owner(state, hashes[i]);
+}
+
+static size_t owners_neon(const rl_rendezvous *state, const uint64_t *hashes, size_t count,
+                          uint32_t *out) {
+    size_t i = 0;
+    if (state->even[0]) {
+        for (; i + 4 * VECTORS <= count; i += 4 * VECTORS)
+            filter_neon(state, hashes + i, out + i, 1);
+    } else if (state->ratios != NULL) {
+        for (; i + 4 * VECTORS <= count; i += 4 * VECTORS)
+            filter_neon(state, hashes + i, out + i, 0);
+    }
+    return i;
+}
+
 #endif
 
 static void owners(const rl_placer *placer, const uint64_t *hashes, size_t count, uint32_t *out) {
@@ -444,6 +523,9 @@ static void owners(const rl_placer *placer, const uint64_t *hashes, size_t count
             i = weighted_avx2(state, hashes, count, out);
         }
     }
+#elif RL_NEON
+    if (state->leaf_start == 0 && rl_simd() == RL_SIMD_NEON)
+        i = owners_neon(state, hashes, count, out);
 #endif
     for (; i < count; i++) out[i] = owner(state, hashes[i]);
 }

@@ -2,6 +2,7 @@
 
 #include <assert.h>
 
+#include "neon.h"
 #include "simd.h"
 #include "slices.h"
 #include "xxh3.h"
@@ -370,6 +371,66 @@ RL_TARGET_AVX2 static void block_avx2(const rl_ring *ring, const uint64_t *hashe
     if (open.count != 0) settle(ring, hashes, &open, out);
     for (size_t i = whole; i < count; i++) out[i] = rl_ring_owner(ring, hashes[i]);
 }
+#elif RL_NEON
+/* For each of four pairs of a slice's words, minus the number of those below `fraction`. */
+RL_INLINE uint32x4_t below_neon(const rl_slice *slice, int32x4_t fraction) {
+    const int32_t *words = (const int32_t *)slice->words;
+    return vaddq_u32(vcltq_s32(vld1q_s32(words), fraction),
+                     vcltq_s32(vld1q_s32(words + 4), fraction));
+}
+
+/* As with AVX2, the number of words below the fraction is the answer's place.  Four keys share the
+ * sums.  Each pass leaves its results in memory, from which they are cheaper to take one by one. */
+static void block_neon(const rl_ring *ring, const uint64_t *hashes, size_t count, uint32_t *out) {
+    const rl_slice *slices = ring->slices;
+    const int64x2_t to_fraction = vdupq_n_s64((int64_t)ring->slice_bits - 48);
+    const uint32x4_t owner_mask = vdupq_n_u32(OWNER_MASK);
+    const size_t whole = count & ~(size_t)3;
+    uint32_t fractions[BLOCK], places[BLOCK + AHEAD];
+    pending open;
+    open.count = 0;
+    for (size_t i = 0; i < whole; i += 4) {
+        const rl_neon_halves spot = rl_neon_halves_of(
+            vshlq_n_u64(vshlq_u64(vld1q_u64(hashes + i), to_fraction), 16),
+            vshlq_n_u64(vshlq_u64(vld1q_u64(hashes + i + 2), to_fraction), 16));
+        vst1q_u32(fractions + i, veorq_u32(spot.low, vdupq_n_u32(FLIP)));
+        vst1q_u32(places + i, spot.high);
+    }
+    const int fetches = ring->slice_bits > CACHED_BITS;
+    if (fetches) {
+        memset(places + whole, 0, AHEAD * sizeof *places);
+        for (size_t i = 0; i < AHEAD && i < whole; i++) rl_prefetch(slices + places[i]);
+    }
+    for (size_t i = 0; i < whole; i += 4) {
+        if (fetches)
+            for (size_t j = i + AHEAD; j < i + AHEAD + 4; j++) rl_prefetch(slices + places[j]);
+        const int32x4_t four = vreinterpretq_s32_u32(vld1q_u32(fractions + i));
+        const uint32x4_t below =
+            vpaddq_u32(vpaddq_u32(below_neon(slices + places[i], vdupq_laneq_s32(four, 0)),
+                                  below_neon(slices + places[i + 1], vdupq_laneq_s32(four, 1))),
+                       vpaddq_u32(below_neon(slices + places[i + 2], vdupq_laneq_s32(four, 2)),
+                                  below_neon(slices + places[i + 3], vdupq_laneq_s32(four, 3))));
+        /* From here on, a place counts words instead of slices. */
+        vst1q_u32(places + i, vsubq_u32(vshlq_n_u32(vld1q_u32(places + i), 3), below));
+    }
+    const uint32_t *words = (const uint32_t *)slices;
+    for (size_t i = 0; i < whole; i += 4) {
+        uint32x4_t word = vld1q_dup_u32(words + places[i]);
+        word = vld1q_lane_u32(words + places[i + 1], word, 1);
+        word = vld1q_lane_u32(words + places[i + 2], word, 2);
+        word = vld1q_lane_u32(words + places[i + 3], word, 3);
+        vst1q_u32(out + i, vandq_u32(word, owner_mask));
+        /* is_open(): a word's upper half is the fraction's, or its lower half is the mask. */
+        const uint32x4_t other = vorrq_u32(vld1q_u32(fractions + i), owner_mask);
+        const uint16x8_t same =
+            vceqq_u16(vreinterpretq_u16_u32(word), vreinterpretq_u16_u32(other));
+        if (RL_LIKELY(vmaxvq_u32(vreinterpretq_u32_u16(same)) == 0)) continue;
+        for (size_t j = i; j < i + 4; j++)
+            if (is_open(words[places[j]], fractions[j])) open.places[open.count++] = (uint32_t)j;
+    }
+    if (open.count != 0) settle(ring, hashes, &open, out);
+    for (size_t i = whole; i < count; i++) out[i] = rl_ring_owner(ring, hashes[i]);
+}
 #endif
 
 void rl_ring_owners(const rl_ring *ring, const uint64_t *hashes, size_t count, uint32_t *out) {
@@ -382,6 +443,11 @@ void rl_ring_owners(const rl_ring *ring, const uint64_t *hashes, size_t count, u
 #if RL_X86_64
         if (rl_simd() >= RL_SIMD_AVX2) {
             block_avx2(ring, hashes + i, size, out + i);
+            continue;
+        }
+#elif RL_NEON
+        if (rl_simd() == RL_SIMD_NEON) {
+            block_neon(ring, hashes + i, size, out + i);
             continue;
         }
 #endif

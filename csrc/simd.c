@@ -1,6 +1,6 @@
 #include "simd.h"
 
-#include "base.h"
+#include "neon.h"
 
 #if RL_X86_64 && !defined(_MSC_VER)
 #include <cpuid.h>
@@ -54,7 +54,11 @@ static int detect(void) {
 }
 #else
 enum { has_vpclmulqdq = 0 };
+#if RL_NEON
+static int detect(void) { return RL_SIMD_NEON; }
+#else
 static int detect(void) { return RL_SIMD_SCALAR; }
+#endif
 #endif
 
 /* Modules call rl_simd() while they are imported, under the import lock; from then on these are

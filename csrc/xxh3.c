@@ -1,5 +1,6 @@
 #include "xxh3.h"
 
+#include "neon.h"
 #include "simd.h"
 
 #if RL_X86_64
@@ -144,6 +145,42 @@ RL_TARGET_AVX512 static void consume_avx512(uint64_t *out, const uint8_t *data, 
 
 #endif
 
+#if RL_NEON
+
+RL_INLINE uint64x2_t load_neon(const uint8_t *data) { return vreinterpretq_u64_u8(vld1q_u8(data)); }
+
+RL_INLINE void accumulate_neon(uint64x2_t *acc, const uint8_t *data, const uint8_t *key) {
+    for (size_t i = 0; i < 4; i += 2) {
+        const uint64x2_t first = load_neon(data + 16 * i), last = load_neon(data + 16 * i + 16);
+        const rl_neon_halves keyed =
+            rl_neon_halves_of(veorq_u64(first, load_neon(key + 16 * i)),
+                              veorq_u64(last, load_neon(key + 16 * i + 16)));
+        acc[i] = vaddq_u64(acc[i], vmlal_u32(vextq_u64(first, first, 1), vget_low_u32(keyed.low),
+                                             vget_low_u32(keyed.high)));
+        acc[i + 1] =
+            vaddq_u64(acc[i + 1], vmlal_high_u32(vextq_u64(last, last, 1), keyed.low, keyed.high));
+    }
+}
+
+RL_INLINE void scramble_neon(uint64x2_t *acc, const uint8_t *key) {
+    const uint32x2_t prime = vdup_n_u32((uint32_t)RL_XXH_PRIME32_1);
+    for (size_t i = 0; i < 4; i++) {
+        uint64x2_t a = veorq_u64(acc[i], vshrq_n_u64(acc[i], 47));
+        a = veorq_u64(a, load_neon(key + 16 * i));
+        const uint64x2_t high = vmull_u32(vshrn_n_u64(a, 32), prime);
+        acc[i] = vmlal_u32(vshlq_n_u64(high, 32), vmovn_u64(a), prime);
+    }
+}
+
+static void consume_neon(uint64_t *out, const uint8_t *data, size_t size, const uint8_t *secret) {
+    uint64x2_t acc[4];
+    for (size_t i = 0; i < 4; i++) acc[i] = vld1q_u64(out + 2 * i);
+    CONSUME(accumulate_neon, scramble_neon);
+    for (size_t i = 0; i < 4; i++) vst1q_u64(out + 2 * i, acc[i]);
+}
+
+#endif
+
 uint64_t rl_xxh3_long(const uint8_t *data, size_t size, const uint8_t *secret) {
     uint64_t acc[8] = {RL_XXH_PRIME32_3, RL_XXH_PRIME64_1, RL_XXH_PRIME64_2, RL_XXH_PRIME64_3,
                        RL_XXH_PRIME64_4, RL_XXH_PRIME32_2, RL_XXH_PRIME64_5, RL_XXH_PRIME32_1};
@@ -156,6 +193,8 @@ uint64_t rl_xxh3_long(const uint8_t *data, size_t size, const uint8_t *secret) {
     } else {
         consume_scalar(acc, data, size, secret);
     }
+#elif RL_NEON
+    (rl_simd() == RL_SIMD_NEON ? consume_neon : consume_scalar)(acc, data, size, secret);
 #else
     consume_scalar(acc, data, size, secret);
 #endif

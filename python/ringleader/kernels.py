@@ -4,8 +4,8 @@ Two environment variables change the selection:
 
 - `RINGLEADER_PURE=1` selects the reference implementations. `RINGLEADER_PURE=cores` selects the
   kernels, but runs the consensus cores from their source.
-- `RINGLEADER_SIMD=scalar|avx2|avx512` selects the kernels' instructions. The default is the widest
-  that the CPU has.
+- `RINGLEADER_SIMD=scalar|avx2|avx512` selects the kernels' instructions, and on ARM `scalar|neon`.
+  The default is the widest that the CPU has.
 
 A kernel is loaded on its first use, and NumPy with the first kernel that needs it. There is no
 silent fallback: if a kernel is missing or broken, or NumPy is too old, that use raises BuildError.
@@ -321,7 +321,9 @@ def require_compiled(*modules: ModuleType) -> None:
             )
 
 
-SIMD_LEVELS = ("scalar", "avx2", "avx512")
+_IS_ARM = hasattr(os, "uname") and os.uname().machine in ("aarch64", "arm64")
+#: The levels of this machine's architecture, from the narrowest to the widest.
+SIMD_LEVELS = ("scalar", "neon") if _IS_ARM else ("scalar", "avx2", "avx512")
 
 
 def simd_supported() -> str:

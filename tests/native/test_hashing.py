@@ -22,6 +22,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ringleader import hashing as public
+from ringleader import kernels
 from ringleader._native import hashing as native
 from ringleader._native import keys as native_keys
 from ringleader._reference import hashing as reference
@@ -60,7 +61,7 @@ def _level_as_before() -> Iterator[None]:
     native.simd_force(before)
 
 
-@pytest.fixture(params=[0, 1, 2], ids=["scalar", "avx2", "avx512"])
+@pytest.fixture(params=range(len(kernels.SIMD_LEVELS)), ids=kernels.SIMD_LEVELS)
 def level(request: pytest.FixtureRequest) -> int:
     """The native implementation on each level that this CPU has."""
     if request.param > native.simd_supported():
