@@ -1,4 +1,4 @@
-/* The names that a snapshot returns, each fetched from a Python sequence on its first use.
+/* The names that a table or a snapshot returns, each fetched from a Python sequence on its first use.
  *
  * Without a GIL, threads that count references to the same strings slow each other down several
  * times over. So each thread gets copies of its own. Interning would help too, but it makes strings
@@ -72,7 +72,7 @@ RL_INLINE PyObject *rl_name_at(rl_name_cache *cache, uint32_t position) {
     return RL_LIKELY(name != NULL) ? Py_NewRef(name) : rl_name_fetch(cache, position);
 }
 
-static void rl_name_cache_free(rl_name_cache *cache) {
+static inline void rl_name_cache_free(rl_name_cache *cache) {
     for (size_t at = 0; at < RL_NAME_SETS; at++) {
         void **set = (void **)cache->sets[at];
         for (size_t i = 0; set != NULL && i < cache->count; i++) Py_XDECREF((PyObject *)set[i]);

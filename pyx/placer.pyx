@@ -17,10 +17,13 @@ from csrc.direct cimport RL_TABLE_CALLS_CAPSULE, rl_decimal, rl_table_calls
 from csrc.excluding cimport rl_prepared_table, rl_surely_lacks
 from csrc.hash cimport rl_hash_bytes, rl_hash_spans, rl_hash_words, rl_span
 from csrc.keys cimport RL_BLOCK_KEYS, RL_KEYS_CAPSULE, rl_keys, rl_scratch, rl_scratch_free
+from csrc.namecache cimport rl_name_at, rl_name_cache, rl_name_cache_free
 from csrc.placer cimport RL_PLACER_CAPSULE, rl_placer, rl_placer_word_spans
 from csrc.pykey cimport rl_key_release, rl_key_room, rl_key_span, rl_pykey_init
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
-from csrc.tablecell cimport rl_cell_take
+from csrc.tablecell cimport (
+    RL_FREE_THREADED, rl_cell_new, rl_cell_pin, rl_cell_put, rl_cell_take, rl_pinned,
+)
 
 from functools import update_wrapper
 
@@ -79,6 +82,7 @@ cdef class Placer:
     cdef readonly object state
     cdef readonly object nodes
     cdef readonly object names
+    cdef rl_name_cache _name_cache  # used only without a GIL
     cdef bint _is_numbered
     cdef readonly Py_ssize_t live_count
     # Policy -> its replica kernel on this placer (placement/located.py).
@@ -89,6 +93,9 @@ cdef class Placer:
     def __cinit__(self, *args, **kwargs):
         self.policies = {}
         self.recent_exclusion = [None]
+
+    def __dealloc__(self):
+        rl_name_cache_free(&self._name_cache)
 
     def __init__(self, object state, object nodes not None, tuple names=None):
         if self.nodes is not None:
@@ -113,6 +120,8 @@ cdef class Placer:
                 self._placer = NULL
                 raise ValueError(f"the state has more than {len(nodes)} nodes")
             self.live_count = <Py_ssize_t>self._placer.live_count
+            self._name_cache.names = <PyObject *>self.names
+            self._name_cache.count = <uint32_t>self._placer.node_count
 
     @property
     def nbytes(self):
@@ -185,6 +194,8 @@ cdef class Placer:
     cdef inline object _name(self, Py_ssize_t position):
         if self._is_numbered:
             return rl_decimal(<uint32_t>position)
+        if RL_FREE_THREADED:
+            return rl_name_at(&self._name_cache, <uint32_t>position)
         return self.names[position]
 
     def walk(self, key, n):
@@ -366,22 +377,26 @@ cdef class PlacerBase:
     cdef public object _int_key  # None, or a function that replaces an int key
 
     def __cinit__(self, *args, **kwargs):
-        self._cell = [_NO_NODES]
+        self._cell = rl_cell_new(_NO_NODES)
 
     def _publish(self, Placer placer not None):
-        self._cell[0] = placer
+        rl_cell_put(self._cell, placer)
 
     @property
     def table(self):
         """The current placer: a snapshot that later changes do not affect."""
         return <Placer>rl_cell_take(self._cell)
 
-    def __getitem__(self, key):
-        """The name of the node that owns `key`."""
-        cdef Placer placer = <Placer>rl_cell_take(self._cell)
+    cdef inline object _owner_name(self, key):
+        pin = rl_cell_pin(<PyObject *>self._cell)
+        cdef PyObject *placer = rl_pinned(pin)
         if self._int_key is not None and PyIndex_Check(key):
             key = self._int_key(key)
-        return placer._name(placer._owner(key))
+        return (<Placer>placer)._name((<Placer>placer)._owner(key))
+
+    def __getitem__(self, key):
+        """The name of the node that owns `key`."""
+        return self._owner_name(key)
 
     def get_node(self, key, *, exclude=None):
         """The name of the node that owns `key`; the same as `locator[key]`.
@@ -395,11 +410,11 @@ cdef class PlacerBase:
             EmptyRingError: no node has a positive weight, or all that have one are excluded.
             NodeTypeError: `exclude` is not a collection of names.
         """
+        if exclude is None:
+            return self._owner_name(key)
         cdef Placer placer = <Placer>rl_cell_take(self._cell)
         if self._int_key is not None and PyIndex_Check(key):
             key = self._int_key(key)
-        if exclude is None:
-            return placer._name(placer._owner(key))
         prepared = rl_prepared_table(placer.recent_exclusion, exclude, placer)
         if type(prepared) is Placer:
             return (<Placer>prepared)._name((<Placer>prepared)._owner(key))

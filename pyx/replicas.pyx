@@ -6,11 +6,13 @@ are recycled once nothing holds it. So every call takes the table as an argument
 
 cimport cython
 from cpython.pycapsule cimport PyCapsule_GetPointer
+from cpython.ref cimport PyObject
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free, malloc
 
 from csrc.hash cimport rl_hash_bytes, rl_hash_spans, rl_hash_words, rl_hasher, rl_span
 from csrc.keys cimport RL_BLOCK_KEYS, RL_KEYS_CAPSULE, rl_keys, rl_scratch, rl_scratch_free
+from csrc.namecache cimport rl_name_cache, rl_name_cache_free
 from csrc.placer cimport RL_PLACER_CAPSULE, rl_placer, rl_placer_word_spans
 from csrc.pykey cimport rl_key_release, rl_key_room, rl_key_span, rl_pykey_init
 from csrc.replicas cimport (
@@ -21,7 +23,7 @@ from csrc.replicas cimport (
 )
 from csrc.ring cimport RL_RING_CAPSULE, RL_TOKENS_PAD, rl_ring_view
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
-from csrc.tablecell cimport rl_names_at
+from csrc.tablecell cimport rl_table_names
 
 import threading
 
@@ -222,6 +224,10 @@ cdef class RingReplicas:
     cdef object _capsule
     cdef const rl_ring_view *_table_view
     cdef tuple _names
+    cdef rl_name_cache _name_cache
+
+    def __dealloc__(self):
+        rl_name_cache_free(&self._name_cache)
 
     def __init__(self, table, Rule rule not None, Py_ssize_t bytes_max):
         if self.rule is not None:
@@ -229,6 +235,8 @@ cdef class RingReplicas:
         self._table_view = _ring_view(table, rule)
         self._capsule = table.capsule
         self._names = table.names
+        self._name_cache.names = <PyObject *>self._names
+        self._name_cache.count = <uint32_t>len(self._names)
         self.rule = rule
         self.bytes_max = bytes_max
         self._building = threading.Lock()
@@ -283,7 +291,7 @@ cdef class RingReplicas:
         """The names of the replicas of one key, as a list."""
         cdef uint32_t row[RL_REPLICAS_MAX]
         self._row(table, key, row)
-        return rl_names_at(self._names, row, <Py_ssize_t>self.rule._rule.total)
+        return rl_table_names(&self._name_cache, row, <Py_ssize_t>self.rule._rule.total)
 
     cdef int _row(self, table, key, uint32_t *row) except -1:
         cdef const rl_ring_view *view = self._view(table)

@@ -18,6 +18,7 @@ from csrc.hash cimport (
     rl_hash_bytes, rl_hash_spans, rl_hash_words, rl_hasher, rl_hasher_init, rl_span,
 )
 from csrc.keys cimport RL_BLOCK_KEYS, RL_KEYS_CAPSULE, rl_keys, rl_scratch, rl_scratch_free
+from csrc.namecache cimport rl_name_cache, rl_name_cache_free
 from csrc.pykey cimport rl_key_release, rl_key_room, rl_key_span, rl_pykey_init
 from csrc.ring cimport (
     RL_OWNERS_PAD, RL_RING_CAPSULE, RL_WALK_LINEAR, rl_map_u32, rl_ring, rl_ring_arcs,
@@ -26,7 +27,10 @@ from csrc.ring cimport (
     rl_ring_find, rl_ring_replace, rl_ring_walk, rl_ring_walks, rl_ring_word_owners, rl_slice,
 )
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
-from csrc.tablecell cimport rl_cell_take, rl_names_at, rl_sole_owner
+from csrc.tablecell cimport (
+    rl_cell_new, rl_cell_pin, rl_cell_put, rl_cell_take, rl_pinned, rl_sole_owner, rl_table_name,
+    rl_table_names,
+)
 
 from itertools import count as _counter
 
@@ -169,6 +173,7 @@ cdef class Table:
     cdef uint32_t[::1] _ids
     cdef uint32_t[::1] _counts
     cdef tuple _names_by_id
+    cdef rl_name_cache _name_cache  # of _names_by_id
     cdef tuple _names  # by position; None until somebody asks
     cdef bint _ids_are_positions
     # The difference from the previous table. With it, a retired table's buffers are updated by
@@ -195,6 +200,9 @@ cdef class Table:
         self._recent = [None]
         self.recent_exclusion = [None]
         self._capsule = PyCapsule_New(&self._view, RL_RING_CAPSULE, NULL)
+
+    def __dealloc__(self):
+        rl_name_cache_free(&self._name_cache)
 
     def __init__(
         self, uint32_t kind, uint64_t seed, uint64_t seed_hi, tuple nodes, counts, tokens=None
@@ -231,7 +239,8 @@ cdef class Table:
         self._ids = _empty(<size_t>node_count, 4)
         self._ranks = self._ids
         self._ids_are_positions = True
-        self._names_by_id = self._names = tuple([node.name for node in self.nodes])
+        self._names = tuple([node.name for node in self.nodes])
+        self._set_names_by_id(self._names)
         self.live_count = 0
         for position in range(node_count):
             self._ids[position] = <uint32_t>position
@@ -263,6 +272,11 @@ cdef class Table:
         with nogil:
             rl_ring_build(&self._ring, &tokens[0], &self._counts[0])
         return 0
+
+    cdef void _set_names_by_id(self, tuple names) noexcept:
+        self._names_by_id = names
+        self._name_cache.names = <PyObject *>names
+        self._name_cache.count = <uint32_t>len(names)
 
     cdef int _take_room(self, size_t count, uint32_t start_bits, uint32_t slice_bits) except -1:
         # An eighth more than needed, so that the next tables can reuse the buffers.
@@ -315,7 +329,7 @@ cdef class Table:
         else:
             table._ids = self._ids
             table._counts = _copied(counts)
-        table._names_by_id = tuple(names)
+        table._set_names_by_id(tuple(names))
         table._ranks = _ranks_of(table._ids, len(names))
         return table
 
@@ -695,11 +709,11 @@ cdef class Table:
         cdef Py_ssize_t wanted = self._check_wanted(n)
         if wanted <= RL_WALK_LINEAR:
             rl_ring_walk(&self._ring, value, <size_t>wanted, few, NULL)
-            return rl_names_at(self._names_by_id, few, wanted)
+            return rl_table_names(&self._name_cache, few, wanted)
         many = _empty(<size_t>wanted, 4)
         seen = _zeros(<size_t>self._ranks.shape[0] // 64 + 1, 8)
         rl_ring_walk(&self._ring, value, <size_t>wanted, &many[0], &seen[0])
-        return rl_names_at(self._names_by_id, &many[0], wanted)
+        return rl_table_names(&self._name_cache, &many[0], wanted)
 
 
 cdef uint32_t[::1] _inserted(uint32_t[::1] old, Py_ssize_t position, uint32_t value):
@@ -742,7 +756,7 @@ cdef bint _owners_in(
 
 
 cdef object _name_in(object table, uint32_t position):
-    return (<Table>table)._names_by_id[(<Table>table)._ids[position]]
+    return rl_table_name(&(<Table>table)._name_cache, (<Table>table)._ids[position])
 
 
 cdef rl_table_calls _table_calls = rl_table_calls(<PyTypeObject *>Table, _owners_in, _name_in)
@@ -786,7 +800,7 @@ cdef class RingBase:
     cdef Table _spare
 
     def __cinit__(self, *args, **kwargs):
-        self._cell = [_NO_NODES]
+        self._cell = rl_cell_new(_NO_NODES)
 
     def _build(
         self, uint32_t kind, uint64_t seed, uint64_t seed_hi, tuple nodes, counts, tokens=None
@@ -795,12 +809,12 @@ cdef class RingBase:
 
         `tokens`, if given, replace the tokens derived from the names. They are grouped by node.
         """
-        self._cell[0] = Table(kind, seed, seed_hi, nodes, counts, tokens)
+        rl_cell_put(self._cell, Table(kind, seed, seed_hi, nodes, counts, tokens))
         self._spare = None
 
     def _share(self, RingBase other not None):
         """Share another ring's table. Neither ring modifies it afterwards."""
-        self._cell[0] = rl_cell_take(other._cell)
+        rl_cell_put(self._cell, rl_cell_take(other._cell))
         self._spare = None
 
     def _add(self, Py_ssize_t position, node, uint32_t count):
@@ -842,7 +856,7 @@ cdef class RingBase:
         return spare
 
     cdef int _publish(self, Table old, Table new) except -1:
-        self._cell[0] = new
+        rl_cell_put(self._cell, new)
         self._spare = old
         return 0
 
@@ -860,11 +874,16 @@ cdef class RingBase:
         cdef uint64_t value = _hash(&table._hasher, key)
         if table._ring.count == 0:
             _raise_empty(table.nodes)
-        return table._names_by_id[rl_ring_owner(&table._ring, value)]
+        return rl_table_name(&table._name_cache, rl_ring_owner(&table._ring, value))
+
+    cdef inline object _current_owner_name(self, key):
+        pin = rl_cell_pin(<PyObject *>self._cell)
+        cdef PyObject *table = rl_pinned(pin)
+        return self._owner_name(<Table>table, key)
 
     def __getitem__(self, key):
         """The name of the node that owns `key`."""
-        return self._owner_name(self._table(), key)
+        return self._current_owner_name(key)
 
     def get_node(self, key, *, exclude=None):
         """The name of the node that owns `key`; the same as `ring[key]`.
@@ -878,9 +897,9 @@ cdef class RingBase:
             EmptyRingError: no node has a positive weight, or all that have one are excluded.
             NodeTypeError: `exclude` is not a collection of names.
         """
-        cdef Table table = self._table()
         if exclude is None:
-            return self._owner_name(table, key)
+            return self._current_owner_name(key)
+        cdef Table table = self._table()
         prepared = rl_prepared_table(table.recent_exclusion, exclude, table)
         if type(prepared) is Table:
             return self._owner_name(<Table>prepared, key)
@@ -915,7 +934,11 @@ cdef class RingBase:
         Cost: O(n) with similar weights. The walk skips points of nodes that it has already met,
         so it may visit all points if a few nodes have nearly all the weight.
         """
-        cdef Table table = self._table()
+        pin = rl_cell_pin(<PyObject *>self._cell)
+        cdef PyObject *pinned = rl_pinned(pin)
+        if type(n) is int and exclude is None and allow_fewer is False and self._int_key is None:
+            return (<Table>pinned)._walk(key, n)
+        cdef Table table = <Table>pinned
         if exclude is not None or allow_fewer is not False:
             other = table
             if exclude is not None:

@@ -14,6 +14,7 @@ from libc.stdlib cimport calloc, free, malloc
 from csrc.direct cimport RL_TABLE_CALLS_CAPSULE, rl_table_calls
 from csrc.hash cimport rl_span
 from csrc.keys cimport RL_BLOCK_KEYS, RL_KEYS_CAPSULE, rl_keys, rl_scratch, rl_scratch_free
+from csrc.namecache cimport rl_name_at, rl_name_cache, rl_name_cache_free
 from csrc.placer cimport RL_PLACER_CAPSULE, rl_placer
 from csrc.pykey cimport rl_key_release, rl_key_room, rl_key_span, rl_pykey_init
 from csrc.ring cimport RL_RING_CAPSULE, rl_ring_view
@@ -38,13 +39,6 @@ cdef extern from "Python.h":
     # Clips to what fits when the error is NULL, which the declaration in cpython.number forbids.
     Py_ssize_t PyNumber_AsSsize_t(object number, PyObject *overflow_error) except? -1
     bint PyIndex_Check(object number) noexcept
-
-cdef extern from "namecache.h":
-    ctypedef struct rl_name_cache:
-        PyObject *names
-        uint32_t count
-    object rl_name_at(rl_name_cache *cache, uint32_t position)
-    void rl_name_cache_free(rl_name_cache *cache) noexcept
 
 cdef extern from "apitable.h":
     rl_snapshot *rl_api_share(const rl_snapshot *model, object owner) except NULL
