@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import errno
 import os
-import resource
 import signal
 import subprocess
 import sys
@@ -37,7 +36,7 @@ from ringleader.storage.wal import Wal
 IDENTITY = LogIdentity("orchard", "eu-1", layout="raft, 4 groups")
 SMALL = 2**16
 
-pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="signals and limits of POSIX")
+resource = pytest.importorskip("resource", reason="signals and limits of POSIX")
 
 
 @pytest.fixture(params=[True, False], ids=["direct", "cached"])
