@@ -205,7 +205,6 @@ COMPILED = (
     "ringleader.consensus.message",
     "ringleader.consensus.progress",
     "ringleader.consensus.core",
-    "ringleader.consensus.repairing",
     "ringleader.consensus.raft.messages",
     "ringleader.consensus.raft.progress",
     "ringleader.consensus.raft.core",

@@ -7,7 +7,7 @@ from typing import Any
 from support.injection import changes_in, file_of, load
 from support.mutants import Mutant
 
-from ringleader.consensus import core, repairing
+from ringleader.consensus import core
 from ringleader.consensus.driver import Recovered
 from ringleader.consensus.membership import Membership, NodeId
 from ringleader.consensus.raft import core as raft
@@ -19,8 +19,8 @@ MUTANTS = {
         changes_in(file_of(raft), ('if outcome == "won":', 'if outcome == "never":'))
     ),
 }
-#: Only Raft and its base classes are copied, so its messages are those that the simulator knows.
-_COPIED = (core.__name__, repairing.__name__, raft.__name__)
+#: Only Raft and its base class are copied, so its messages are those that the simulator knows.
+_COPIED = (core.__name__, raft.__name__)
 
 
 class Broken:

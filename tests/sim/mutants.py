@@ -30,7 +30,6 @@ from sim.mutation import (
     RECORD,
     RECOVERY,
     REFERENCE_LOG,
-    REPAIRING,
     REPAIRS_AT_ONCE,
     RETURNS,
     ROLLED_BACK,
@@ -1012,7 +1011,7 @@ MUTANTS: tuple[Mutant, ...] = (
         {17},
         "a node that knows that it lost entries still campaigns",
         "tigerbeetle/tigerbeetle#2767",
-        _in(REPAIRING, ("if self.repairing:  # it does not campaign", "if False:")),
+        _in(CORE_BASE, ("if self.repairing:  # it does not campaign", "if False:")),
         setting=ROLLED_BACK,
     ),
     _mutant(

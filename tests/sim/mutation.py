@@ -19,7 +19,6 @@ from ringleader.sim.profiles import MS, PROFILES, SECOND, Faults, LossFaults, fa
 #: Files that bugs of both tables are put into.
 CONFIG = "consensus/config.py"
 CORE_BASE = "consensus/core.py"
-REPAIRING = "consensus/repairing.py"
 DRIVER = "consensus/driver.py"
 WAL = "storage/wal.py"
 GROUP_LOG = "storage/group_log.py"
@@ -149,7 +148,7 @@ ROLLED_BACK = Setting(
 
 #: The leader repairs a member without asking the other voters for their terms.
 REPAIRS_AT_ONCE = changes_in(
-    REPAIRING, ("if peer.check_round and self._others_answered(peer):", "if peer.check_round:")
+    CORE_BASE, ("if peer.check_round and self._others_answered(peer):", "if peer.check_round:")
 )
 
 #: Leases in use, and clocks that drift so far that a lease which ignores it is no lease.

@@ -108,6 +108,13 @@ cdef class CoreBase:
     cdef list _outstanding
     cdef int64_t _disk_since
     cdef readonly dict rejected
+    cdef readonly bint repairing
+    cdef int64_t _nonce
+    cdef object _repair
+    cdef readonly dict losses
+    cdef public bint announces_loss
+    cdef bint _repairs_peers
+    cdef dict _abstentions
 
     @cython.locals(ticks=int64_t)
     cdef bint _disk_hangs(self)
@@ -182,9 +189,30 @@ cdef class CoreBase:
     cdef _speak(self)
     cpdef advance(self, Ready ready)
     cpdef persisted(self, Ready ready)
+    cdef _on_durable(self, Ready ready)
     cpdef applied(self, int64_t index)
     @cython.locals(ready=Ready)
     cdef _forget_stable(self, int64_t index)
+    cdef _on_abstention(self)
+    cdef _step_repair(self, message)
+    cdef bint _knows_voter(self, node) except -1
+    cdef bint _all_others_abstain(self, voters, voted, int64_t term, bint pre) except -1
+    cdef _suspend(self, CoreProgress peer)
+    cdef _on_loss(self, CoreProgress peer)
+    @cython.locals(peer=CoreProgress)
+    cdef _announce_losses(self)
+    @cython.locals(peer=CoreProgress)
+    cdef _on_repair_request(self, message)
+    cdef _ignore(self, CoreProgress peer, int64_t round)
+    @cython.locals(peer=CoreProgress)
+    cdef _check_repairs(self)
+    @cython.locals(other=CoreProgress, answered=int64_t)
+    cdef bint _others_answered(self, CoreProgress peer) except -1
+    cdef _grant_repair(self, CoreProgress peer)
+    cdef _on_loss_notice(self, message)
+    cdef bint _awaits_repair(self) except -1
+    cdef _request_repair(self, int64_t round)
+    cdef _try_end_repair(self)
     cdef bint _promotable(self) except -1
     cdef _campaign(self, bint pre, bint transfer)
     cdef _end_election(self)

@@ -1,7 +1,7 @@
 """The messages that repair a member that lost acknowledged entries, in Raft and Multi-Paxos.
 
 A disk may lose the end of its log, or be put back to an older image. The member has then forgotten
-entries that it acknowledged, and perhaps votes or promises. `RepairingCore` repairs it:
+entries that it acknowledged, and perhaps votes or promises. `CoreBase` repairs it:
 
  1. The leader notices. The member answers with less than it acknowledged, to a round that began
     after that acknowledgement arrived. So this is no delayed answer. The leader forgets what the

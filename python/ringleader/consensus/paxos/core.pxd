@@ -27,14 +27,14 @@ from ringleader.consensus.paxos.messages cimport (
 from ringleader.consensus.paxos.progress cimport Progress
 from ringleader.consensus.progress cimport CoreProgress
 from ringleader.consensus.ready cimport Ready
-from ringleader.consensus.repairing cimport RepairingCore
+from ringleader.consensus.core cimport CoreBase
 
 # Once compiled, these constants are C variables and not module attributes.
 cdef int FOLLOWER, PROBING, CANDIDATE, LEADER
 cdef int64_t ROUND_JUMP_MAX, NEVER, NOWHERE, BLOCK_BYTES_MAX, ASIDE_SLACK_BYTES
 
 
-cdef class MultiPaxos(RepairingCore):
+cdef class MultiPaxos(CoreBase):
     cdef readonly int64_t number
     cdef int64_t _window
     cdef int64_t _run_start

@@ -70,6 +70,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import pairwise
 
 from ringleader.consensus.constants import CANDIDATE, FOLLOWER, LEADER, MEMBERSHIP, NEVER, NO_OP
+from ringleader.consensus.core import CoreBase
 from ringleader.consensus.log import Block, Log
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
 from ringleader.consensus.message import (
@@ -110,7 +111,6 @@ from ringleader.consensus.progress import CatchUp, CoreProgress
 from ringleader.consensus.quorum import Majority, QuorumSystem, VoteResult
 from ringleader.consensus.ready import HardState, Placed, ReadState, Ready, Received, Snapshot
 from ringleader.consensus.repair import Abstention
-from ringleader.consensus.repairing import RepairingCore
 from ringleader.consensus.survivor import without
 from ringleader.errors import ConfigError, LogError, MembershipError, ProposalRefused
 from ringleader.kernels import hashing
@@ -127,7 +127,7 @@ ASIDE_SLACK_BYTES = 2**20
 Value = tuple[int, bool, bytes]
 
 
-class MultiPaxos(RepairingCore):
+class MultiPaxos(CoreBase):
     """The Multi-Paxos algorithm for one node of one group, as proposer, acceptor and learner.
 
     Args:
@@ -179,7 +179,7 @@ class MultiPaxos(RepairingCore):
             config = Config()
         elif not isinstance(config, Config):
             raise ConfigError(f"config={config!r} is not a Config of ringleader.consensus.paxos")
-        RepairingCore.__init__(
+        CoreBase.__init__(
             self, id, ROLES, TRANSITIONS, log, config, seed, hard_state, snapshot, partial
         )
         self.number = number_of(id)
@@ -323,10 +323,10 @@ class MultiPaxos(RepairingCore):
         if self.role_number != LEADER:
             self._fetch_elsewhere()
             self._hand_over()
-        RepairingCore._on_deadline(self)
+        CoreBase._on_deadline(self)
 
     def _on_leader_deadline(self) -> None:
-        RepairingCore._on_leader_deadline(self)
+        CoreBase._on_leader_deadline(self)
         if self.role_number == LEADER:
             self._prepare_newcomers()
 
@@ -1400,7 +1400,7 @@ class MultiPaxos(RepairingCore):
         return self._window
 
     def _forget_memberships(self, index: int) -> None:
-        RepairingCore._forget_memberships(self, index + 1)
+        CoreBase._forget_memberships(self, index + 1)
 
     def _between_memberships(self) -> bool:
         return len(self._quorums) > 1
@@ -1552,7 +1552,7 @@ class MultiPaxos(RepairingCore):
             )
 
     def _has_ready(self) -> bool:
-        return bool(self._aside_new) or RepairingCore._has_ready(self)
+        return bool(self._aside_new) or CoreBase._has_ready(self)
 
     def _hand_over_aside(self, ready: Ready) -> None:
         """Hand over the new aside blocks. Rewrite all of them if most on disk are obsolete and

@@ -24,7 +24,7 @@ from ringleader.consensus.raft.messages cimport (
     append_entries,
 )
 from ringleader.consensus.raft.progress cimport Progress
-from ringleader.consensus.repairing cimport RepairingCore
+from ringleader.consensus.core cimport CoreBase
 
 # Once compiled, these constants are C variables and not module attributes.
 cdef int FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER
@@ -32,7 +32,7 @@ cdef int PROBE, REPLICATE, SNAPSHOT
 cdef int64_t TERM_JUMP_MAX, REMOVED_NODE_TIMEOUTS, NEVER
 
 
-cdef class Raft(RepairingCore):
+cdef class Raft(CoreBase):
     cdef readonly int64_t membership_index
     cdef readonly bint quiesced
     cdef bint _joint

@@ -66,6 +66,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from ringleader.consensus.constants import CANDIDATE, FOLLOWER, LEADER, MEMBERSHIP, NEVER, NO_OP
+from ringleader.consensus.core import CoreBase
 from ringleader.consensus.log import Block, Log
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
 from ringleader.consensus.message import (
@@ -105,7 +106,6 @@ from ringleader.consensus.ready import (
     Snapshot,
 )
 from ringleader.consensus.repair import Abstention, LossNotice, RepairReply, RepairRequest
-from ringleader.consensus.repairing import RepairingCore
 from ringleader.consensus.survivor import without
 from ringleader.errors import (
     ConfigError,
@@ -123,7 +123,7 @@ TERM_JUMP_MAX = 2**32
 REMOVED_NODE_TIMEOUTS = 16
 
 
-class Raft(RepairingCore):
+class Raft(CoreBase):
     """The Raft algorithm for one node of one group. It does no I/O and reads no clock.
 
     Args:
@@ -166,7 +166,7 @@ class Raft(RepairingCore):
             config = Config()
         elif not isinstance(config, Config):
             raise ConfigError(f"config={config!r} is not a Config")
-        RepairingCore.__init__(
+        CoreBase.__init__(
             self, id, ROLES, TRANSITIONS, log, config, seed, hard_state, snapshot, partial
         )
         given = voters if isinstance(voters, Membership) else Membership(voters)
@@ -235,7 +235,7 @@ class Raft(RepairingCore):
             self._watch_snapshot(peer)
         if self._repairs_peers:  # so that it waits for no removed voter after a restart
             self._commit_to_persist = min(self.membership_index, self.commit)
-        RepairingCore._on_leader_deadline(self)
+        CoreBase._on_leader_deadline(self)
 
     def _watch_snapshot(self, peer: Progress) -> None:
         """On each heartbeat, check for a stalled snapshot transfer."""
@@ -248,7 +248,7 @@ class Raft(RepairingCore):
     def _set_election_deadline(self) -> None:
         """§5.2: election timeouts are random, so that few elections split the vote."""
         self.quiesced = False
-        RepairingCore._set_election_deadline(self)
+        CoreBase._set_election_deadline(self)
 
     # --- messages: figure 2, "Rules for All Servers" -----------------------------------------
 
@@ -396,7 +396,7 @@ class Raft(RepairingCore):
 
     def _stop_leading(self) -> None:
         self._strangers = {}
-        RepairingCore._stop_leading(self)
+        CoreBase._stop_leading(self)
 
     def _end_election(self) -> None:
         self.ballots = {}
