@@ -91,7 +91,7 @@ def kill_a_holder(seed: int, every_s: int = 3, nodes: int = 3) -> float:
     while not workload.service.believed:
         clock.run(clock.now_us + 1000)
     holder, (_, session) = next(iter(workload.service.believed.items()))
-    holder.hangs_until_us, began_us = 100 * SECOND, clock.now_us
+    holder.session.hangs_until_us, began_us = 100 * SECOND, clock.now_us
     while session not in workload.oracle.expired and clock.now_us < 50 * SECOND:
         clock.run(clock.now_us + SECOND // 10)
     return (clock.now_us - began_us) / SECOND

@@ -40,10 +40,10 @@ class ProtectedService:
 
     writes: list[tuple[bytes, int]] = field(default_factory=list)
     highest: dict[bytes, int] = field(default_factory=dict)
-    believed: dict[ModelSession, tuple[bytes, int]] = field(default_factory=dict)
+    believed: dict[ModelClient, tuple[bytes, int]] = field(default_factory=dict)
 
 
-class ModelClient(ModelSession):
+class ModelClient:
     """A simulated ZooKeeper client that reads and writes at random, and takes locks meanwhile.
 
     The simulator reads `answered`, `waiting` and `operation`, and sets `stopped` to end the work.
@@ -52,7 +52,9 @@ class ModelClient(ModelSession):
     def __init__(
         self, world: ClientWorld, service: ProtectedService, number: int, seed: int
     ) -> None:
-        super().__init__(world, number, Random(seed))
+        self.world, self.oracle = world, world.oracle
+        self.number, self.random = number, Random(seed)
+        self.session = ModelSession(world, number, self.random)
         self.service = service
         self.answered = 0
         self.stopped = False
@@ -62,9 +64,9 @@ class ModelClient(ModelSession):
     @property
     def waiting(self) -> str | None:
         """A description of what keeps this client from finishing, or None if nothing does."""
-        if self.has_left:
+        if self.session.has_left:
             return self.oracle.leftover()
-        it = self.connection
+        it = self.session.connection
         return f"{[*it.pending] or 'a lock'}" if it and it.attachment else "a connection"
 
     operation = waiting
@@ -78,7 +80,7 @@ class ModelClient(ModelSession):
 
     def _start(self, job: Job) -> None:
         self._jobs.append(job)
-        self.later(0, partial(self._step, job))
+        self.session.later(0, partial(self._step, job))
 
     def _step(self, job: Job) -> None:
         """Run one of the client's generators until it next waits for replies, a time or an event,
@@ -89,17 +91,17 @@ class ModelClient(ModelSession):
             return
         then = partial(self._step, job)
         if awaited is None:
-            self.sleepers.append(then)
+            self.session.sleepers.append(then)
         elif isinstance(awaited, int):
-            self.later(awaited, then)
+            self.session.later(awaited, then)
         else:
             awaited[-1].then = then
-            self.send(awaited)
+            self.session.send(awaited)
 
     def _request_and_wait(self, *requests: ModelRequest) -> Job:
         """Send requests once connected, and wait for their replies or the loss of the
         connection."""
-        while not self.is_attached:
+        while not self.session.is_attached:
             yield None
         yield [*requests]
 
@@ -121,25 +123,25 @@ class ModelClient(ModelSession):
     def misbehave(self) -> None:
         """Inject a random fault into this client: it hangs, dies, reconnects, or loses the network
         for a while."""
-        random, oracle = self.random, self.oracle
+        random, oracle, session = self.random, self.oracle, self.session
         kind = random.choice(("hang", "hang", "die", "reconnect", "reconnect", "stall"))
         # Often just so long that the client's return races with the expiry.
-        lasts_us = self.timeout_ms * random.choice((random.randrange(2000), 1000))
+        lasts_us = session.timeout_ms * random.choice((random.randrange(2000), 1000))
         oracle.coverage[f"cell: clients that {kind}"] += 1
         oracle.cluster.note("client", 0, f"{self.number}: {kind}")
         if kind == "hang":
-            self.hangs_until_us = oracle.clock.now_us + lasts_us
+            session.hangs_until_us = oracle.clock.now_us + lasts_us
         elif kind != "stall":
-            if kind == "die" and self.connection and self.is_attached:
-                self.world.dead.add(self.connection.attachment)
-                self.send([write(create(_MEMBER + b"_", b"", c.EPHEMERAL))])
-            self.disconnect(is_silent=random.random() < 0.5)
+            if kind == "die" and session.connection and session.is_attached:
+                self.world.dead.add(session.connection.attachment)
+                session.send([write(create(_MEMBER + b"_", b"", c.EPHEMERAL))])
+            session.disconnect(is_silent=random.random() < 0.5)
             if kind == "die":
-                self.forget()
+                session.forget()
                 self.begin()
-            self.later(0, self.connect)
-        elif self.connection is not None:
-            self.connection.socket.stall(random.randrange(2), lasts_us)
+            session.later(0, session.connect)
+        elif session.connection is not None:
+            session.connection.socket.stall(random.randrange(2), lasts_us)
 
     # --- data -----------------------------------------------------------------------------------
 
@@ -162,15 +164,15 @@ class ModelClient(ModelSession):
         while locking in self._jobs:
             yield self.oracle.unit_us // 2
         yield from self._request_and_wait(write(c.Close()))
-        self.has_left = True
-        self.forget()
+        self.session.has_left = True
+        self.session.forget()
 
     def _draw_packet(self) -> list[ModelRequest]:
         """Draw random requests to send together."""
-        random, requests = self.random, []
-        if self.number % 2 == 0 and not (self.caching and self.caching.code == 0):
+        random, caching, requests = self.random, self.session.caching, []
+        if self.number % 2 == 0 and not (caching and caching.code == 0):
             requests.append(write(c.Cache(CACHED, True)))
-        elif self.caching and random.random() < 0.03:
+        elif caching and random.random() < 0.03:
             requests.append(write(c.Cache(CACHED, False)))
         for _ in range(random.choice((1, 1, 1, 2, 5))):
             kind, key = random.random(), random.choice(KEYS)
@@ -186,7 +188,7 @@ class ModelClient(ModelSession):
                 op = random.choice((Op.GET_DATA, Op.EXISTS, Op.GET_CHILDREN))
                 path = random.choice((key, key, key, CACHED, _MEMBER, _TTL))
                 requests.append(read(op, path, watches=random.random() < 0.5))
-        if self.caching and random.random() < 0.5:
+        if caching and random.random() < 0.5:
             requests += [read(Op.GET_DATA, key) for key in KEYS[:2]]
         return requests
 
@@ -249,11 +251,12 @@ class ModelClient(ModelSession):
         """Use a lock for a while, and check that no other client believes to hold it too."""
         believed = self.service.believed
         self.oracle.coverage["cell: locks taken"] += 1
-        for other, (claim, session) in () if self.is_in_doubt else believed.items():
-            is_sure = other.id == session and other.is_attached and not other.is_in_doubt
+        for other, (claim, session) in () if self.session.is_in_doubt else believed.items():
+            it = other.session
+            is_sure = it.id == session and it.is_attached and not it.is_in_doubt
             if is_sure and parent(claim) == parent(own) and EXCLUSIVE in claim + own:
                 self.oracle.violate("belief", f"{own!r} and {claim!r} are both believed to hold")
-        believed[self] = own, self.id
+        believed[self] = own, self.session.id
         self.service.writes.append((own, generation))
         yield 0 if self.stopped else self._pause_us(3)
         if self.random.random() < 0.2:

@@ -102,8 +102,8 @@ class CellWorkload(Workload):
 
     def _disturb_client(self, random: Random) -> None:
         holders = [*self.service.believed] if random.random() < 0.4 else []
-        client: Any = random.choice(holders or self.world.sessions)
-        client.misbehave()
+        clients: list[Any] = self.clients
+        random.choice(holders or [it for it in clients if isinstance(it, ModelClient)]).misbehave()
 
     def _disturb_library(self, random: Random) -> None:
         clients: list[Any] = self.clients
