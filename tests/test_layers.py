@@ -93,10 +93,11 @@ MAY_IMPORT: dict[str, set[str]] = {
     "replicated.testing": {"replicated", "services.objects", "sim.scenarios.objects"},
     "replicated.fixtures": {"replicated", "replicated.testing"},
     "sim": {"kernels", "hashing", "consensus", "storage"},
+    "sim.host": {"sim", *ALL_RUNTIME},
     "sim.scenarios.store": {"sim", *ALL_RUNTIME, *STORE},
     "sim.scenarios.locks": {"sim", "sim.scenarios.store", "locks", *ALL_RUNTIME, *LOCKS},
     "sim.scenarios.objects": {"sim", "consensus", "runtime.groups", "services.objects"},
-    "sim.scenarios.cluster": {"sim", "sim.scenarios.store", *ALL_RUNTIME, *STORE},
+    "sim.scenarios.cluster": {"sim", "sim.host", "locks", "node", *ALL_RUNTIME, *STORE},
     "sim.scenarios.frontend": {"sim", "sim.scenarios.cluster", *ALL_RUNTIME, *STORE},
     **{
         name: {"sim", "sim.scenarios.cluster", "sim.scenarios.frontend", *ALL_RUNTIME, *STORE}

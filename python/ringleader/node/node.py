@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from ringleader.node.backup.source import BackupService
@@ -11,6 +11,7 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.runtime import Runtime
+from ringleader.runtime.service import Service
 from ringleader.services.locks.hosting.service import LockService
 from ringleader.services.store.redis.server import RedisServer
 from ringleader.services.store.service import StoreService
@@ -24,7 +25,8 @@ def replicated_services() -> tuple[StoreService, LockService]:
 class Node(Runtime):
     """One node of a ringleader cluster, which serves Redis and ZooKeeper clients.
 
-    The arguments and errors are those of `Runtime`, except that the services are fixed.
+    The arguments and errors are those of `Runtime`, except that it makes its own services. The
+    simulator passes a `store` and `more_services` through which it watches the node.
     """
 
     def __init__(
@@ -38,8 +40,10 @@ class Node(Runtime):
         is_new: bool = False,
         on_step: Callable[[str], None] = lambda step: None,
         host: Host = SYSTEM,
+        store: StoreService | None = None,
+        more_services: Sequence[Service] = (),
     ) -> None:
-        self.store, self.locks = replicated_services()
+        self.store, self.locks = store or StoreService(), LockService()
         self.store.backups = backups = BackupService(self.locks)
         services = self.store, self.locks, backups, DataConsoleService(self)
         super().__init__(
@@ -47,7 +51,7 @@ class Node(Runtime):
             name,
             directory,
             logger,
-            services,
+            (*services, *more_services),
             refetch=refetch,
             is_new=is_new,
             on_step=on_step,

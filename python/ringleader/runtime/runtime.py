@@ -168,7 +168,7 @@ class Runtime:
             self.loop,
             self._on_messages,
             self._on_requests,
-            on_data=self._on_data,
+            on_data=self.receive_data,
             on_peer=self._on_peer,
             on_call=self.wake,
             on_bulk_frame=self._allow_for_large_frame,
@@ -526,7 +526,7 @@ class Runtime:
             replica.poll(expires=False)
             replica.time_out_commands(self.router.timeout_s)
             replica.report_reads()
-            replica.bound_log()
+            replica.bound_log(self.host.sizes)
             if replica.failed is not None:
                 self.router.remove(replica)
         self.observer.poll(changed, sizes, is_ready=self.ready, hangs=bool(self.disk_warning))
@@ -593,7 +593,7 @@ class Runtime:
                 self.peers.send_data(peer, claims)
         self.wake()
 
-    def _on_data(self, peer: str, data: bytes) -> None:
+    def receive_data(self, peer: str, data: bytes) -> None:
         """Pass a peer's non-consensus message to the handler that its first byte selects.
 
         A message without a known first byte is read as the list of shards that the peer leads.

@@ -34,14 +34,14 @@ def texts(**lists: Any) -> list[str]:
     return [it["text"] for it in finish(events.merge(lists))][::-1]
 
 
-def test_a_node_keeps_an_hour_of_its_figures(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_keeps_an_hour_of_its_figures() -> None:
     now_s, counts = 5, [0, 0]
-    clock = SimpleNamespace(
-        time=lambda: now_s, monotonic=lambda: now_s, process_time=lambda: now_s / 4
+    machine = SimpleNamespace(
+        wall_s=lambda: now_s, monotonic_s=lambda: now_s, usage=lambda: (1, 0, now_s / 4)
     )
-    monkeypatch.setattr(history, "time", clock)
     host: Any = SimpleNamespace(
         name="a",
+        host=machine,
         shards=[SimpleNamespace(is_quiesced=True)],  # which is not looked at further
         peers=SimpleNamespace(names=[], scheduler=SimpleNamespace(add=finish)),
         metrics=SimpleNamespace(write_counts=counts),

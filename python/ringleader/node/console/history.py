@@ -23,7 +23,6 @@ from ringleader.node.console.events import Event, EventLog
 from ringleader.node.console.gather import Poller, fetch, quantile_ms
 from ringleader.node.console.tasks import Steps, TaskRunner
 from ringleader.runtime.config.cluster import NodeConfig
-from ringleader.runtime.host import resident_bytes
 from ringleader.runtime.monitor.health import known_lag
 from ringleader.runtime.monitor.metrics import BUCKETS
 from ringleader.runtime.runtime import Runtime
@@ -85,7 +84,7 @@ class Recorder:
         Periods follow the wall clock, so that they are the same on all nodes.
         """
         self.events.watch(self._host.peers)
-        end_s = int(time.time()) // CONSOLE_SAMPLE_PERIOD_S * CONSOLE_SAMPLE_PERIOD_S
+        end_s = int(self._host.host.wall_s()) // CONSOLE_SAMPLE_PERIOD_S * CONSOLE_SAMPLE_PERIOD_S
         if end_s != self._end_s:
             self._end_s = end_s
             self._host.peers.scheduler.add(self._sample(end_s))
@@ -94,7 +93,8 @@ class Recorder:
         """Record the period that ends at `end_s`, in short steps, and begin the next."""
         host, before = self._host, self._before
         counts = host.metrics.write_counts.copy()
-        self._before = now = time.monotonic(), self._requests(), time.process_time(), counts
+        resident_bytes, _, cpu_s = host.host.usage()
+        self._before = now = host.host.monotonic_s(), self._requests(), cpu_s, counts
         if before is None or (took_s := now[0] - before[0]) <= 0:
             return
         lag = 0
@@ -111,7 +111,7 @@ class Recorder:
             write_counts=writes if any(writes) else (),
             lag=lag,
             data_bytes=host.registry.shard_bytes(),
-            resident_bytes=resident_bytes(),
+            resident_bytes=resident_bytes,
         )
         self._samples.append(sample)
 

@@ -55,10 +55,8 @@ from ringleader.limits import (
     SHARD_BATCHES_MAX,
     SHARD_GATHER_S,
     SHARD_KEEP_BYTES,
-    SHARD_KEEP_ENTRIES,
     SHARD_QUEUE_COMMANDS_MAX,
     SHARD_QUICK_READ_BYTES,
-    SHARD_SNAPSHOT_BYTES_MIN,
     SHARD_SNAPSHOT_DIVISOR,
 )
 from ringleader.runtime.base.replies import ReplyError
@@ -78,6 +76,7 @@ from ringleader.runtime.groups.machine import ReplicaMachine, RoutedCommand
 from ringleader.runtime.groups.reads import ReadBudget
 from ringleader.runtime.groups.routing import PENDING, LeasedReader, Origin, ReplyWaiter
 from ringleader.runtime.groups.stale_reads import StaleReads
+from ringleader.runtime.host import LogSizes
 from ringleader.runtime.monitor import logs
 
 #: The command was not executed: the queue is full.
@@ -929,7 +928,7 @@ class Replica:
         snapshot = self.core.snapshot
         return 0 if snapshot is None else int(snapshot.index)
 
-    def bound_log(self) -> None:
+    def bound_log(self, sizes: LogSizes) -> None:
         """Adjust how often snapshots are taken and how many entries are kept after one.
 
         This keeps the log in proportion to the state machine's size. Call it several times a
@@ -937,10 +936,10 @@ class Replica:
         """
         driver, log = self.driver, self.core.log
         driver.snapshot_bytes = max(
-            SHARD_SNAPSHOT_BYTES_MIN, self.machine.size // SHARD_SNAPSHOT_DIVISOR
+            sizes.snapshot_bytes_min, self.machine.size // SHARD_SNAPSHOT_DIVISOR
         )
         entry_bytes = log.nbytes // (len(log) or 1) + 1
-        driver.keep_entries = min(SHARD_KEEP_ENTRIES, SHARD_KEEP_BYTES // entry_bytes)
+        driver.keep_entries = min(sizes.keep_entries_max, SHARD_KEEP_BYTES // entry_bytes)
 
     def take_snapshot(self) -> None:
         """Save a snapshot of the state machine, so that the log before it can be deleted."""

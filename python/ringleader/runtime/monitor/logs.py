@@ -21,7 +21,7 @@ from structlog.typing import FilteringBoundLogger
 
 from ringleader.limits import LOG_VALUE_CHARACTERS_MAX
 
-__all__ = ["Logger", "configure", "get_logger", "set_level", "use_standard_logger"]
+__all__ = ["Logger", "configure", "get_logger", "set_level", "use", "use_standard_logger"]
 
 Logger = FilteringBoundLogger
 
@@ -46,6 +46,11 @@ def get_logger(name: str) -> Logger:
     return structlog.get_logger(name) if logger is None else logger
 
 
+def use(logger: Logger) -> None:
+    """Send the log of the node that runs in this context to a logger of its own."""
+    _own.set(logger)
+
+
 def use_standard_logger(target: logging.Logger, node: str) -> Logger:
     """Send the log of the node that runs in this thread to a logger of `logging`, and return it.
 
@@ -59,7 +64,7 @@ def use_standard_logger(target: logging.Logger, node: str) -> Logger:
 
     wrapper = structlog.make_filtering_bound_logger(logging.DEBUG)
     logger: Logger = structlog.wrap_logger(target, [_censored, render], wrapper, dict, False).bind()
-    _own.set(logger)
+    use(logger)
     return logger
 
 

@@ -43,6 +43,11 @@ class StoreService(ShardOwner, Worker, ClusterListener):
 
     The Redis server also asks this object about the node and its cluster, for INFO and CLUSTER.
 
+    Args:
+        make_store: takes a shard's number and the arguments of `Store`. The simulator watches its
+            stores through a subclass.
+        sandbox: runs scripts. The simulator needs one without a limit on real time.
+
     Attributes:
         server: the Redis server, from `attach` on.
         databases: has databases created, and finds out which exist, from `attach` on.
@@ -55,20 +60,25 @@ class StoreService(ShardOwner, Worker, ClusterListener):
     may_diverge = False  # the store does not compare its replicas
     backups: Backups
 
-    def __init__(self) -> None:
+    def __init__(
+        self, make_store: Callable[..., Store] | None = None, sandbox: Sandbox | None = None
+    ) -> None:
+        self._make_store = make_store or (lambda group, *settings: Store(*settings))
         #: The logs of the new shards that a split has prepared, until their replicas start.
         self._split_logs: dict[int, SplitLog] = {}
         self._timer: asyncio.TimerHandle | None = None
         #: The bytes that clients had sent when the first of the deferred commits was deferred.
         self._deferred_at_bytes = 0
-        self._sandbox = Sandbox(lambda line: self.runtime.logger.info("script log", line=line))
+        self._sandbox = sandbox or Sandbox(
+            lambda line: self.runtime.logger.info("script log", line=line)
+        )
 
     # --- shards ---------------------------------------------------------------------------------
 
     def machine(self, group: int) -> Store:
         """Return an empty store for a shard, or the store that a split has prepared for it."""
         split_log = self._split_logs.get(group)
-        return split_log.store if split_log else self._new_store()
+        return split_log.store if split_log else self._new_store(group)
 
     def prepared_log(self, group: int) -> Recovered | None:
         """Return the first log of a shard that was just split off, or None for any other shard."""
@@ -101,14 +111,18 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         """Create the initial log of a shard that is being split off."""
         runtime = self.runtime
         storage, consensus = runtime.wal.group(group), runtime.config.consensus
-        self._split_logs[group] = SplitLog(self._new_store(), storage, runtime.pacer, consensus)
+        self._split_logs[group] = SplitLog(
+            self._new_store(group), storage, runtime.pacer, consensus
+        )
         return self._split_logs[group]
 
-    def _new_store(self) -> Store:
+    def _new_store(self, group: int) -> Store:
         """Return an empty store that obeys the cluster's feature level, and pauses long work when
         an iteration of the event loop has used up its time."""
         level, reply_bytes_max = self.level, self.runtime.config.limits.client_output_bytes_max
-        return Store(lambda: level.active, reply_bytes_max, self.runtime.pacer.has_time)
+        return self._make_store(
+            group, lambda: level.active, reply_bytes_max, self.runtime.pacer.has_time
+        )
 
     # --- Redis clients --------------------------------------------------------------------------
 

@@ -9,6 +9,7 @@ runs.  The test then searches by itself, which only takes longer.
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,11 @@ from support.injection import Changes, patched
 from support.mutants import Outcome, Story, Table, main
 from support.mutants import in_function as Mutant
 
+from ringleader.runtime.admission import Admission
+from ringleader.runtime.datadir import identity
+from ringleader.runtime.datadir.disks import Disks
+from ringleader.runtime.datadir.level import NEWEST
+from ringleader.runtime.groups import rejoin
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.membership import inspector
 from ringleader.runtime.membership.map import cluster_map, relocation
@@ -33,17 +39,17 @@ from ringleader.runtime.membership.planner import (
     reconcile,
     split,
 )
-from ringleader.runtime.membership.planner.requests import Cancel, Split
+from ringleader.runtime.membership.planner.requests import Cancel, OpenDatabase, SetPolicy, Split
 from ringleader.runtime.monitor import verdict
 from ringleader.runtime.routing import pending
 from ringleader.runtime.routing.router import Router
 from ringleader.runtime.routing.splits import SplitRouting
 from ringleader.sim.runner import SECOND, Settings, run
+from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.faults import FAILED_US, fail_replica, repeat
 from ringleader.sim.scenarios.cluster.operator import SHARDS
 from ringleader.sim.scenarios.cluster.process import Process
 from ringleader.sim.scenarios.cluster.scenario import ClusterScenario, HungDisk
-from ringleader.sim.scenarios.cluster.wire import Frame
 
 
 def settings(seed: int, **more: Any) -> Settings:
@@ -70,9 +76,9 @@ def _run(changes: Changes, setting: Story, seed: int) -> Outcome:
 
 
 class _Deaf(Process):
-    def receive(self, frame: Frame) -> None:
-        frame.messages = [it for it in frame.messages if self.site.is_healed or self._hears(*it)]
-        super().receive(frame)
+    def __init__(self, computer: Computer) -> None:
+        super().__init__(computer)
+        self.hears = lambda number, message: self.site.is_healed or self._hears(number, message)
 
     def _hears(self, number: int, message: object) -> bool:
         group = self.checker.map.groups.get(number)
@@ -95,7 +101,7 @@ class Lagging(ClusterScenario):
 class Failing(ClusterScenario):
     """Nothing moves.  One replica fails, and stays so for a while."""
 
-    def run(self) -> None:
+    def play(self) -> None:
         self.site.is_calm = False
         self.operator.bootstrap(3, 3)
         self.wait(self.unfinished)
@@ -114,10 +120,13 @@ def _has_data(message: object) -> bool:
 
 
 class _Stuck(Process):
-    def receive(self, frame: Frame) -> None:
-        if self.name == "n3" and self.checker.coverage["stuck"] and not self.site.is_healed:
-            frame.messages = [it for it in frame.messages if not _has_data(it[1])]
-        super().receive(frame)
+    def __init__(self, computer: Computer) -> None:
+        super().__init__(computer)
+        self.hears = lambda _, message: not (self._is_stuck and _has_data(message))
+
+    @property
+    def _is_stuck(self) -> bool:
+        return self.name == "n3" and self.checker.coverage["stuck"] and not self.site.is_healed
 
 
 class Stuck(Failing):
@@ -135,7 +144,7 @@ class OldOrders(ClusterScenario):
     """A replacement is cancelled, and the orders for its moves come again: first to leaders that
     remember a later epoch, then after a restart of all nodes."""
 
-    def run(self) -> None:
+    def play(self) -> None:
         site, checker = self.site, self.checker
         site.is_calm = False
         self.operator.bootstrap(self.count, 3)
@@ -159,6 +168,91 @@ class OldOrders(ClusterScenario):
     def _cancel(self, number: int, move: Move, step: MoveStep) -> None:
         if step == MoveStep.LEARN:
             self.operator.ask(Cancel(self.checker.map.groups[number].job))
+
+
+class Unmounted(ClusterScenario):
+    """A node starts on an empty directory, as if its disk was not mounted."""
+
+    def play(self) -> None:
+        site = self.site
+        site.is_calm = False
+        self.operator.bootstrap(3, 3)
+        self.wait(self.unfinished)
+        self.clock.run(self.clock.now_us + 2 * site.election_us)
+        node, *others = self.random.sample([*site.nodes.values()], 3)
+        for each in (node, *others[: self.random.randrange(3)]):
+            each.crash(self.random.randrange(6 * site.election_us))
+        node.wipe(keeps_directory=False)
+        self.finish()
+
+
+class FirstRelease(ClusterScenario):
+    """The directories are those of the first release, so there is no map until the upgrade is
+    finished.  Before that, nodes lose their logs, and leave and rejoin their groups."""
+
+    def play(self) -> None:
+        site, operator = self.site, self.operator
+        site.is_calm = False
+        operator.bootstrap(self.count, 3)
+        for node in site.nodes.values():
+            site.config.check_identity(node.directory, node.id, node.random.randbytes)
+            identity.update(node.directory, {"made_at": None, identity.STATE: None})
+        for node in self.random.sample([*site.nodes.values()], 2):
+            self.clock.run(self.clock.now_us + 4 * site.election_us)
+            node.crash(site.election_us)
+            node.wipe()
+            self.wait(self._waiting)
+        self.wait(lambda: iter(site.running()[0].process.runtime.raise_level(NEWEST)))
+        self.finish()
+
+    def _waiting(self) -> Iterator[str]:
+        for node in self.site.nodes.values():
+            if node.is_wiped or not node.is_serving or node.process.runtime.waiting:
+                yield f"{node.id} has not fetched its data"
+
+
+class CancelledPolicy(ClusterScenario):
+    """The cluster gets other datacenters, and that job is cancelled once a database has moved."""
+
+    def play(self) -> None:
+        operator, checker = self.operator, self.checker
+        self.site.is_calm = False
+        operator.bootstrap(5, 3)
+        operator.ask(SetPolicy(replicas={"eu": 2, "us": 1}))
+        operator.ask(OpenDatabase(1))
+        self.wait(self.unfinished)
+        checker.on_step = self._cancel
+        operator.ask(SetPolicy(replicas={"us": 2, "ap": 1}))
+        self.finish()
+
+    def _cancel(self, number: int, move: Move, step: MoveStep) -> None:
+        if step == MoveStep.SWAP and number == 1 and not self.checker.coverage["cancels"]:
+            self.checker.coverage["cancels"] += 1
+            self.operator.ask(Cancel(self.checker.map.groups[number].job))
+
+
+class RestartedMember(ClusterScenario):
+    """A member of a new database restarts before it has learnt of that database."""
+
+    def play(self) -> None:
+        checker, applied = self.checker, self.checker.applied
+        self.site.is_calm = False
+        self.operator.bootstrap(3, 3)
+        self.wait(self.unfinished)
+
+        def restart(node: str, *change: Any) -> None:
+            applied(node, *change)
+            group = checker.map.databases.get(1)
+            if group and group.database.boots and not checker.coverage["crashes"]:
+                first, second = (it for it in self.site.nodes.values() if it.id != node)
+                first.power = False
+                first.crash(0)
+                second.disk.hang()  # or the database would open while the first is down
+                self.clock.after(3 * SECOND, lambda _: second.disk.resume())
+
+        checker.applied = restart
+        self.operator.ask(OpenDatabase(1))
+        self.finish()
 
 
 DATABASES = "all,databases"
@@ -243,9 +337,10 @@ MUTANTS = {
     "database-rebuilt-outside-its-policy": Mutant(
         "12", coordinator._is_rebuilt, "not group.database or", "True or", DATABASES),
     "cancel-leaves-a-database-outside-its-policy": Mutant(
-        "12", reconcile._return_to_policies, "only=astray", "only=[]", DATABASES),
+        "12", reconcile._return_to_policies, "only=astray", "only=[]", "databases",
+        CancelledPolicy),
     "database-waits-for-a-restarted-member": Mutant(
-        "12", opening.advance, "if has_restarted or ", "if ", DATABASES),
+        "12", opening.advance, "if has_restarted or ", "if ", "databases", RestartedMember),
     "database-begins-again-with-its-old-ids": Mutant(
         "5", opening._begun_again, "enumerate(names, first)", "enumerate(names, 1)", DATABASES),
     "database-starts-on-any-empty-disk": Mutant(
@@ -255,6 +350,15 @@ MUTANTS = {
     "databases-share-a-group": Mutant(
         "13 15", Router.use_map, "update(shard_of_database or {})",
         "update({n: min(shard_of_database.values()) for n in shard_of_database})", DATABASES),
+    "new-directory-votes-without-asking": Mutant(
+        "5", Admission._may_be_admitted, "is_new and not self._vote_blockers()", "is_new", "none",
+        Unmounted),
+    "unreached-peers-confirm-a-new-disk": Mutant(
+        "5", Disks.vote_blockers, "if not tried(name):",
+        "members.add(name)\n                if False:", "none", Unmounted),
+    "lost-replica-returns-before-its-removal": Mutant(
+        "5", rejoin.grant, "if name not in membership.members:\n            return DONE",
+        "if True:\n            return DONE", "none", FirstRelease),
 }
 # fmt: on
 TABLE = Table(MUTANTS, _run, 150, Path(__file__).with_suffix(".json"))

@@ -11,9 +11,11 @@ from sim.scenarios.cluster.cluster_mutants import (
     MUTANTS,
     TABLE,
     Failing,
+    FirstRelease,
     Lagging,
     OldOrders,
     Stuck,
+    Unmounted,
     settings,
 )
 from support.scale import seeds
@@ -24,16 +26,17 @@ from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, MoveStep
 from ringleader.sim.runner import SECOND, Report, Settings, Subject, Total, run
 from ringleader.sim.scenarios.cluster import ending
 from ringleader.sim.scenarios.cluster.clients import THINK_US
+from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.faults import ROLES
 from ringleader.sim.scenarios.cluster.process import Process
 from ringleader.sim.scenarios.cluster.scenario import ClusterScenario, KillAtStep
-from ringleader.sim.scenarios.cluster.wire import Frame
 
 MUST_HAPPEN = (
     *(f"jobs done: {kind}" for kind in ("add", "remove", "replace", "set", "split")),
     "commits of a pair's survivor",
     "copies that wait",
     "crashes inside a turn",
+    "directories lost",
     "disks lost",
     "disks lost in a move of one or two replicas",
     "maps of copies offered",
@@ -43,6 +46,7 @@ MUST_HAPPEN = (
     "replicas seen at rest",
     "step 3: copy",
     "step 5: lead",
+    "tokens of the lock service",
 )
 
 
@@ -110,6 +114,16 @@ def test_a_move_ends_whoever_dies_at_any_step(step: MoveStep, role: str, consens
     assert "moves undone" not in coverage
 
 
+@pytest.mark.parametrize("seed", seeds(range(1, 3), soak=24))
+def test_a_node_without_its_directory_waits_and_is_fetched_again(seed: int) -> None:
+    assert sound(settings(seed, faults="none"), Unmounted).coverage["lost directories noticed"] == 1
+
+
+@pytest.mark.parametrize("seed", seeds(range(4, 6), soak=24))
+def test_lost_replicas_rejoin_their_groups_before_there_is_a_map(seed: int) -> None:
+    assert sound(settings(seed, faults="none"), FirstRelease).coverage["damaged disks refused"] == 2
+
+
 def test_replicas_may_lag_behind_a_swap_or_a_split() -> None:
     assert sound(settings(2, faults="none"), Lagging).coverage["splits"]
 
@@ -134,20 +148,23 @@ def test_orders_of_an_old_term_change_nothing(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", [1, 4])
 @pytest.mark.parametrize("step", ["step 4: catch up", "step 6: swap"])
-def test_a_map_without_a_majority_stops_no_command(
-    step: str, seed: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_map_without_a_majority_stops_no_command(step: str, seed: int) -> None:
     cluster = ClusterScenario(settings(seed, faults="none", duration_us=12 * SECOND, nodes=4))
     cluster.clients.think_us = THINK_US[0]
-    receive, site, epochs = Process.receive, cluster.site, {}
+    site, epochs = cluster.site, {}
 
-    def deaf(process: Process, frame: Frame) -> None:
-        if site.checker.coverage[step] and not site.is_healed:
-            frame.messages = [each for each in frame.messages if each[0] != MAP_GROUP]
+    def hears(number: int, message: object) -> bool:
+        is_deaf = site.checker.coverage[step] and not site.is_healed
+        if is_deaf:
             epochs[site.clock.now_us] = site.checker.map.epoch
-        receive(process, frame)
+        return not is_deaf or number != MAP_GROUP
 
-    monkeypatch.setattr(Process, "receive", deaf)
+    def deaf(node: Computer) -> Process:
+        process = Process(node)
+        process.hears = hears
+        return process
+
+    site.make_process = deaf
     cluster.run()
     since_us, until_us = min(epochs) + 3 * SECOND, max(epochs)
     assert len({epoch for at_us, epoch in epochs.items() if at_us > since_us}) == 1

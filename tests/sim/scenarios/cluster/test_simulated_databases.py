@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from sim.scenarios.cluster.cluster_mutants import with_databases
+from sim.scenarios.cluster.cluster_mutants import CancelledPolicy, RestartedMember, with_databases
 from sim.scenarios.cluster.test_simulated_cluster import sound
 from support.scale import seeds
 
@@ -33,6 +33,14 @@ def test_the_invariants_hold_and_everything_happens() -> None:
         more = ",pieces,pipelines,rollback" if seed % 3 == 0 else ""
         total.add(sound(with_databases(seed, f"all,databases{more}")))
     assert [name for name in MUST_HAPPEN if not total.coverage[name]] == []
+
+
+def test_a_database_returns_to_its_policy_after_a_cancelled_job() -> None:
+    assert sound(with_databases(1, "databases"), CancelledPolicy).coverage["requests done: Cancel"]
+
+
+def test_a_database_begins_again_if_a_member_restarts() -> None:
+    assert sound(with_databases(1, "databases"), RestartedMember).coverage["databases begun again"]
 
 
 @pytest.mark.parametrize(

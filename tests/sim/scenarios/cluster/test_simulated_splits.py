@@ -10,17 +10,17 @@ from sim.scenarios.cluster.cluster_mutants import settings
 from support.scale import seeds
 
 from ringleader.runtime.membership.planner import requests
+from ringleader.services.store.service import StoreService
 from ringleader.sim.runner import run
-from ringleader.sim.scenarios.cluster.process import Process
 from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 
 SEEDS = seeds(range(2), soak=10)
 
 
 class Splitting(ClusterScenario):
-    def run(self) -> None:
+    def play(self) -> None:
         self.clock.after(self.settings.end_us // 20, self._split)
-        super().run()
+        super().play()
         assert self.checker.coverage["splits"]
 
     def _split(self, _: None) -> None:
@@ -34,10 +34,10 @@ class Splitting(ClusterScenario):
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_splits_hold(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    random, prepare_split = Random(seed), Process.prepare_split
+    random, prepare_split = Random(seed), StoreService._prepare_split
 
-    def aimed(process: Process, group: int) -> Any:
-        born, node = prepare_split(process, group), process.computer
+    def aimed(store: StoreService, group: int) -> Any:
+        born, node = prepare_split(store, group), store.runtime.host.machine
         finish = born.finish
 
         def crash(within_us: int) -> None:
@@ -57,6 +57,6 @@ def test_splits_hold(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
         born.finish = finishing  # type: ignore[assignment]
         return born
 
-    monkeypatch.setattr(Process, "prepare_split", aimed)
+    monkeypatch.setattr(StoreService, "_prepare_split", aimed)
     failure = run(settings(seed, faults="all,pieces"), scenario=Splitting).failure
     assert failure is None, failure.text

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import sys
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +21,7 @@ from ringleader.services.store.machine.records import Records
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.redis.blocked import BlockedCommand, BlockedCommands
+from ringleader.sim.nemesis import Decision
 from ringleader.sim.runner import SECOND, Settings, run
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.process import Process
@@ -53,18 +55,36 @@ class CutOff(QueueScenario):
 
     def _process(self, node: Computer) -> Process:
         process = self._make(node)
-        blocking, coverage = process.state.blocking, self.checker.coverage
-        push_back = blocking.push_back
+        start, coverage = process.start, self.checker.coverage
 
-        def cut_off(*args: Any) -> None:
+        def cut_off(push_back: Any, *args: Any) -> None:
             if not coverage["cut off"]:
                 coverage["cut off"] += 1
-                process.wire.heard_us.clear()
-                process.deaf_until_us = self.clock.now_us + 4 * SECOND
+                self.nemesis.isolate(node.id, 4 * SECOND)
+                node.host.break_connections(0)
             push_back(*args)
 
-        blocking.push_back = cut_off
+        def started() -> Any:
+            blocking = process.state.blocking
+            blocking.push_back = partial(cut_off, blocking.push_back)
+            return start()
+
+        process.start = started
         return process
+
+
+class Splitting(QueueScenario):
+    """The only fault is a split that overtakes requests.  Most runs end before theirs is due."""
+
+    def __init__(self, settings: Settings) -> None:
+        super().__init__(replace(settings, only=()))
+        start = self.clients.start
+
+        def split(count: int) -> None:
+            start(count)
+            self.nemesis._reshape(Decision(0, 0, "reshape", 0), self.random)
+
+        self.clients.start = split
 
 
 #: A request that runs twice pushes its element again, or pops one that no client gets.
@@ -101,13 +121,17 @@ MUTANTS = {
         "17", Requests._repeats, "if is_overdue or all(", "if True or all(", FAULTS),
     "split-is-checked-before-the-record": Mutant(
         TWICE, Records.begin, "if record is not None:",
-        "if record is not None and routed_by == generation:", FAULTS),
+        "if record is not None and routed_by == generation:", FAULTS, Splitting),
     "request-runs-on-the-old-shard": Mutant(
-        "6 13", Records.begin, "None if routed_by == generation else SPLIT", "None", FAULTS),
+        "6 13", Records.begin, "None if routed_by == generation else SPLIT", "None", FAULTS,
+        Splitting),
     "split-forgets-the-records": Mutant(
         TWICE, Store._splitting, "self._set_state(state)",
         "self._set_state(state)\n"
-        "            for it in self.records._table._sessions.values(): it.results.clear()", FAULTS),
+        "            for it in self.records._table._sessions.values(): it.results.clear()", FAULTS,
+        Splitting),
+    "rerouted-request-loses-its-id": Mutant(
+        "17", Requests._reroute, "if len(parts) == 1 and", "if False and", FAULTS, Splitting),
     "later-commands-pass-a-request": Mutant(
         "13", Requests.hold, "if origin.held is not None:",
         "if origin.held == []:\n            origin = Origin(0.0)\n"

@@ -52,12 +52,17 @@ def read(directory: Path) -> AgentState | None:
     if not path.exists():
         return None
     try:
-        file = msgspec.json.decode(path.read_bytes(), type=_File)
-        if file.check != hashlib.sha256(file.kept).hexdigest():
-            raise FormatError("the checksum is wrong")
-        kept = msgspec.json.decode(file.kept, type=AgentState)
-        if kept.map:
-            check(kept.map)
+        return decode(path.read_bytes())
     except (msgspec.DecodeError, FormatError, ValueError, RecursionError) as error:
         raise IdentityError(f"{path}: damaged: {error}; {REMEDY}") from None
+
+
+def decode(content: bytes) -> AgentState:
+    """Return the state in the content of a `map.json`, after checking it."""
+    file = msgspec.json.decode(content, type=_File)
+    if file.check != hashlib.sha256(file.kept).hexdigest():
+        raise FormatError("the checksum is wrong")
+    kept = msgspec.json.decode(file.kept, type=AgentState)
+    if kept.map:
+        check(kept.map)
     return kept

@@ -2,9 +2,9 @@
 
     checker: the invariants, and what is committed in each group
     computer: a node's disk and clock, which outlive its processes
-    wire: the connections of one process
-    process: a running node, with the real agent, router, replicas, stores, cores and log
+    process: the real node on a simulated host, and what it shows to the checker
     clients: their commands, and the check of their history
+    locks: clients of the lock service, and the check of their tickets
     operator: random admin requests, new machines, and remedies for lost disks
     databases: first uses of databases, and changes of their policies
     faults: the faults of `sim.nemesis`, and faults aimed at one step of a move
@@ -14,5 +14,5 @@
     ending: what must hold at the end of a run
     scenario: one run
 
-Handshakes and secrets, the cluster file, the lock service and the Redis protocol are not simulated.
+TLS, host names and the threads that watch a real machine are not simulated.
 """

@@ -19,6 +19,7 @@ from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.datadir.replica_ids import node_of
 from ringleader.runtime.membership.map.cluster_map import (
     EMPTY,
+    MAP_GROUP,
     ClusterMap,
     GroupDescriptor,
     Move,
@@ -39,7 +40,7 @@ INVARIANTS: Final = {
     8: "the status is healthy only if every replica works and is up to date, and calls a stop safe "
     "only if every group keeps a majority of such replicas",
     9: "the current admin key was in no map that a removed node belonged to",
-    10: "a replica is taken to have lost entries only if its disk was put back",
+    10: "a replica or node is taken to have lost data only if its disk was put back or erased",
     11: "a database has one group, which alone executes its commands, and gets no new replica in a "
     "datacenter that its policy excludes",
     12: "after healing, the goal is reached, nothing is left over, and every client is answered",
@@ -50,6 +51,7 @@ INVARIANTS: Final = {
     17: "a popped element reaches one client or returns to its queue, unless the client's node or "
     "connection fails",
     18: "transactions are strictly serializable, and each takes effect on all its shards or none",
+    19: "the lock service never repeats or lowers a fencing token, and ends each abandoned session",
 }
 #: The design allows a new voter to lack this many entries.
 BEHIND_MAX: Final = 16
@@ -135,6 +137,7 @@ class ClusterChecker:
         reported_us: the times at which each process made its status reports, by its boot id.
         on_step: is called when a replica move reaches a step for the first time.
         on_leader: is called with the group and the node of each new leader.
+        on_split: is called when the coordinator proposes a change that may split a shard.
     """
 
     def __init__(self, clock: Clock, election_us: int) -> None:
@@ -147,7 +150,9 @@ class ClusterChecker:
         self.reported_us: dict[int, list[int]] = {}
         self.on_step: Callable[[int, Move, MoveStep], None] = lambda *_: None
         self.on_leader: Callable[[int, str], None] = lambda *_: None
+        self.on_split: Callable[[], None] = lambda: None
         self.story: deque[tuple[int, tuple[object, ...]]] = deque(maxlen=STORY_EVENTS)
+        self._violation: InvariantViolation | None = None
         self._maps = [EMPTY]
         self._counted: set[tuple[str, int, int]] = set()
         #: For each proposed change of the map, the nodes that its plan could assume to be down.
@@ -167,12 +172,22 @@ class ClusterChecker:
         """Fail the run: raise InvariantViolation for this invariant, with the recent events."""
         now_s = self.clock.now_us / 1e6
         story = (f"{at / 1e6:12.6f}  {' '.join(map(str, words))}" for at, words in self.story)
-        raise InvariantViolation(
+        violation = InvariantViolation(
             f"invariant {number} at {now_s:.6f} s: {text}\nIt says: {INVARIANTS[number]}",
             number=number,
             time=now_s,
             story=tuple(story),
         )
+        self._violation = self._violation or violation
+        raise violation
+
+    def raised(self, node: str, error: BaseException) -> None:
+        """Have the run fail after this iteration, in which a node has raised an exception."""
+        if self._violation is None:
+            try:
+                self.violate(14, f"{node} raises {error!r}")
+            except InvariantViolation as violation:
+                violation.__cause__ = error
 
     def leader(self, number: int) -> str:
         """Return the node that was last elected to lead a group, or "" if none was."""
@@ -217,6 +232,8 @@ class ClusterChecker:
 
         The change is judged by these, because a later leader may commit it after any delay.
         """
+        if any(shard.is_next for shard in self.map.shards):
+            self.on_split()
         since_us = self.clock.now_us - SUSPECT_US
         suspects = self._suspects.setdefault(command, set())
         suspects.update(name for name, at_us in self.suspected_us.items() if at_us > since_us)
@@ -241,7 +258,7 @@ class ClusterChecker:
             if number not in old.groups:
                 record.first_epoch = new.epoch
                 record.replica_ids.update(each.replica_id for each in group.replicas)
-                if old.epoch:
+                if old.epoch and number < MAP_GROUP:
                     self.coverage["splits"] += 1
             elif group != old.groups[number]:
                 self.note("epoch", new.epoch, GroupText(group))
@@ -389,6 +406,8 @@ class ClusterChecker:
 
     def after(self, drivers: dict[int, Any]) -> None:
         """Check the replicas of a node after an event. Most events change nothing that matters."""
+        if self._violation is not None:  # the node has caught it, as it catches all exceptions
+            raise self._violation
         groups = self.groups
         for number, driver in drivers.items():
             core, record = driver.core, groups[number]
@@ -433,6 +452,8 @@ class ClusterChecker:
                 if is_new:
                     self.note(self.map.title(number), "commits", now)
                     record.entered = dict.fromkeys(now.members, before) | record.entered
+                    if not self.map.epoch:  # a replica that was removed returns under its name
+                        record.entered = {id: record.entered[id] for id in now.members}
                     self._check_members(number)
 
     def proposed(self, number: int, core: Any, old: Membership, change: ConfChange) -> None:

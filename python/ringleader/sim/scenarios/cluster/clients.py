@@ -97,7 +97,9 @@ class AppendClients:
     def _waits(self, client: int) -> list[ClientCall]:
         """Return a client's unanswered commands, unless their process has stopped."""
         node, boot, _, calls = self._open[client]
-        return [it for it in calls if it.returned_us is None and node.up and node.boot == boot]
+        return [
+            it for it in calls if it.returned_us is None and node.is_serving and node.boot == boot
+        ]
 
     def waiting(self) -> list[ClientCall]:
         """Return the commands of all clients that a running process has yet to answer."""
@@ -111,7 +113,7 @@ class AppendClients:
         if not running or (client in self._open and self._waits(client)):
             self.site.clock.after(POLL_US, self._act, client)
             return
-        stays = client in self._open and self._open[client][0].up and random.random() < 0.8
+        stays = client in self._open and self._open[client][0].is_serving and random.random() < 0.8
         node = self._open[client][0] if stays else random.choice(running)
         count = random.choice((1, 2, 4, 8) if self.together_rate else (1, 1, 2, 4))
         writes = [random.random() < 0.6 for _ in range(count)]
@@ -159,7 +161,7 @@ class AppendClients:
 
         If their database is not open, they wait for that, and so do their connection's later ones.
         """
-        database, router = calls[0].database, node.process.router
+        database, router = calls[0].database, node.process.runtime.router
         before = calls[0].after
         if not database:
             self._route(node, origin, calls, router.shard_of_slot[slot_of(calls[0].key)])
@@ -170,7 +172,9 @@ class AppendClients:
             self._route(node, origin, calls, router.shard_of_database[database])
         else:
             waiting = calls[-1].followers = [calls]
-            node.process.databases.open(database, partial(self._opened, node, origin, waiting))
+            node.process.store.databases.open(
+                database, partial(self._opened, node, origin, waiting)
+            )
 
     def _opened(
         self, node: Computer, origin: Origin, waiting: list[list[ClientCall]], why: str
@@ -180,14 +184,14 @@ class AppendClients:
         for calls in waiting:
             calls[-1].followers = None
             if not why:
-                number = node.process.router.shard_of_database[calls[0].database]
+                number = node.process.runtime.router.shard_of_database[calls[0].database]
                 self._route(node, origin, calls, number)
             for call in calls if why else ():
                 call.resolve(ReplyError(f"TRYAGAIN {why}"))
 
     def _route(self, node: Computer, origin: Origin, calls: list[ClientCall], number: int) -> None:
         """Hand commands for the shard `number` to a node's router."""
-        router = node.process.router
+        router = node.process.runtime.router
         if len(calls) > 1:
             forwarded = router.forwarded
             if router.begin_writes(origin, [call.args for call in calls], number, calls):

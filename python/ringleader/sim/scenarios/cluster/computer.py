@@ -2,22 +2,30 @@
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable
 from dataclasses import replace
-from functools import partial
+from functools import lru_cache
+from pathlib import Path
 from random import Random
 from typing import Any, Final
 
-from ringleader.errors import InvariantViolation, StorageError
+from ringleader.errors import LogDamagedError, RefusedError, UnreachableError
+from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
+from ringleader.runtime.host import LogSizes
+from ringleader.runtime.lifecycle.joining import Join
+from ringleader.runtime.lifecycle.spec import NodeSpec
+from ringleader.runtime.membership.map import map_file
 from ringleader.runtime.membership.map.cluster_map import EMPTY
 from ringleader.runtime.membership.map.interfaces import AgentState
-from ringleader.sim.clock import Clock, NodeClock, Ticker
+from ringleader.sim.clock import Clock, NodeClock
 from ringleader.sim.disk import SimDisk
 from ringleader.sim.family import family
+from ringleader.sim.host.files import SimPath
+from ringleader.sim.host.machine import SimHost
 from ringleader.sim.network import Network
 from ringleader.sim.profiles import Faults, Profile
 from ringleader.sim.scenarios.cluster.checker import ClusterChecker
-from ringleader.storage.files import Done
 
 #: The length of a tick in every profile. A move takes seconds anyway, and ticks are much of a run's
 #: cost.
@@ -27,15 +35,29 @@ TICK_US: Final = 50_000
 ELECTION_TICKS_MIN: Final = 10
 
 
+def node_config(name: str, dc: str, zone: str = "") -> NodeConfig:
+    """Return the settings of the node "n1", "n2" and so on. Its number decides its IP address."""
+    return NodeConfig(name, dc, zone, f"127.0.1.{name[1:]}", 7000, 7100, 7200)
+
+
+@lru_cache(maxsize=64)
+def _saved_state(content: bytes | None) -> AgentState:
+    """Return the state in a `map.json` with this content."""
+    return map_file.decode(content) if content else AgentState()
+
+
 class Site:
     """The environment that all simulated nodes share: clock, network, settings and checker.
 
     Attributes:
         make_process: creates the `process.Process` of a computer.
-        draft: the cluster map with which the cluster is bootstrapped.
+        config, draft: the cluster file, and the cluster map that follows from it.
+        sizes: small ones, so that a few keys need several snapshot chunks and log segments.
         is_healed: the faults of the run have ended.
         is_calm: nothing fails in this run.
     """
+
+    config: ClusterConfig
 
     def __init__(
         self,
@@ -55,53 +77,43 @@ class Site:
         is_coarse = self.has_databases and profile.election_ticks >= 2 * ELECTION_TICKS_MIN
         self.tick_us = 2 * TICK_US if is_coarse else TICK_US
         self.election_us = profile.election_ticks * TICK_US
-        election_ticks = self.election_us // self.tick_us
         self.checker = ClusterChecker(self.clock, self.election_us)
         self.network = Network(self.clock, Random(f"{seed}:network"), profile, faults.network)
         self.nodes: dict[str, Computer] = {}
+        self.addresses: dict[str, Computer] = {}
         self.draft = EMPTY
         self.is_healed = False
         self.is_calm = {*faults.parts} <= {"membership", "pipelines", "databases"}
         random = Random(f"{seed}:site")
         drawn: Any = self.family.draw_config(profile, faults, random)
-        # These settings are like a real node's, but small enough that a few keys need several
-        # snapshot chunks and log segments.
-        self.config = type(drawn)(
-            election_ticks=election_ticks,
-            heartbeat_ticks=3,
-            priority_ticks=2 * election_ticks,
-            lease=True,
-            eager_commit=False,
+        self.sizes = LogSizes(
+            segment_bytes=random.choice((4000, 50_000, 2**20)),
+            snapshot_bytes_min=random.choice((1000, 4000, 2**22)),
+            keep_entries_max=random.choice((0, 5, 50)),
             snapshot_chunk_bytes=random.choice((64, 256, 2**18)),
-            **({"window": max(16, drawn.window)} if consensus == "paxos" else {}),
+            paxos_window=max(16, getattr(drawn, "window", 0)),
         )
-        self.keep_entries = random.choice((0, 5, 50))
-        self.snapshot_bytes = random.choice((1000, 4000, 2**22))
-        self.segment_bytes = random.choice((4000, 50_000, 2**20))
 
     def running(self) -> list[Computer]:
-        """Return the computers whose process is running."""
-        return [node for node in self.nodes.values() if node.up]
+        """Return the computers whose node serves."""
+        return [node for node in self.nodes.values() if node.is_serving]
+
+    def close(self) -> None:
+        """End all processes, and leave their state for the checks."""
+        for node in self.nodes.values():
+            if node.up:
+                node.host.loop.close()
 
 
 class _Disk(SimDisk):
-    """A simulated disk whose syncs end as events of its process, and that can hang forever."""
+    """A simulated disk that can hang forever."""
 
-    run: Callable[..., None]
     hangs_for_good = False
 
     def resume(self) -> None:
         """Let a hung disk continue, unless it hangs forever."""
         if not self.hangs_for_good:
             super().resume()
-
-    def sync(self, name: str, done: Done) -> None:
-        """Make a file durable, and call `done` as an event of the process."""
-        super().sync(name, partial(self.run, done))
-
-    def sync_names(self, done: Done) -> None:
-        """Make the directory durable, and call `done` as an event of the process."""
-        super().sync_names(partial(self.run, done))
 
 
 class Computer:
@@ -110,37 +122,55 @@ class Computer:
     `sim.nemesis` treats it as a `SimNode`.
 
     Attributes:
-        saved_state, saving_state: the durable membership state, and the one being written.
+        key: the secret of the invitation with which the node joins, or b"" for an initial member.
+        is_wiped: it has lost data, and has not begun to fetch it again.
+        refetches: the operator starts it with --refetch.
+        leap_ms: how far a fault has moved the time that the node agrees on with its peers.
         orders: each encoded message that ordered this node to move a replica, with its sender.
         rollback: the fault that has rolled back the disk, until the node has noticed that.
         lost: the node never starts again.
         boot: the number of processes that have been started.
-        crash_countdown: how many more crash points the process passes, or -1 for no crash.
     """
 
-    def __init__(self, site: Site, name: str, dc: str, saved_state: AgentState) -> None:
+    host: SimHost
+
+    def __init__(self, site: Site, name: str, dc: str, key: bytes = b"") -> None:
         self.site = site
         self.id = name
-        self.saved_state = self.saving_state = saved_state
+        self.key = key
+        self.own = node_config(name, dc)
+        self.address = self.own.host
         self.random = random = Random(f"{site.seed}:node:{name}")
         drift = site.faults.clock.drift_ppm_max
         self.clock = NodeClock(site.clock, random.randint(-drift, drift))
-        self.wall_offset_ms = random.randint(-3000, 3000)
+        self.wall_offset_ms = random.randint(-200, 200) * (
+            random.choice((1, 1, 15)) if drift else 1
+        )
+        self.leap_ms = 0
         faults = None if site.is_healed else replace(site.faults.disk, flip_synced_rate=0.0)
         self.disk = _Disk(site.clock, random, sync=site.profile.sync, faults=faults)
-        self.disk.run = self.run
+        self.directory = SimPath({}, self.disk, "/data")
         self.disk_id = name
         self.wiped_epoch = 0
-        self.port = site.network.add(name, dc)
+        site.network.add(name, dc)
         self.orders: dict[bytes, str] = {}
         self.process: Any = None
         self.rollback: Any = None
-        self.ticker: Ticker | None = None
-        self.up = self.lost = self._is_busy = False
+        self.up = self.lost = self.is_wiped = self.refetches = False
         self.power = True
         self.boot = self.crash_down_us = 0
         self.crash_countdown = -1
-        site.nodes[name] = self
+        site.nodes[name] = site.addresses[self.address] = self
+
+    @property
+    def is_serving(self) -> bool:
+        """Return whether the node has started, and is not stopping."""
+        return self.up and self.process.is_serving
+
+    @property
+    def saved_state(self) -> AgentState:
+        """Return the cluster map and the list of replicas that the node has saved."""
+        return _saved_state(self.directory.files.get(f"/data/{map_file.FILE_NAME}"))
 
     @property
     def is_broken(self) -> bool:
@@ -157,7 +187,7 @@ class Computer:
     def start(self, boot: int = 0) -> None:
         """Start a process, unless another one has started since the one numbered `boot`.
 
-        The start is delayed while the disk hangs or is full. A damaged disk is wiped first.
+        The start is delayed while the disk hangs or is full.
         """
         site = self.site
         if self.up or self.lost or boot != self.boot:
@@ -166,24 +196,53 @@ class Computer:
             site.clock.after(site.election_us, self.start, boot)
             return
         self.boot += 1
-        try:
-            self.process = process = site.make_process(self)
-        except StorageError as error:
-            if not self.disk.flipped:
-                site.checker.violate(14, f"the disk of {self.id} is not damaged, but: {error}")
-            site.checker.coverage["damaged disks refused"] += 1
-            self.wipe()
-            self.start(self.boot)
-            return
-        site.checker.note(self.id, "starts")
-        self.up = True
-        self.connect()
-        self.run(process.start)
+        self.process = site.make_process(self)
+        self.up, self.host = True, self.process.host
+        site.checker.note(self.id, "starts", "with --refetch" * self.refetches)
+        self.host.loop.run(self.host.loop.create_task, self.process.run())
 
-    def connect(self) -> None:
-        """Start to deliver clock ticks and network frames to the process."""
-        self.ticker = Ticker(self.clock, self.site.tick_us, partial(self.run, self.process.tick))
-        self.site.network.attach(self.id, partial(self.run, self.process.receive))
+    def spec(self) -> NodeSpec:
+        """Describe the node as `ringleader serve --config` does, or as `ringleader join` does."""
+        config, join = self.site.config, None
+        if self.key:
+            through = self.random.choice(self.site.running() or [self]).own
+            ports = {kind: getattr(self.own, kind) for kind in config.port_kinds}
+            join = Join([(through.host, through.peer_port)], ports, self.key)
+            config = replace(config, nodes=(self.own,))
+        return NodeSpec(config, self.id, Path(), refetch=self.refetches, join=join)
+
+    def on_exit(self, end: tuple[int, Exception | None]) -> None:
+        """Act as an operator, whose node has stopped by itself or has refused to start."""
+        (boot, error), checker = end, self.site.checker
+        if boot != self.boot or not self.up:
+            return
+        checker.note(self.id, "exits", error)
+        self.power = False
+        self.crash(self.site.election_us // 2)
+        is_hurt = bool(self.disk.flipped) or self.is_wiped
+        if self.id in checker.map.removed:
+            checker.coverage["nodes that learn of their removal"] += 1
+            self.lost = True
+        elif isinstance(error, (RefusedError, UnreachableError)):
+            checker.coverage["joins that fail"] += 1
+            invitation = checker.map.invitations.get(self.id)
+            self.lost = invitation is None or invitation.secret != self.key
+        elif self.disk.full or getattr(error, "errno", 0) == errno.ENOSPC:
+            checker.coverage["starts on a full disk"] += 1
+        elif not is_hurt:
+            checker.violate(14, f"the disk of {self.id} is not damaged, but it exits: {error}")
+        elif isinstance(error, LogDamagedError):
+            checker.coverage["damaged disks refused"] += 1
+            self._forget()
+            self.refetches = True
+        else:
+            checker.coverage["nodes that cannot fetch their data"] += 1
+            self.lost = True
+
+    def restart_after(self, delay_us: int) -> None:
+        """Kill the present process after a delay, and start another."""
+        boot = self.boot
+        self.site.clock.after(delay_us, lambda _: self.crash(0) if self.boot == boot else None)
 
     def crash(self, down_us: int) -> None:
         """Kill the process, and restart it after `down_us`. Unsynced writes may be lost."""
@@ -193,64 +252,51 @@ class Computer:
         site.checker.note(self.id, "stops")
         site.checker.coverage["crashes"] += 1
         self.up, self.crash_countdown = False, -1
-        assert self.ticker is not None
-        self.ticker.cancel()
-        site.network.detach(self.id)
+        self.host.end(has_power=not self.power)
         self.disk.crash(self.power)
-        self.saved_state = self.saving_state = self.random.choice(
-            (self.saved_state, self.saving_state)
-        )
         if self.rollback is not None:
             self.rollback.undo()
         site.clock.after(down_us + 1, self.start, self.boot)
 
-    def wipe(self) -> None:
-        """Erase the disk, so that the node must fetch its data from its peers, as with `ringleader
-        serve --refetch`. At random, the node keeps its old cluster map."""
-        self.site.checker.note(self.id, "loses its disk")
-        self.site.checker.coverage["disks lost"] += 1
+    def wipe(self, *, keeps_directory: bool = True) -> None:
+        """Erase the log, or the whole data directory. The next start does not know of that."""
+        self._forget()
         self.disk.wipe()
+        if not keeps_directory:
+            self.site.checker.coverage["directories lost"] += 1
+            for path in [*self.directory.iterdir()]:
+                path.unlink()
+
+    def _forget(self) -> None:
+        """Record that the node has lost its votes and entries."""
+        self.site.checker.note(self.id, "loses its disk")
+        self.site.checker.coverage["disks lost"] += not self.is_wiped
         self.disk_id += "'"
-        self.wiped_epoch = self.site.checker.map.epoch
-        self.saved_state = self.saving_state = AgentState(
-            self.random.choice((self.saved_state.map, None))
-        )
+        self.is_wiped, self.wiped_epoch = True, self.site.checker.map.epoch
 
     def revive(self) -> None:
         """Start a node again that was thought to be lost forever."""
         self.lost = False
         self.start(self.boot)
 
-    def counts_down_to_crash(self) -> bool:
-        """Count down to a scheduled crash at one of the points inside an event where it may strike,
-        and return whether the process has crashed there."""
-        self.crash_countdown -= 1
-        if self.crash_countdown < 0:
-            self.site.checker.coverage["crashes inside a turn"] += 1
-            self.crash(self.crash_down_us)
-        return not self.up
+    def receive_again(self, echo: tuple[str, bytes]) -> None:
+        """Deliver a peer's data once more, unless the faults have ended or the peer is away."""
+        if (
+            self.is_serving
+            and not self.site.is_healed
+            and self.process.runtime.peers.connected(echo[0])
+        ):
+            self.run(self.process.runtime.receive_data, *echo)
 
     def run(self, call: Callable[..., object], *arguments: object) -> None:
-        """Run a function as one event of the process, followed by a turn of its event loop.
+        """Run a function as input of the node, if that serves. A turn follows."""
+        if self.is_serving:
+            self.host.loop.run(self._enter, call, arguments)
 
-        Nothing runs if the process is down. An exception violates an invariant.
-        """
-        if self._is_busy:
+    def _enter(self, call: Callable[..., object], arguments: tuple[object, ...]) -> None:
+        if self.is_serving:  # the process may have been paused meanwhile
+            self.process.runtime.agent_host.enter()
             call(*arguments)
-        elif self.up:
-            self._is_busy = True
-            try:
-                self.process.catch_up()
-                call(*arguments)
-                self.process.turn()
-            except InvariantViolation:
-                raise
-            except Exception as error:
-                try:
-                    self.site.checker.violate(14, f"{self.id} raises {error!r}")
-                except InvariantViolation as violation:
-                    raise violation from error
-            self._is_busy = False
 
     def later(self, delay_us: int, call: Callable[..., object], *arguments: object) -> None:
         """Run a function as an event after a delay, if the same process is still running then."""

@@ -56,7 +56,7 @@ def _start(site: Site, random: Random) -> None:
 
 def _is_connected(node: Computer, names: Sequence[str]) -> bool:
     """Return whether a node is connected to any of the named nodes."""
-    return any(map(node.process.wire.connected, names))
+    return any(map(node.process.runtime.peers.connected, names))
 
 
 def _offer(node: Computer, offered: ClusterMap) -> None:
@@ -66,5 +66,5 @@ def _offer(node: Computer, offered: ClusterMap) -> None:
         return
     node.site.checker.coverage["maps of copies offered"] += 1
     now = relocation.addresses_of(own.nodes.values())
-    if not relocation.conflicting_peers(offered, own, now, node.process.wire.connected):
+    if not relocation.conflicting_peers(offered, own, now, node.process.runtime.peers.connected):
         node.run(node.process.agent.adopt, offered)

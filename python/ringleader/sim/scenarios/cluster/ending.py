@@ -29,7 +29,7 @@ def unfinished(site: Site) -> Iterator[str]:
         if job.state == "running":
             yield f"job {job.id} ({job.title}) still runs"
     for name, node in map.nodes.items():
-        if node.leaving or name not in site.nodes or not site.nodes[name].up:
+        if node.leaving or name not in site.nodes or not site.nodes[name].is_serving:
             yield f"{name} is leaving or down"
         else:
             yield from _leftovers(site.nodes[name])
@@ -46,10 +46,13 @@ def _leftovers(node: Computer) -> Iterator[str]:
     map, process = node.site.checker.map, node.process
     due = {number: own.replica_id for number, it in map.groups.items() if (own := it.on(node.id))}
     held = {number: each.replica_id for number, each in node.saved_state.held.items()}
+    if process.runtime.waiting:
+        yield f"{node.id} waits: {process.runtime.waiting}"
     if node.saved_state.map != map:
         yield f"{node.id} has not saved epoch {map.epoch}"
-    if held != due or not sorted(due) == sorted(process.drivers) == process.wal.groups:
-        yield f"{node.id} should hold {due}, but has {held}, and logs of {process.wal.groups}"
+    logs = process.runtime.wal.groups
+    if held != due or not sorted(due) == sorted(process.drivers) == logs:
+        yield f"{node.id} should hold {due}, but has {held}, and logs of {logs}"
 
 
 def unsettled(site: Site) -> Iterator[str]:

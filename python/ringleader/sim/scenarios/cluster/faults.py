@@ -12,6 +12,7 @@ import msgspec
 
 from ringleader.consensus.driver import Driver
 from ringleader.errors import MembershipError, NotLeader, ProposalRefused
+from ringleader.runtime.agent_host import PREFIX
 from ringleader.runtime.datadir.replica_ids import node_of
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Move, MoveStep
 from ringleader.runtime.membership.moves.local_replicas import placed
@@ -24,7 +25,6 @@ from ringleader.sim.scenarios.cluster.clients import AppendClients
 from ringleader.sim.scenarios.cluster.computer import Computer, Site
 from ringleader.sim.scenarios.cluster.operator import Operator
 from ringleader.sim.scenarios.cluster.rollback import Rollback
-from ringleader.sim.scenarios.cluster.wire import Frame
 
 ROLES: Final = ("coordinator", "source", "target", "leader")
 #: How long a failed replica stays down before its node restarts.
@@ -43,10 +43,8 @@ def in_role(site: Site, role: str, number: int, move: Move) -> Computer | None:
 def repeat(node: Computer, order: bytes, delay_us: int) -> None:
     """Deliver to a node, a second time, an earlier message that ordered it to work on a replica
     move."""
-    frame = Frame(node.orders[order], node.id)
-    frame.data.append(order)
     node.site.checker.coverage["old orders repeated"] += 1
-    node.later(delay_us, node.process.receive, frame)
+    node.site.clock.after(delay_us, node.receive_again, (node.orders[order], PREFIX + order))
 
 
 def fail_replica(site: Site, random: Random, until_us: int) -> None:
@@ -61,8 +59,7 @@ def fail_replica(site: Site, random: Random, until_us: int) -> None:
         site.checker.note(node.id, "has a failed replica of", site.checker.map.title(number))
         site.checker.coverage["replicas failed"] += 1
         node.run(node.process.drivers[number].close)
-        boot, lasts_us = node.boot, max(0, min(FAILED_US, until_us - site.clock.now_us))
-        site.clock.after(lasts_us, lambda _: node.crash(0) if node.boot == boot else None)
+        node.restart_after(max(0, min(FAILED_US, until_us - site.clock.now_us)))
 
 
 def _group_of(order: bytes) -> int:
@@ -82,10 +79,9 @@ class _AsGroup:
     quiet_disk = DiskFaults()
     crash = staticmethod(Computer.crash)
 
-    def __init__(self, site: Site, clients: AppendClients) -> None:
+    def __init__(self, site: Site) -> None:
         self.site = site
         self.checker = site.checker
-        self.workload = clients
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.site, name)
@@ -115,7 +111,7 @@ class ClusterNemesis(Nemesis):
         self.site = operator.site
         self.operator = operator
         self.clients = clients
-        group: Any = _AsGroup(self.site, clients)
+        group: Any = _AsGroup(self.site)
         super().__init__(group, decisions)
         self._step_crashes: dict[MoveStep, tuple[str, int]] = {}
         self._step_cancels: dict[MoveStep, Random] = {}
@@ -164,6 +160,19 @@ class ClusterNemesis(Nemesis):
         if random.random() < 0.4:
             self._step_cancels[random.choice([MoveStep.LEARN, MoveStep.LEARN, *MoveStep])] = random
 
+    def _late(self, decision: Decision, random: Random) -> None:
+        """Pause a random process, while its clocks keep running."""
+        if (node := self._pick_node(random)) is not None:
+            loop = self.site.nodes[str(node.id)].host.loop
+            loop.paused_until_us = max(
+                loop.paused_until_us, self.site.clock.now_us + decision.lasts_us
+            )
+
+    def _burst(self, decision: Decision, random: Random) -> None:
+        """Send many commands to one node at once."""
+        if nodes := self.site.running():
+            self.clients.burst(random.choice(nodes), random)
+
     def _use(self, decision: Decision, random: Random) -> None:
         """Use a database, perhaps for the first time, from several nodes at once."""
         databases.use(self.clients, random)
@@ -201,11 +210,12 @@ class ClusterNemesis(Nemesis):
         """
         site = self.site
         map = site.checker.map
-        if self._healed or not map.epoch or not node.up:
+        if self._healed or not map.epoch or not node.is_serving:
             return False
         for name, listed in map.nodes.items():
             if listed.is_gone or (
-                (it := site.nodes.get(name)) and (it.is_broken or it.disk.flipped or it.rollback)
+                (it := site.nodes.get(name))
+                and (it.is_broken or it.disk.flipped or it.rollback or it.is_wiped)
             ):
                 return False
         if any(getattr(request, "is_gone", False) for request in self.operator.open.values()):
@@ -289,7 +299,8 @@ class ClusterNemesis(Nemesis):
             if len(group.replicas) < 3 and group.on(node.id):
                 checker.coverage["disks lost in a move of one or two replicas"] += 1
         if random.random() < 0.6:
-            node.wipe()
+            # A node without a cluster file cannot start without its directory: it must be replaced.
+            node.wipe(keeps_directory=bool(node.key) or random.random() < 0.5)
             return
         node.lost = True
         checker.note(node.id, "is gone for good")

@@ -45,7 +45,7 @@ class HealthCheck:
         there is no such node or its cluster map is not the newest."""
         checker = self.site.checker
         node = self.site.nodes.get(checker.leader(MAP_GROUP))
-        agent = node.process.agent if node and node.up else None
+        agent = node.process.agent if node and node.is_serving else None
         is_current = (
             agent and agent.coordinator and agent.map and agent.map.epoch == checker.map.epoch
         )
@@ -86,7 +86,7 @@ class HealthCheck:
     def _fault(self, number: int, id: NodeId) -> tuple[str, int]:
         """Return what is wrong with a voter, or "", and how often its node has started."""
         node = self.site.nodes.get(node_of(id))
-        if node is None or not node.up:
+        if node is None or not node.is_serving:
             return "is down", node.boot if node else 0
         driver = node.process.drivers.get(number)
         if driver is None or driver.core.id != id:

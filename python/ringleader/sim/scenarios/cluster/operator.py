@@ -9,24 +9,18 @@ from typing import Final
 
 import msgspec
 
-from ringleader.limits import DISK_ID_BYTES
-from ringleader.runtime.config.cluster import NodeConfig
-from ringleader.runtime.config.layout import Layout
+from ringleader.runtime.config.cluster import ClusterConfig, Limits, Locks
 from ringleader.runtime.datadir.level import NEWEST
+from ringleader.runtime.membership.map import bootstrap
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
     ClusterMap,
     GroupDescriptor,
-    MapHeader,
-    NodeDescriptor,
-    Policy,
-    ReplicaDescriptor,
 )
-from ringleader.runtime.membership.map.interfaces import AgentState, LocalReplica
 from ringleader.runtime.membership.moves.local_replicas import placed
 from ringleader.runtime.membership.planner import goal, requests
 from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, AdminRequest
-from ringleader.sim.scenarios.cluster.computer import Computer, Site
+from ringleader.sim.scenarios.cluster.computer import Computer, Site, node_config
 
 SHARDS: Final = 4
 SHARDS_BESIDE_DATABASES: Final = 1
@@ -34,7 +28,7 @@ SHARDS_MAX: Final = 7
 NODES_MAX: Final = 9
 ZONES: Final = ("x", "y", "z")
 ASK_AGAIN_US: Final = 1_500_000
-_SECRET: Final = b"secret"
+COMMAND_TIMEOUT_S: Final = 3.0
 
 
 class Operator:
@@ -43,6 +37,7 @@ class Operator:
     Attributes:
         fewest: the smallest number of replicas per shard that the operator asks for.
         shards: the number of shards at the bootstrap.
+        has_locks: whether the cluster file has a lock service.
         open: the requests that have been neither granted nor refused.
     """
 
@@ -50,6 +45,7 @@ class Operator:
         self.site = site
         self.fewest = fewest
         self.shards = SHARDS_BESIDE_DATABASES if site.has_databases else SHARDS
+        self.has_locks = False
         self.random = Random(f"{site.seed}:operator")
         self.open: dict[int, AdminRequest] = {}
         self._asked = self._named = self._tries = 0
@@ -60,27 +56,27 @@ class Operator:
         return f"n{self._named}"
 
     def bootstrap(self, count: int, replicas: int) -> None:
-        """Create and start the cluster's `count` initial members, as a cluster file would."""
-        site = self.site
-        nodes = [
-            NodeDescriptor(name := self._name(), dc, self.random.choice(ZONES), disk=_disk_of(name))
-            for dc in site.profile.nodes[:count]
-        ]
-        placed = [NodeConfig(it.name, it.dc, it.zone, it.name, 1, 2, 3).placed for it in nodes]
-        groups = [
-            GroupDescriptor(
-                it.number, tuple(map(ReplicaDescriptor, it.replicas)), it.slots.start, it.slots.stop
-            )
-            for it in Layout.of_nodes(placed, self.shards, replicas).shards
-        ]
-        groups.append(GroupDescriptor(MAP_GROUP, groups[0].replicas))
-        head = MapHeader("simulated", b"simulated", site.family.name, NEWEST)
-        site.draft = (
-            ClusterMap(head, policy=Policy(replicas)).with_nodes(*nodes).with_groups(*groups)
+        """Write the cluster file for `count` initial members, and start them."""
+        site, tick_ms = self.site, self.site.tick_us // 1000
+        dcs = site.profile.nodes[:count]
+        nodes = [node_config(self._name(), dc, self.random.choice(ZONES)) for dc in dcs]
+        site.config = ClusterConfig(
+            name="simulated",
+            shards=self.shards,
+            replicas=replicas,
+            nodes=tuple(nodes),
+            consensus=site.family.name,
+            tick_ms=tick_ms,
+            heartbeat_ms=3 * tick_ms,
+            election_ms=site.election_us // 1000,
+            settle_ms=2 * site.election_us // 1000,
+            limits=Limits(patience_ms=round(COMMAND_TIMEOUT_S * 1000)),
+            locks=Locks() if self.has_locks else None,
+            path="/cluster.toml",
         )
+        site.draft = bootstrap.initial_map(site.config, {}, b"", NEWEST)
         for node in nodes:
-            held = {it.number: LocalReplica(0, it.nodes) for it in groups if node.name in it.nodes}
-            Computer(site, node.name, node.dc, AgentState(None, held))
+            Computer(site, node.name, node.dc)
         for computer in site.nodes.values():
             site.clock.after(self.random.randrange(site.election_us // 4), computer.start, 0)
 
@@ -107,32 +103,26 @@ class Operator:
                     node = self.random.choice(nodes)
                     node.run(node.process.agent.status)
                     data = msgspec.msgpack.encode(AdminEnvelope(request))
-                    node.run(node.process.agent.admin, data, answered)
+                    node.run(node.process.runtime.ask_coordinator, data, answered)
 
         site.clock.after(0, again)
 
     def add(self, random: Random) -> None:
         """Invite a new node in a random datacenter and zone, and let it join."""
         name, dc = self._name(), random.choice(self.site.profile.nodes)
-        request = requests.Add(name, _SECRET, dc, random.choice(ZONES), random.choice((1, 1, 2)))
+        request = requests.Add(name, _key(name), dc, random.choice(ZONES), random.choice((1, 1, 2)))
         self.ask(request, partial(self._join, name))
 
     def replace(self, old: str) -> None:
         """Invite a new node to take over the replicas of the node `old`, and let it join."""
         name = self._name()
-        self.ask(requests.Replace(old, name, _SECRET), partial(self._join, name))
+        self.ask(requests.Replace(old, name, _key(name)), partial(self._join, name))
 
     def _join(self, name: str) -> None:
-        """Ask the cluster to admit the invited node `name`, and start that node once the cluster
-        map lists it."""
-
-        def start() -> None:
-            map = self.site.checker.map
-            if name in map.nodes:
-                computer = Computer(self.site, name, map.nodes[name].dc, AgentState(map))
-                self.site.clock.after(0, computer.start, 0)
-
-        self.ask(requests.Join(name, _SECRET, _disk_of(name), knows=NEWEST), start)
+        """Start the machine of an invited node, which then joins."""
+        if invitation := self.site.checker.map.invitations.get(name):
+            computer = Computer(self.site, name, invitation.node.dc, invitation.secret)
+            self.site.clock.after(0, computer.start, 0)
 
     def submit_random(self, random: Random) -> None:
         """Make a random admin request, whether it is sensible or not."""
@@ -220,7 +210,7 @@ class Operator:
         others = goal.eligible_nodes(map, [name])
         if any(goal.shortage(map.replicas_of(shard.number), others) for shard in map.shards):
             new = self._name()
-            self.ask(requests.Add(new, _SECRET, old.dc, old.zone), partial(self._join, new))
+            self.ask(requests.Add(new, _key(new), old.dc, old.zone), partial(self._join, new))
         else:
             self.ask(requests.Remove(name, is_gone=True))
 
@@ -244,14 +234,14 @@ class Operator:
         group = self.site.checker.map.groups.get(MAP_GROUP)
         for name in sorted({name for pair in _pairs(group) for name in pair} if group else ()):
             node = self.site.nodes.get(name)
-            if node and node.lost and not self.site.checker.map.nodes[name].is_gone:
+            if node and node.lost and not node.up and not self.site.checker.map.nodes[name].is_gone:
                 node.wipe()
                 node.revive()
 
 
-def _disk_of(name: str) -> str:
-    """Return a valid disk id that is derived from a node's name."""
-    return name.encode().ljust(DISK_ID_BYTES, b"\0").hex()
+def _key(name: str) -> bytes:
+    """Return the secret of a node's invitation."""
+    return name.encode().ljust(32)
 
 
 def _pairs(group: GroupDescriptor) -> list[set[str]]:

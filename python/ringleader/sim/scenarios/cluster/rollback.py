@@ -2,8 +2,8 @@
 
 As in `sim.rollback`, safety is promised only from the moment that the node knows of its loss. An
 image holds many groups, so it is restored only if each group either loses nothing, or has a leader
-that can notice the loss. Until all affected replicas abstain from voting, the node gets no ticks,
-and its cores receive only new heartbeats and loss notices from those leaders. If the node stops
+that can notice the loss. Until all affected replicas abstain from voting, its agent gets no
+messages, and its cores only new heartbeats and loss notices from those leaders. If the node stops
 before that, it gets its real disk back.
 """
 
@@ -17,12 +17,10 @@ from typing import Any, Final
 from ringleader.consensus.driver import Driver, Recovered
 from ringleader.consensus.repair import LossNotice
 from ringleader.errors import MembershipError, NotLeader, ProposalRefused
-from ringleader.runtime.groups import quiescence
 from ringleader.runtime.membership.map.cluster_map import title
 from ringleader.sim.clock import Clock
 from ringleader.sim.disk import SimDisk
 from ringleader.sim.scenarios.cluster.computer import Computer
-from ringleader.sim.scenarios.cluster.wire import Frame
 from ringleader.storage.wal import Wal
 
 #: The node gets its real disk back after this many election timeouts without all notices.
@@ -46,20 +44,22 @@ class _Image:
         self.node = node
         self.files = node.disk.image()
         self.saved_state = node.saved_state
+        self.small_files = node.directory.files.copy()
         self.disk_id = node.disk_id
 
     def load(self) -> dict[int, Recovered]:
         """Return the state that each replica would recover from this image, by group."""
         disk = SimDisk(Clock(), Random(0), sync=self.node.site.profile.sync)
         disk.revert(self.files)
-        wal = Wal(disk, self.node.process.wal.identity, manual=True)
+        wal = Wal(disk, self.node.process.runtime.wal.identity, manual=True)
         wal.load()
         return {number: wal.group(number).load() for number in wal.groups}
 
     def revert(self) -> None:
         """Replace the contents of the node's disk with this image."""
         self.node.disk.revert(self.files)
-        self.node.saved_state = self.node.saving_state = self.saved_state
+        self.node.directory.files.clear()
+        self.node.directory.files.update(self.small_files)
 
 
 class Rollback:
@@ -125,11 +125,16 @@ class Rollback:
     def _roll_back(self, _: None) -> None:
         """Restart the node from the old image, if the conditions for a safe rollback hold."""
         node, checker, old = self.node, self.site.checker, self._old
-        if not self.is_spare(node) or node.disk.hangs or node.disk.full or node.process.wal.failed:
+        if (
+            not self.is_spare(node)
+            or node.disk.hangs
+            or node.disk.full
+            or node.process.runtime.wal.failed
+        ):
             return
         if (
             node.disk_id != old.disk_id
-            or not old.saved_state.held == node.saved_state.held == node.saving_state.held
+            or not old.saved_state.held == node.saved_state.held == node.process.agent.replicas.held
         ):
             return
         self._real = _Image(node)
@@ -144,9 +149,7 @@ class Rollback:
         old.revert()
         node.start(node.boot)
         node.rollback = self
-        assert node.ticker is not None
-        node.ticker.cancel()
-        self.site.network.attach(node.id, self._receive)
+        node.process.hears = self._shows_loss
         self._watch(self.site.clock.now_us + TIMEOUT_ELECTIONS * self.site.election_us)
 
     def _shows_loss(self, number: int, message: Any) -> bool:
@@ -159,16 +162,8 @@ class Rollback:
         is_heartbeat = getattr(message, "block", True) is None and hasattr(message, "round")
         return isinstance(message, LossNotice) or (is_heartbeat and message.round > round)
 
-    def _receive(self, frame: Frame) -> None:
-        """Deliver to the rolled-back node only the messages that reveal its lost entries, and the
-        coalesced heartbeats of idle (quiesced) groups."""
-        passed = Frame(frame.sender, frame.to)
-        passed.messages = [it for it in frame.messages if self._shows_loss(*it)]
-        passed.data = [data for data in frame.data if data.startswith(quiescence.MARK)]
-        self.node.run(self.node.process.receive, passed)
-
     def _watch(self, until_us: int) -> None:
-        """Resume the normal ticks and messages of the rolled-back node once each affected replica
+        """Resume the normal messages of the rolled-back node once each affected replica
         knows that it lost entries. If `until_us` passes first, crash the node."""
         node, site = self.node, self.site
         if node.rollback is not self:
@@ -176,12 +171,13 @@ class Rollback:
         # A replica sends its nonce only after it has recorded that it abstains.
         peers = [it[0].progress.get(self._members[number]) for number, it in self._leaders.items()]
         if all(peer is not None and peer.nonce and peer.repairing for peer in peers) and all(
-            node.process.drivers[number].core.repairing for number in self._leaders
+            node.is_serving and node.process.drivers[number].core.repairing
+            for number in self._leaders
         ):
             site.checker.note(node.id, "knows of its loss")
             site.checker.coverage["disks rolled back"] += 1
             node.rollback = None
-            node.connect()
+            node.process.hears = lambda group, message: True
         elif site.clock.now_us > until_us:
             node.crash(0)
         else:

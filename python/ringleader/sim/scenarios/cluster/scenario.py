@@ -17,6 +17,7 @@ from ringleader.sim.scenarios.cluster.clients import THINK_US, AppendClients, ke
 from ringleader.sim.scenarios.cluster.computer import Site
 from ringleader.sim.scenarios.cluster.faults import ClusterNemesis, fail_replica, in_role
 from ringleader.sim.scenarios.cluster.health import HealthCheck
+from ringleader.sim.scenarios.cluster.locks import LockClients
 from ringleader.sim.scenarios.cluster.operator import Operator
 from ringleader.sim.scenarios.cluster.process import Process
 
@@ -41,6 +42,17 @@ class OperatedCluster:
         self.count = settings.nodes or self.random.randint(3, len(profile.nodes))
         self.operator = Operator(site, min(self.count, self.random.choice((1, 2, 2, 3, 3, 3))))
 
+    def run(self) -> None:
+        """Play the run, and end its processes whatever happens."""
+        try:
+            self.play()
+        finally:
+            self.site.close()
+
+    def play(self) -> None:
+        """Bootstrap the cluster, use it, and check it."""
+        raise NotImplementedError
+
     def wait(self, reasons: Callable[[], Iterator[str]], timeout_us: int = TIMEOUT_US) -> None:
         """Run the simulation until `reasons` yields nothing. Fail the run after `timeout_us`."""
         due_us = self.clock.now_us + timeout_us
@@ -56,6 +68,15 @@ class OperatedCluster:
         self.operator.intervene()
         yield from (f"{request} has no answer" for request in self.operator.open.values())
         yield from ending.unfinished(self.site)
+        coordinator = self.site.nodes.get(self.checker.leader(MAP_GROUP))
+        heard = (
+            coordinator.process.agent.liveness.up()
+            if coordinator and coordinator.is_serving
+            else {}
+        )
+        yield from (
+            f"the coordinator misses {it}" for it in self.checker.map.nodes if it not in heard
+        )
 
 
 class ClusterScenario(OperatedCluster):
@@ -68,11 +89,17 @@ class ClusterScenario(OperatedCluster):
         super().__init__(settings)
         self.clients = AppendClients(self.site, settings.clients)
         self.health = HealthCheck(self.site)
+        self.locks = LockClients(self.site)
 
-    def run(self) -> None:
+    def play(self) -> None:
         """Bootstrap the cluster, run it under faults, let it recover, and check the final state."""
         site, operator = self.site, self.operator
+        operator.has_locks = (
+            self.count >= 3 and not site.has_databases and self.random.random() < 0.5
+        )
         operator.bootstrap(self.count, operator.fewest)
+        if operator.has_locks:
+            self.locks.start()
         if self.random.random() < 0.5:
             operator.replace(site.draft.shards[0].nodes[0])
         else:
@@ -101,11 +128,12 @@ class ClusterScenario(OperatedCluster):
         yield from self.unfinished()
         yield from (f"{call} has no answer" for call in self.clients.waiting())
         yield from ending.unsettled(self.site)
+        yield from self.locks.unsettled()
 
     def finish(self) -> None:
         """Let the cluster settle, read all keys, and check the clients' history."""
         self.wait(self.unfinished)
-        self.clients.is_stopped = True
+        self.clients.is_stopped = self.locks.is_stopped = True
         self.wait(self._unsettled)
         nodes = [self.site.nodes[name] for name in self.checker.map.nodes]
         keys = [(number, key) for number in (0, *self.clients.databases) for key in keys_of(number)]
@@ -119,6 +147,7 @@ class ClusterScenario(OperatedCluster):
                 self.checker.violate(12, f"a settled cluster refuses {read}")
         self.wait(self.health.problems)
         self.clients.check(ending.values(self.site))
+        self.locks.check()
 
     def digest(self) -> str:
         """Return a hash of the run's event count, replies and final map, to compare replays."""
@@ -151,10 +180,11 @@ class _KillScenario(ClusterScenario):
         self.kill = kill
         self.site.is_calm = False
         # Without retained entries, every move copies a snapshot.
-        self.site.keep_entries, self.clients.think_us = 0, THINK_US[0]
+        self.site.sizes = self.site.sizes._replace(keep_entries_max=0)
+        self.clients.think_us = THINK_US[0]
         self.checker.on_step = self._on_step
 
-    def run(self) -> None:
+    def play(self) -> None:
         """Replace a node of a settled cluster, and check the final state."""
         site, checker = self.site, self.checker
         self.operator.bootstrap(self.count, 3)
@@ -206,7 +236,7 @@ class _HungDiskScenario(ClusterScenario):
         self.site.is_calm = False
         self.count = max(self.count, 4)
 
-    def run(self) -> None:
+    def play(self) -> None:
         """Hang a leader's disk, replace or remove its node, and check the final state."""
         site, checker = self.site, self.checker
         self.operator.bootstrap(self.count, 3)

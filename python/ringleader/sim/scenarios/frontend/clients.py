@@ -1,7 +1,8 @@
-"""Simulates clients that speak RESP to the Redis sessions of any node."""
+"""Simulates clients that speak RESP to the port of any node."""
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -11,7 +12,6 @@ from typing import Any, Generic, TypeVar
 
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.groups.routing import PENDING
-from ringleader.services.store.redis.session import RedisSession
 from ringleader.sim.scenarios.cluster.computer import Computer, Site
 
 
@@ -74,7 +74,7 @@ def _encode(args: list[bytes]) -> bytes:
     return b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%s\r\n" % (len(it), it) for it in args)
 
 
-class Connection(Generic[C]):
+class Connection(asyncio.Protocol, Generic[C]):
     """A client's connection to the process that now runs on a node.
 
     Attributes:
@@ -87,18 +87,19 @@ class Connection(Generic[C]):
     def __init__(self, node: Computer, database: int) -> None:
         self.node = node
         self.checker = node.site.checker
-        self.process = process = node.process
+        self.process = node.process
         self.calls: list[C] = []
         self._is_closed = False
         #: For each command without a reply: its call, if it is the last command of that call.
         self._waiting: deque[C | None] = deque()
-        self._session = RedisSession(process.state, self._wake)
-        self._session.select(database)
+        self._transport: Any = None
+        #: The command that precedes the first call, until it is answered.
+        self._select = [[b"SELECT", b"%d" % database]] if database else []
 
     @property
     def is_alive(self) -> bool:
         """Return whether the connection's process is still running."""
-        return self.node.up and self.node.process is self.process
+        return self.node.is_serving and self.node.process is self.process
 
     @property
     def is_open(self) -> bool:
@@ -112,40 +113,39 @@ class Connection(Generic[C]):
 
     def write(self, calls: Iterable[tuple[C, list[list[bytes]]]]) -> None:
         """Send calls with their commands in one packet. Run this on the node."""
-        commands = []
+        commands: list[list[bytes]] = []
+        if self._transport is None:
+            self.node.host.accept(self.process.runtime.own.port, self)
+            commands += self._select
         for call, own in calls:
             self.calls.append(call)
             commands += own
             self._waiting += [*[None] * (len(own) - 1), call]
-        data = b"".join(map(_encode, commands))
-        self.process.state.bytes_in += len(data)
-        self._session.receive(data)
-        self._wake(self._session)
+        self._transport.write(b"".join(map(_encode, commands)))
 
-    def _wake(self, _: RedisSession) -> None:
-        """Have the session's replies taken at the end of this turn."""
-        self.process.awake[self._flush] = None
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Keep the socket."""
+        self._transport = transport
 
-    def _flush(self) -> None:
-        """Pass the session's replies to their calls, and close the connection if the node asks."""
-        session = self._session
-        if self._is_closed:
-            return
-        session.drain()
-        data = BytesIO(taken := session.take())
-        while data.tell() < len(taken):
+    def data_received(self, taken: bytes) -> None:
+        """Pass replies to their calls. The node writes short replies whole."""
+        data = BytesIO(taken)
+        while data.tell() < len(taken) and not self._is_closed:
             reply = _decode(data)
-            if not self._waiting:
+            if self._select and reply == "OK":
+                self._select = []
+            elif self._select or not self._waiting:
                 self.checker.violate(15, f"no command asked for the reply {reply!r}")
-            if call := self._waiting.popleft():
+            elif call := self._waiting.popleft():
                 self.answer(call, reply)
-        if session.is_finished:
+
+    def connection_lost(self, error: Exception | None) -> None:
+        """Note that the node has closed the connection, unless this client did."""
+        if self.is_open:
             self.checker.coverage["connections closed by their node"] += 1
             for call in self.unanswered[:1]:
                 self.given_up(call)
-            self.close()
-        elif session.can_resume:
-            self.node.later(100, self._wake, session)
+        self._is_closed = True
 
     def answer(self, call: C, reply: Any) -> None:
         """Record the reply to a call."""
@@ -166,7 +166,8 @@ class Connection(Generic[C]):
         """Close the connection, so that its unanswered calls never get a reply."""
         if self.is_open:
             self._is_closed = True
-            self._session.close()
+            if self._transport is not None:
+                self._transport.abort()
 
 
 class Clients:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Collection
 from functools import partial
 from random import Random
@@ -21,9 +20,6 @@ BURST_CLIENTS: Final = 6
 BURST_US: Final = 80_000
 #: A split takes about this long if nothing fails.
 SPLIT_US: Final = 300_000
-#: The most breaks of connections at one moment. A simulated connection returns in no time, so
-#: breaks and repeated requests could otherwise cause each other for ever while the clock stands.
-_BREAKS_MAX: Final = 100
 
 
 class BurstNemesis(ClusterNemesis):
@@ -35,8 +31,6 @@ class BurstNemesis(ClusterNemesis):
         super().__init__(operator, AppendClients(operator.site, 0), decisions)
         self.workers = workers
         self._burst_us = BURST_US + self.site.profile.rtt_max_us // 2
-        #: For each virtual moment, how often a request was to break connections.
-        self._breaks: Counter[int] = Counter()
 
     def _load(self, random: Random) -> None:
         """Begin a burst of calls."""
@@ -63,7 +57,7 @@ class BurstNemesis(ClusterNemesis):
             return
         site.checker.coverage["failovers"] += 1
         if leader.up and random.random() < 0.6:
-            leader.process.deaf_until_us = site.clock.now_us + self._burst_us
+            leader.host.deaf_until_us = site.clock.now_us + self._burst_us
         for _ in range(random.randint(1, 2)):
             lasts_us = random.randrange(self._burst_us // 4)
             site.clock.after(random.randrange(self._burst_us // 2), self._mute, (leader, lasts_us))
@@ -96,17 +90,12 @@ class BurstNemesis(ClusterNemesis):
 
         def aim(node: Computer) -> None:
             if clock.now_us < until_us and not self._healed and random.randrange(2):
-                self._break_after_event(node, random.choice((0, 0, late_us // 4, late_us)))
+                node.later(
+                    0, node.host.break_connections, random.choice((0, 0, late_us // 4, late_us))
+                )
 
         for node in self.site.running():
-            node.process.wire.on_call = partial(aim, node)
-
-    def _break_after_event(self, node: Computer, late_us: int) -> None:
-        """Break a node's connections when its present event has ended."""
-        now_us = self.site.clock.now_us
-        self._breaks[now_us] += 1
-        if self._breaks[now_us] <= _BREAKS_MAX:
-            node.later(0, node.process.wire.reset, late_us)
+            node.host.on_requests = partial(aim, node)
 
     def _leap(self, decision: Decision, random: Random) -> None:
         """Move all wall clocks so far ahead that all sessions expire, with requests in flight."""
@@ -117,7 +106,7 @@ class BurstNemesis(ClusterNemesis):
         """Move all wall clocks so far ahead that all sessions expire."""
         self.workers.has_expired_sessions = True
         for node in self.site.nodes.values():
-            node.wall_offset_ms += 2 * SESSION_IDLE_MS
+            node.leap_ms += 2 * SESSION_IDLE_MS
 
     def _replace_node(self, random: Random) -> None:
         """Replace a random node, unless the nodes are changing already."""

@@ -29,7 +29,7 @@ class RedisScenario(OperatedCluster):
         super().__init__(settings)
         self.operator.fewest = min(self.count, 3)
 
-    def run(self) -> None:
+    def play(self) -> None:
         """Bootstrap the cluster, use it under faults, let it recover, and check it."""
         site, clients = self.site, self.clients
         self.operator.bootstrap(self.count, self.operator.fewest)

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.sim.scenarios.cluster.computer import Computer
-from ringleader.sim.scenarios.cluster.process import COMMAND_TIMEOUT_S
+from ringleader.sim.scenarios.cluster.operator import COMMAND_TIMEOUT_S
 from ringleader.sim.scenarios.frontend.clients import Clients, Connection
 from ringleader.sim.scenarios.queues.calls import STOPPED, Kind, Queue, QueueCall
 
@@ -68,7 +68,9 @@ class QueueClients(Clients):
 
     def nodes(self) -> list[Computer]:
         """Return the running nodes that know of the queues' database."""
-        return [node for node in self.site.running() if node.process.router.shard_of_database]
+        return [
+            node for node in self.site.running() if node.process.runtime.router.shard_of_database
+        ]
 
     def connect(self, node: Computer, random: Random, subject: Any = None) -> QueueConnection:
         """Open a connection for the queue `subject`, or for a random one."""

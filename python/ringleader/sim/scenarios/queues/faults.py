@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from random import Random
 
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
 from ringleader.runtime.membership.planner import requests
 from ringleader.sim.nemesis import Decision
 from ringleader.sim.scenarios.frontend.faults import BURST_CLIENTS, SPLIT_US, BurstNemesis
@@ -36,11 +38,23 @@ class QueueNemesis(BurstNemesis):
         map = self.site.checker.map
         if len(map.slot_shards) == 1 and random.random() < 0.7:
             self.operator.ask(requests.Split(2))
-            for _ in range(2):
-                self._load_queue(random, QUEUES[1:], SPLIT_US + self._burst_us)
-            self._break_connections(random, 2 * (SPLIT_US + self._burst_us), SPLIT_US)
+            self._load_queue(random, QUEUES[1:], SPLIT_US + self._burst_us)
+            self.site.checker.on_split = partial(self._at_split, random)
         else:
             self._replace_node(random)
+
+    def _at_split(self, random: Random) -> None:
+        """Send requests that the split overtakes, or whose replies are lost before it."""
+        if self._healed:
+            return
+        site = self.site
+        for _ in range(2):
+            self._load_queue(random, QUEUES[1:], 200)
+        self._break_connections(random, 1000, SPLIT_US)
+        site.clock.after(SPLIT_US, lambda _: self._break_connections(random, 4 * SPLIT_US, 0))
+        # This node repeats its requests only after the split.
+        if others := sorted(site.nodes.keys() - {*map(site.checker.leader, (0, MAP_GROUP))}):
+            site.clock.after(1000, self._mute, (site.nodes[random.choice(others)], SPLIT_US))
 
     def _policy(self, decision: Decision, random: Random) -> None:
         """Change the replicas of the queues' database."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from ringleader.runtime.base.replies import INT64_MAX
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.frontend.process import ObservedStore, RedisProcess
@@ -14,8 +16,8 @@ class _QueueStore(ObservedStore):  # type: ignore[misc]
 
     __slots__ = ("_changes",)
 
-    def __init__(self, process: QueueProcess, shard: int) -> None:
-        super().__init__(process, shard)
+    def __init__(self, process: QueueProcess, shard: int, *settings: Any) -> None:
+        super().__init__(process, shard, *settings)
         #: The index of the entry that made the last change, and the number of its changes.
         self._changes = 0, 0
 

@@ -91,24 +91,24 @@ class TransactionNemesis(BurstNemesis):
     def _strike(self, fault: tuple[Computer, int, Random]) -> None:
         """Crash or isolate a node, or lose the replies to all its requests for a while."""
         node, lasts_us, random = fault
-        if self._healed or not node.up:
+        if self._healed or not node.is_serving:
             return
-        kind, wire = random.randrange(3), node.process.wire
+        kind, host = random.randrange(3), node.host
         if kind == 0:
             node.power = random.random() < 0.5
             node.crash(lasts_us)
         elif kind == 1:
             self.isolate(node.id, lasts_us, hears=random.random() < 0.5)
-            node.run(wire.reset, random.choice((0, lasts_us)))
+            node.run(host.break_connections, random.choice((0, lasts_us)))
         else:
             until_us = self.site.clock.now_us + lasts_us
 
             def lose_replies() -> None:
                 if self.site.clock.now_us < until_us and not self._healed:
-                    self._break_after_event(node, 0)
+                    node.later(0, host.break_connections, 0)
 
-            wire.on_call = lose_replies
-            node.run(wire.reset, 0)
+            host.on_requests = lose_replies
+            node.run(host.break_connections, 0)
 
     def _leap(self, decision: Decision, random: Random) -> None:
         """Move all wall clocks ahead so that all sessions expire, or let one of them jump."""
@@ -116,7 +116,7 @@ class TransactionNemesis(BurstNemesis):
             super()._leap(decision, random)
             return
         node = random.choice([*self.site.nodes.values()])
-        node.wall_offset_ms += random.choice((-1, 1, 1)) * random.randrange(JUMP_MS)
+        node.leap_ms += random.choice((-1, 1, 1)) * random.randrange(JUMP_MS)
         self.site.checker.coverage["jumps of one wall clock"] += 1
         self._load(random)
 

@@ -94,9 +94,9 @@ class TransactionProcess(RedisProcess):
         self.on_progress = on_progress
         self._held_count = 0
 
-    def tick(self, count: int) -> None:
-        """Do the node's periodic work, and count its retries, recoveries and waiting splits."""
-        super().tick(count)
+    def poll(self) -> None:
+        """Count the node's retries, recoveries and waiting splits."""
+        super().poll()
         coordinator, coverage = self.state.transactions, self.checker.coverage
         for replica in self.shards.values():
             store = cast("Store", replica.machine)
@@ -107,9 +107,8 @@ class TransactionProcess(RedisProcess):
             coverage["recoveries"] += coordinator.recovery.recovered
             coordinator.retried = coordinator.recovery.recovered = 0
 
-    def turn(self) -> None:
-        """End an event-loop turn, and count the commands that have begun to wait for a lock."""
-        super().turn()
+    def after_turn(self) -> None:
+        """Count the commands that have begun to wait for a lock in this turn."""
         count = 0
         for replica in self.shards.values():
             count += replica.holds.count

@@ -62,7 +62,7 @@ class TransactionScenario(RedisScenario):
         if any(self._records()):
             # Their reports are lost. Simulating the whole wait would take longer than the run.
             for each in self.site.nodes.values():
-                each.wall_offset_ms += RECOVERY_COMMITTED_MS
+                each.leap_ms += RECOVERY_COMMITTED_MS
             self.checker.coverage["runs with lost reports"] += 1
             self.wait(self._records)
         clients = self.clients
