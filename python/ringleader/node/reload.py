@@ -115,9 +115,7 @@ class Reloader:
             if before != now:
                 raise ClusterFileError(f"only a restart turns {what} {'on' if now else 'off'}")
         contexts = TlsContexts.of(config.tls)
-        found = certificates.check_certificate(config, self._node.name)
-        if faults := found.fatal + found.faults:
-            raise ClusterFileError("\n".join(faults))
+        found = certificates.require_certificate(config, self._node.name)
         found.advice += config.warnings()
         return config, contexts, found
 

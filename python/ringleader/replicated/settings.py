@@ -28,7 +28,7 @@ from ringleader.runtime.lifecycle.joining import Join
 from ringleader.runtime.lifecycle.spec import NodeSpec
 from ringleader.runtime.membership import joining
 from ringleader.runtime.membership.map.effective import config_at_start, stored_map
-from ringleader.runtime.monitor.certificates import check_certificate
+from ringleader.runtime.monitor.certificates import require_certificate
 from ringleader.runtime.net import sockets
 from ringleader.runtime.peers.secret_files import tls_in
 from ringleader.services.objects.hosting import client_tls
@@ -153,8 +153,8 @@ def resolve(
     parsed = _with_own_ports(parsed, name, bind, port, http_port)
     if not secrets and not parsed.tls.peers:
         _check_loopback(parsed.nodes)
-    if not secrets and (found := check_certificate(parsed, name)).fatal + found.faults:
-        raise ClusterFileError("\n".join(found.fatal + found.faults))
+    if not secrets:
+        require_certificate(parsed, name)
     _check_recovery(parsed, name, join, replaces, refetch)
     wanted = parsed.replicas if config is not None else replicas
     return Settings(

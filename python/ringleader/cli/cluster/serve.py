@@ -19,7 +19,6 @@ import click
 from ringleader.cli.app import describe_error
 from ringleader.cli.cluster.options import DEFAULT_HELP, cluster_directory
 from ringleader.cli.cluster.serve_class import class_options, refuse_without_class, run_member
-from ringleader.errors import ClusterFileError
 from ringleader.limits import OBJECT_CLIENTS_MAX
 
 if TYPE_CHECKING:
@@ -159,9 +158,7 @@ def _check(spec: NodeSpec) -> tuple[list[str], str]:
         warnings, summary = spec.variables.describe()
         return [*warnings, *sizing.fit(spec.variables.current or written, memory).warnings], summary
     config = effective.config_at_start(written, name, data)
-    node, found = config.node(name), certificates.check_certificate(config, name)
-    if faults := found.fatal + found.faults:
-        raise ClusterFileError("\n".join(faults))
+    node, found = config.node(name), certificates.require_certificate(config, name)
     if (data / identity.FILE_NAME).exists():
         config.check_identity(data, name)
         LockMembership.of(written, data)

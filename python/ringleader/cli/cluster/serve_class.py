@@ -11,6 +11,7 @@ import signal
 import sys
 import traceback
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
@@ -30,6 +31,7 @@ from ringleader.errors import (
 if TYPE_CHECKING:
     from ringleader.replicated import Member, TlsFiles
     from ringleader.runtime.config.environment import Environment
+    from ringleader.runtime.lifecycle.environment import EnvironmentNode
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 
@@ -202,9 +204,11 @@ def run_member(
 ) -> int:
     """Run a member until a signal stops it, and return the exit code.
 
-    `arguments` are passed to `replicate` as they are.
+    `arguments` are passed to `replicate` as they are. If the environment configures the member, a
+    removal does not end it, because its orchestrator would restart it. It waits to be invited.
     """
     from ringleader.replicated import TlsFiles, replicate
+    from ringleader.replicated.from_environment import member_of
     from ringleader.runtime.config import environment
 
     tls = None
@@ -212,30 +216,38 @@ def run_member(
         tls = TlsFiles(ca=tls_ca, cert=tls_cert, key=tls_key)
     elif (tls_ca, tls_cert, tls_key) != (None, None, None):
         raise click.UsageError("Give all of --tls-ca, --tls-cert and --tls-key, or none.")
+    make: Callable[[], tuple[Member[Any], EnvironmentNode | None]]
     if environment.is_selected() and not members and arguments["config"] is None:
-        env = _environment(secret_file, tls, arguments)
-        options = {"client_ca": arguments["client_ca"], "refetch": refetch_label}
-        return _run_from_environment(target, env, check=check, upgrade=upgrade, **options)
-    addresses, secrets, cls = _members(members), read_secrets(secret_file), load_class(target)
-    if tls is not None and secrets:
-        raise click.UsageError(f"Give either --tls-ca or {secret_file or SECRET_VARIABLE}.")
-    with _errors_with_flags():
-        member: Member[Any] = replicate(
-            cls,
-            members=addresses,
-            secret=secrets or None,
-            tls=tls,
-            refetch=refetch_label,
-            **arguments,
+        env, client_ca = _environment(secret_file, tls, arguments), arguments["client_ca"]
+        make = partial(
+            member_of, load_class(target), env, client_ca=client_ca, refetch=refetch_label
         )
-        if check:
+    else:
+        addresses, secrets, cls = _members(members), read_secrets(secret_file), load_class(target)
+        if tls is not None and secrets:
+            raise click.UsageError(f"Give either --tls-ca or {secret_file or SECRET_VARIABLE}.")
+        arguments.update(members=addresses, secret=secrets or None, tls=tls, refetch=refetch_label)
+
+        def make() -> tuple[Member[Any], None]:
+            return replicate(cls, **arguments), None
+
+    with _errors_with_flags(), contextlib.suppress(KeyboardInterrupt):
+        member, node = make()
+        if check and node:
+            warnings, summary = node.describe()
+            lines = "".join(f"warning: {warning}\n" for warning in warnings)
+            click.echo(f"{lines}{target} can be replicated. {summary}")
+        elif check:
             click.echo(f"{target} can be replicated, and the options of {member.name} are valid")
-            return 0
-        with contextlib.suppress(KeyboardInterrupt):
-            _set_up_process("info")
-            with member:
-                return _serve(member, upgrade=upgrade)
-        return 0
+        else:
+            is_signalled = _set_up_process(node.provisional.log_level if node else "info")
+            while True:
+                with member:
+                    code = _serve(member, upgrade=upgrade)
+                if code or not node or is_signalled():
+                    return code
+                member, _ = make()
+    return 0
 
 
 def _environment(
@@ -258,35 +270,6 @@ def _environment(
     return environment.read(
         os.environ | flags, name=name, directory=directory, secret_file=secret_file
     )
-
-
-def _run_from_environment(
-    target: str, env: Environment, *, check: bool, upgrade: bool, **options: str | None
-) -> int:
-    """Run a member that its environment configures until a signal stops it, as `run_member` does.
-
-    A member that is removed does not exit, because its orchestrator would restart it. It waits
-    until an operator invites it again.
-    """
-    from ringleader.replicated.from_environment import member_of
-
-    cls = load_class(target)
-    with _errors_with_flags(), contextlib.suppress(KeyboardInterrupt):
-        member: Member[Any]
-        member, node = member_of(cls, env, **options)
-        if check:
-            warnings, summary = node.describe()
-            lines = "".join(f"warning: {warning}\n" for warning in warnings)
-            click.echo(f"{lines}{target} can be replicated. {summary}")
-            return 0
-        is_signalled = _set_up_process(node.provisional.log_level)
-        while True:
-            with member:
-                code = _serve(member, upgrade=upgrade)
-            if code or is_signalled():
-                return code
-            member, _ = member_of(cls, env, **options)
-    return 0
 
 
 def _set_up_process(log_level: str) -> Callable[[], bool]:

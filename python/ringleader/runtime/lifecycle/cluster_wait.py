@@ -16,13 +16,11 @@ repeated. Meanwhile the HTTP port reports that the node is alive but not ready, 
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
 import math
-import threading
-from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from ringleader._internal.threads import start_thread
 from ringleader.errors import ClusterFileError, FormatError, RefusedError, UnreachableError
 from ringleader.runtime.admission import QUIET_WAIT_S
 from ringleader.runtime.config.cluster import PORTS
@@ -133,7 +131,8 @@ class ClusterWait:
             await asyncio.sleep(min(max(_PAUSE_S_MIN, (now_s - began_s) / 10), _PAUSE_S_MAX))
         if self._record and self._record.backup and not self._refetch:
             self._why = "it is restoring a backup"
-            await _in_daemon_thread(self._node.restore, self._record)
+            restore = partial(self._node.restore, self._record)
+            await asyncio.wrap_future(start_thread(restore, "restore"))  # it delays no exit
             self._logger.warning("restored a backup", file=self._env.backup)
 
     async def _round(self) -> str:
@@ -298,19 +297,3 @@ def _difference(mine: BootstrapRecord, theirs: BootstrapRecord) -> str:
         for it in (mine, theirs)
     )
     return variable_of("nodes") if first != second else ""
-
-
-async def _in_daemon_thread(function: Callable[..., None], *args: object) -> None:
-    """Call a function that blocks, in a thread that does not delay the end of the process."""
-    result: concurrent.futures.Future[None] = concurrent.futures.Future()
-    result.set_running_or_notify_cancel()
-
-    def run() -> None:
-        try:
-            function(*args)
-            result.set_result(None)
-        except Exception as error:
-            result.set_exception(error)
-
-    threading.Thread(target=run, name="cluster wait", daemon=True).start()
-    await asyncio.wrap_future(result)

@@ -87,9 +87,7 @@ class EnvironmentNode:
             self._use_backup(open_backup)
         self.provisional = provisional(self.env, may_bootstrap=may_bootstrap)
         if not env.secrets:
-            found = certificates.check_certificate(self.provisional, env.name)
-            if faults := found.fatal + found.faults:
-                raise ClusterFileError("\n".join(faults))
+            certificates.require_certificate(self.provisional, env.name)
         self.current = None
         if load := self.loader(refetch):
             self.current = config_at_start(load(), env.name, env.directory, refetch=refetch)

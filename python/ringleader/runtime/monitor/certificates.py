@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from ringleader.errors import ClusterFileError
 from ringleader.runtime.config.cluster import ClusterConfig, Tls
 from ringleader.runtime.monitor.verdict import SOON_DAYS
 from ringleader.runtime.net import tls
@@ -82,6 +83,14 @@ def check_certificate(config: ClusterConfig, name: str) -> CertificateProblems:
         _check_expiry(f"tls.cert: {settings.cert}", [certificate], found)
         if settings.ca:
             _check_expiry(f"tls.ca: {settings.ca}", _signers(settings), found)
+    return found
+
+
+def require_certificate(config: ClusterConfig, name: str) -> CertificateProblems:
+    """Check as `check_certificate` does, but raise ClusterFileError if anybody would refuse it."""
+    found = check_certificate(config, name)
+    if faults := found.fatal + found.faults:
+        raise ClusterFileError("\n".join(faults))
     return found
 
 
