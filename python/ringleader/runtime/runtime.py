@@ -196,6 +196,7 @@ class Runtime:
             config.limits.patience_ms / 1000,
             self.peers.scheduler,
             self.level,
+            host.random_bytes,
         )
         self.router.requests.wake = self.wake
         self.observer = NodeObserver(config, logger, self.router, self.peers)

@@ -20,7 +20,6 @@ pipeline would cost a round trip of its own.
 
 from __future__ import annotations
 
-import os
 import struct
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
@@ -261,7 +260,9 @@ class StreamRelay:
         now_s: Callable[[], float],
         scheduler: Scheduler,
         level: Level | None,
+        random_bytes: Callable[[int], bytes],
     ) -> None:
+        self._random_bytes = random_bytes
         self._call = call
         self.connected = connected
         self._now_s = now_s
@@ -290,7 +291,7 @@ class StreamRelay:
             return stream.whole()
         if len(self.exported) >= STREAMS_SERVED_MAX:
             return _TOO_MANY_AFTER_WRITE if stream.kind in PACKED_KINDS else _TOO_MANY
-        id = os.urandom(16)  # means nothing after a restart
+        id = self._random_bytes(16)  # means nothing after a restart
         self.exported[id] = source = _ExportedStream(stream, self._now_s)
         self._exported_bytes += source.held_bytes
         return StreamHandle(

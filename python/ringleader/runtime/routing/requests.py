@@ -13,7 +13,6 @@ docs/design/queues.md gives the reasons, and `request_ids.py` the commands that 
 
 from __future__ import annotations
 
-import os
 from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -52,6 +51,7 @@ class RequestRouter(PendingRouter, Protocol):
     local_replicas: list[Replica | None]
     shard_count: int
     shard_of_database: dict[int, int]
+    random_bytes: Callable[[int], bytes]
 
     def generation_of(self, number: int) -> int:
         """Return the generation by which a shard's commands are routed."""
@@ -91,9 +91,9 @@ class _Session:
         "waiting",
     )
 
-    def __init__(self, now_s: float) -> None:
+    def __init__(self, now_s: float, nonce: bytes) -> None:
         self.number: int | None = None
-        self.nonce = os.urandom(NONCE.size)
+        self.nonce = nonce
         self.is_opening = self.is_sending = False
         self.last = 0
         self.unsettled: dict[int, None] = {}
@@ -386,7 +386,9 @@ class Requests:
         now_s = self._router.clock.now_s()
         session = self._sessions.get(request.shard)
         if session is None or now_s - session.used_s > _RENEW_S:
-            session = self._sessions[request.shard] = _Session(now_s)
+            session = self._sessions[request.shard] = _Session(
+                now_s, self._router.random_bytes(NONCE.size)
+            )
         session.used_s = now_s
         request.session = session
         session.waiting.append(request)

@@ -53,6 +53,7 @@ from ringleader.runtime.groups.routing import (
     Origin,
     ReplyWaiter,
 )
+from ringleader.runtime.host import SYSTEM
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.peer import Responder
 from ringleader.runtime.routing import freshness, nearest, pipelines
@@ -124,7 +125,9 @@ class Router:
         timeout_s: float,
         scheduler: Scheduler | None = None,
         level: Level | None = None,
+        random_bytes: Callable[[int], bytes] = SYSTEM.random_bytes,
     ) -> None:
+        self.random_bytes = random_bytes
         self.name = name
         self.peers = peers
         self.leaders = leaders = LeaderCache(name, nodes_of_shard, peers)
@@ -141,7 +144,9 @@ class Router:
         self.clock = clock
         self.timeout_s = timeout_s
         self.scheduler = scheduler or Scheduler()
-        self.relay = StreamRelay(peers.call, peers.connected, clock.now_s, self.scheduler, level)
+        self.relay = StreamRelay(
+            peers.call, peers.connected, clock.now_s, self.scheduler, level, random_bytes
+        )
         self.nearest = nearest.NearestReads(leaders, commands, self.relay.pack)
         self.leader_calls = LeaderCalls(leaders)
         self._refresher = freshness.Refresher(leaders)

@@ -230,7 +230,9 @@ def test_a_long_array_is_a_stream_only_from_level_five_on(level: int) -> None:
 
 
 def collected(pieces: list[bytes], count: int) -> Any:
-    reader = relay.StreamRelay(lambda *_: True, lambda _: True, lambda: 0.0, Scheduler(), None)
+    reader = relay.StreamRelay(
+        lambda *_: True, lambda _: True, lambda: 0.0, Scheduler(), None, bytes
+    )
     stream = reader.open_remote("a", [], bytes(16) + count.to_bytes(8, "little") + b"a")
     stream.pieces = lambda: iter(pieces)
     return finished(reader.collected(stream))[1]
