@@ -23,13 +23,7 @@ from ringleader.node.console.tasks import CachedResult, Steps, TaskRunner
 from ringleader.runtime.config.cluster import NodeConfig
 from ringleader.runtime.monitor.causes import LATE
 from ringleader.runtime.monitor.collect import ANSWER_SECONDS, fetch_page
-from ringleader.runtime.monitor.health import (
-    LocalDatabaseStatus,
-    LocalNodeStatus,
-    LocksStatus,
-    ShardStatus,
-)
-from ringleader.runtime.monitor.state import ReplicaStates
+from ringleader.runtime.monitor.health import LocalNodeStatus, ShardStatus, StatusSample
 from ringleader.runtime.peers import admin
 from ringleader.runtime.runtime import Runtime
 
@@ -45,19 +39,6 @@ WAIT_S: Final = 0.5
 FRESH_S: Final = 3.0
 #: Latencies cover about this number of seconds, and rates cover at most that.
 WINDOW_S: Final = 10.0
-
-
-class StatusSample(LocalNodeStatus, total=False):
-    """A node's status, with the node's monotonic time when it was taken (`at_s`), its number of
-    `requests`, its `http_port`, and the histogram of its write latencies (`write_counts`)."""
-
-    at_s: float
-    requests: int
-    http_port: int
-    write_counts: list[int]
-    locks: LocksStatus | None  # inherited, but on Python 3.14 msgspec looks the name up here
-    replica_states: ReplicaStates  # likewise
-    databases: list[LocalDatabaseStatus]  # likewise
 
 
 _SAMPLE = msgspec.json.Decoder(StatusSample)

@@ -279,6 +279,17 @@ class LocalNodeStatus(TypedDict, total=False):
     disk_silent_s: float
 
 
+# It must stay in this module: on Python 3.14, msgspec looks up the types of inherited keys here.
+class StatusSample(LocalNodeStatus, total=False):
+    """A node's status, with the node's monotonic time when it was taken (`at_s`), its number of
+    `requests`, its `http_port`, and the histogram of its write latencies (`write_counts`)."""
+
+    at_s: float
+    requests: int
+    http_port: int
+    write_counts: list[int]
+
+
 def node_state(status: LocalNodeStatus) -> NodeState:
     """Convert the status of a node of any release into the `NodeState` that health checks use."""
     transactions = status.get("transactions")
