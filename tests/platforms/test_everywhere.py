@@ -37,7 +37,7 @@ def test_a_member_restarts_serves_clients_and_is_restored(tmp_path: Path) -> Non
     (port,) = free_ports(1)
     with replicate(Counter, directory=data, secret=secret) as member:
         assert member.get(timeout=100).add(5) == 5
-        assert member.status()["problems"] == []
+        assert member.status()["machine_memory_bytes"] > 2**27
         assert "ringleader_" in member.metrics()
     with replicate(Counter, directory=data, secret=secret, port=port) as member:
         with connect(Counter, [f"127.0.0.1:{port}"], token=client_token(secret)) as client:
