@@ -42,6 +42,17 @@ cdef extern from "pyarrays.h":
 cdef extern from "Python.h":
     dict _PyDict_NewPresized(Py_ssize_t count)  # Cython calls it too, for large literals
 
+cdef extern from *:
+    """
+    /* Without a GIL, the threads that call a method then do not count references to it. */
+    #if defined(Py_GIL_DISABLED) && PY_VERSION_HEX >= 0x030E0000
+    #define rl_defer_counting(function) (void)PyUnstable_Object_EnableDeferredRefcount(function)
+    #else
+    #define rl_defer_counting(function)
+    #endif
+    """
+    void rl_defer_counting(object function) noexcept
+
 cdef enum:
     RANK_SORT_KEYS_MAX = 16  # a multiple of 4
 
@@ -64,6 +75,7 @@ cdef object _wrapping(direct, general):
     for name in ("__module__", "__name__", "__qualname__", "__doc__", "__annotations__"):
         setattr(direct, name, getattr(general, name))
     direct.__wrapped__ = general
+    rl_defer_counting(direct)
     return direct
 
 
