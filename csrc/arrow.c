@@ -88,6 +88,16 @@ static size_t first_null(const rl_arrow_values *values, size_t at, size_t count)
     return count;
 }
 
+RL_INLINE int is_null(const rl_arrow_values *values, size_t at) {
+    return first_null(values, at, 1) == 0;
+}
+
+/* first_null(), unless the column keeps its nulls. */
+static size_t first_refused(const rl_arrow *column, const rl_arrow_values *values, size_t at,
+                            size_t count) {
+    return column->keeps_nulls ? count : first_null(values, at, count);
+}
+
 /* Negative offsets become huge, which no `last` reaches. */
 RL_INLINE uint64_t load_offset(const uint8_t *cells, size_t i, size_t width) {
     if (width == 4) {
@@ -208,7 +218,7 @@ static size_t read_spans(const rl_arrow_layout *layout, const rl_arrow_values *v
 static size_t read_indices(const rl_arrow *column, const rl_arrow_chunk *chunk, size_t at,
                            size_t count, uint64_t *indices, int *error) {
     const rl_arrow_layout *layout = &column->type.indices;
-    size_t intact = first_null(&chunk->indices, at, count);
+    size_t intact = first_refused(column, &chunk->indices, at, count);
     if (intact < count) *error = RL_KEYS_NULL;
     count = intact;
     rl_widen(chunk->indices.cells + layout->width * at, (ptrdiff_t)layout->width, count,
@@ -221,7 +231,7 @@ static size_t read_indices(const rl_arrow *column, const rl_arrow_chunk *chunk, 
         for (count = 0; indices[count] < length; count++) continue;
         *error = RL_KEYS_CORRUPT;
     }
-    if (chunk->values.validity != NULL) {
+    if (chunk->values.validity != NULL && !column->keeps_nulls) {
         for (size_t i = 0; i < count; i++) {
             if (first_null(&chunk->values, (size_t)indices[i], 1) == 1) continue;
             *error = RL_KEYS_NULL;
@@ -248,6 +258,12 @@ static const rl_arrow_chunk *find_chunk(const rl_arrow *column, size_t index) {
     return chunk;
 }
 
+/* Whether key `at` of the chunk is a null that is kept. Its view or its index may be anything. */
+static int is_kept_null(const rl_arrow *column, const rl_arrow_chunk *chunk, size_t at) {
+    const int has_indices = column->type.indices.kind != RL_ARROW_NONE;
+    return column->keeps_nulls && is_null(has_indices ? &chunk->indices : &chunk->values, at);
+}
+
 static size_t chunk_spans(const rl_arrow *column, const rl_arrow_chunk *chunk, size_t at,
                           size_t count, rl_span *out, int *error) {
     const rl_arrow_layout *layout = &column->type.values;
@@ -257,7 +273,7 @@ static size_t chunk_spans(const rl_arrow *column, const rl_arrow_chunk *chunk, s
         intact = read_indices(column, chunk, at, count, indices, error);
         read = read_spans(layout, &chunk->values, 0, indices, intact, out);
     } else {
-        intact = first_null(&chunk->values, at, count);
+        intact = first_refused(column, &chunk->values, at, count);
         if (intact < count) *error = RL_KEYS_NULL;
         read = read_spans(layout, &chunk->values, at, NULL, intact, out);
     }
@@ -270,7 +286,8 @@ static size_t column_spans(const rl_keys *keys, size_t lo, size_t count, rl_span
     const rl_arrow *column = (const rl_arrow *)keys;
     const rl_arrow_chunk *chunk = find_chunk(column, lo);
     size_t done = 0;
-    for (; done < count; chunk++) {
+    while (done < count) {
+        if (lo + done == chunk->start + chunk->length) chunk++;
         size_t at = lo + done - chunk->start;
         size_t part = chunk->length - at;
         if (part > count - done) part = count - done;
@@ -278,6 +295,10 @@ static size_t column_spans(const rl_keys *keys, size_t lo, size_t count, rl_span
         size_t read = chunk_spans(column, chunk, at, part, out + done, &error);
         done += read;
         if (RL_LIKELY(read == part)) continue;
+        if (is_kept_null(column, chunk, at + read)) {
+            out[done++] = (rl_span){(const uint8_t *)"", 0};
+            continue;
+        }
         /* The keys before it come first; the next call then starts at the one that fails. */
         if (done > 0) return done;
         scratch->error = error;
@@ -291,7 +312,7 @@ static size_t chunk_words(const rl_arrow *column, const rl_arrow_chunk *chunk, s
                           size_t count, uint64_t *out, int *error) {
     const rl_arrow_layout *layout = &column->type.values;
     if (column->type.indices.kind == RL_ARROW_NONE) {
-        size_t intact = first_null(&chunk->values, at, count);
+        size_t intact = first_refused(column, &chunk->values, at, count);
         if (intact < count) *error = RL_KEYS_NULL;
         rl_widen(chunk->values.cells + layout->width * at, (ptrdiff_t)layout->width, intact,
                  layout->width, layout->is_signed, 0, out);
@@ -309,12 +330,14 @@ static const uint64_t *column_words(const rl_keys *keys, size_t lo, size_t count
                                     rl_scratch *scratch) {
     const rl_arrow *column = (const rl_arrow *)keys;
     const rl_arrow_chunk *chunk = find_chunk(column, lo);
-    if (!column->can_fail && column->type.values.width == 8 &&
+    const int is_plain = column->keeps_nulls && column->type.indices.kind == RL_ARROW_NONE;
+    if ((!column->can_fail || is_plain) && column->type.values.width == 8 &&
         count <= chunk->length - (lo - chunk->start)) {
         const uint8_t *cells = chunk->values.cells + 8 * (lo - chunk->start);
         if ((uintptr_t)cells % sizeof(uint64_t) == 0) return (const uint64_t *)(const void *)cells;
     }
-    for (size_t done = 0; done < count; chunk++) {
+    for (size_t done = 0; done < count;) {
+        if (lo + done == chunk->start + chunk->length) chunk++;
         size_t at = lo + done - chunk->start;
         size_t part = chunk->length - at;
         if (part > count - done) part = count - done;
@@ -322,11 +345,67 @@ static const uint64_t *column_words(const rl_keys *keys, size_t lo, size_t count
         size_t read = chunk_words(column, chunk, at, part, buffer + done, &error);
         done += read;
         if (RL_LIKELY(read == part)) continue;
+        if (is_kept_null(column, chunk, at + read)) {
+            buffer[done++] = 0;
+            continue;
+        }
         scratch->error = error;
         scratch->error_index = lo + done;
         return NULL;
     }
     return buffer;
+}
+
+RL_INLINE void mark_row(uint32_t *out, size_t row, size_t width) {
+    for (size_t r = 0; r < width; r++) out[row * width + r] = UINT32_MAX;
+}
+
+/* The place of the lowest bit of `bits`, which is not 0. */
+RL_INLINE size_t lowest_bit(uint64_t bits) {
+#if defined(__GNUC__)
+    return (size_t)__builtin_ctzll(bits);
+#else
+    size_t place = 0;
+    while (!(bits >> place & 1)) place++;
+    return place;
+#endif
+}
+
+RL_INLINE void mark_invalid(const rl_arrow_values *values, size_t count, uint32_t *out,
+                            size_t width) {
+    size_t i = 0;
+    if (values->validity == NULL) return;
+    for (; i < count && (values->offset + i) % 8 != 0; i++)
+        if (is_null(values, i)) mark_row(out, i, width);
+    for (; count - i >= 64; i += 64) {
+        uint64_t nulls = ~rl_load64(values->validity + (values->offset + i) / 8);
+        for (; nulls != 0; nulls &= nulls - 1) mark_row(out, i + lowest_bit(nulls), width);
+    }
+    for (; i < count; i++)
+        if (is_null(values, i)) mark_row(out, i, width);
+}
+
+void rl_arrow_mark_nulls(const rl_arrow *column, uint32_t *out, size_t width) {
+    const rl_arrow_layout *indices = &column->type.indices;
+    for (size_t c = 0; c < column->chunk_count; c++) {
+        const rl_arrow_chunk *chunk = column->chunks + c;
+        const int has_indices = indices->kind != RL_ARROW_NONE;
+        const rl_arrow_values *rows = has_indices ? &chunk->indices : &chunk->values;
+        uint32_t *to = out + chunk->start * width;
+        if (width == 1) {
+            mark_invalid(rows, chunk->length, to, 1);
+        } else {
+            mark_invalid(rows, chunk->length, to, width);
+        }
+        if (!has_indices || chunk->values.validity == NULL) continue;
+        for (size_t i = 0; i < chunk->length; i++) { /* the dictionary has nulls too */
+            uint64_t index;
+            rl_widen(rows->cells + indices->width * i, (ptrdiff_t)indices->width, 1, indices->width,
+                     indices->is_signed, 0, &index);
+            if (index < chunk->values.length && is_null(&chunk->values, (size_t)index))
+                mark_row(to, i, width);
+        }
+    }
 }
 
 /* --- construction -------------------------------------------------------------------------- */

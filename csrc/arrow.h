@@ -95,6 +95,7 @@ typedef struct rl_arrow {
     size_t chunk_count;
     size_t chunk_capacity;
     int can_fail; /* some key may be null or damaged */
+    int keeps_nulls; /* a null reads as any key, and is no error */
 } rl_arrow;
 
 enum {
@@ -115,6 +116,9 @@ void rl_arrow_init(rl_arrow *column, const rl_arrow_type *type);
  * failure.  Returns RL_KEYS_OK; RL_KEYS_CORRUPT with *what saying what is wrong; RL_KEYS_NULL
  * where a table's row is null (*index has its place in the column); RL_KEYS_NO_MEMORY. */
 int rl_arrow_add(rl_arrow *column, struct ArrowArray *array, const char **what, size_t *index);
+
+/* Set all bits of the `width` cells of out[i * width ...] for each key i that is null. */
+void rl_arrow_mark_nulls(const rl_arrow *column, uint32_t *out, size_t width);
 
 /* Whether any of the column's buffers meets [address, address + size). */
 int rl_arrow_overlaps(const rl_arrow *column, uintptr_t address, size_t size);

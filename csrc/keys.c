@@ -327,6 +327,20 @@ void rl_cells_init_bytes(rl_cells *cells, const void *data, size_t count, ptrdif
     cells->keys.spans = byte_spans;
 }
 
+static size_t whole_spans(const rl_keys *keys, size_t lo, size_t count, rl_span *out,
+                          rl_scratch *scratch) {
+    const rl_cells *cells = (const rl_cells *)keys;
+    for (size_t i = 0; i < count; i++)
+        out[i] = (rl_span){cells->data + (ptrdiff_t)(lo + i) * cells->stride, cells->width};
+    return count;
+}
+
+void rl_cells_init_whole(rl_cells *cells, const void *data, size_t count, ptrdiff_t stride,
+                         size_t width) {
+    cells_init(cells, data, count, stride, width);
+    cells->keys.spans = whole_spans;
+}
+
 void rl_cells_init_text(rl_cells *cells, const void *data, size_t count, ptrdiff_t stride,
                         size_t width, int is_swapped) {
     cells_init(cells, data, count, stride, width);

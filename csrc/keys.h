@@ -79,6 +79,9 @@ void rl_cells_init_ints(rl_cells *cells, const void *data, size_t count, ptrdiff
 /* Bytes, as in NumPy's S: trailing zero bytes are padding. */
 void rl_cells_init_bytes(rl_cells *cells, const void *data, size_t count, ptrdiff_t stride,
                          size_t width);
+/* Bytes, as in NumPy's V: all of them count. */
+void rl_cells_init_whole(rl_cells *cells, const void *data, size_t count, ptrdiff_t stride,
+                         size_t width);
 /* Text in UCS-4, as in NumPy's U: trailing zeros are padding; width is a multiple of 4. */
 void rl_cells_init_text(rl_cells *cells, const void *data, size_t count, ptrdiff_t stride,
                         size_t width, int is_swapped);

@@ -29,6 +29,37 @@ typedef struct rl_table_calls {
     PyObject *(*name)(PyObject *table, uint32_t position);
 } rl_table_calls;
 
+/* A few keys of plain ASCII text, for which opening a `Column` would cost more than the lookups. */
+#define RL_FEW_TEXTS_MAX 32
+typedef struct rl_few_texts {
+    rl_keys keys;
+    rl_span spans[RL_FEW_TEXTS_MAX];
+} rl_few_texts;
+
+static inline size_t rl_few_texts_spans(const rl_keys *keys, size_t lo, size_t count, rl_span *out,
+                                        rl_scratch *scratch) {
+    for (size_t i = 0; i < count; i++) out[i] = ((const rl_few_texts *)keys)->spans[lo + i];
+    return count;
+}
+
+/* Returns whether `keys`, exactly a list or a tuple, is such a column, and then fills `few`.
+ * Its spans are borrowed, so no Python code may run while they are in use. */
+static inline int rl_few_texts_init(rl_few_texts *few, PyObject *keys) {
+#ifdef Py_GIL_DISABLED
+    if (PyList_CheckExact(keys)) return 0; /* another thread may drop its items */
+#endif
+    const Py_ssize_t count = PySequence_Fast_GET_SIZE(keys);
+    PyObject **items = PySequence_Fast_ITEMS(keys);
+    if (count > RL_FEW_TEXTS_MAX) return 0;
+    for (Py_ssize_t i = 0; i < count; i++) {
+        if (!PyUnicode_CheckExact(items[i]) || !PyUnicode_IS_COMPACT_ASCII(items[i])) return 0;
+        few->spans[i].data = (const uint8_t *)((PyASCIIObject *)items[i] + 1);
+        few->spans[i].size = (size_t)PyUnicode_GET_LENGTH(items[i]);
+    }
+    few->keys = (rl_keys){.count = (size_t)count, .needs_gil = 1, .spans = rl_few_texts_spans};
+    return 1;
+}
+
 /* The decimal text of `number`, as a new str. */
 static inline PyObject *rl_decimal(uint32_t number) {
     Py_ssize_t length = 1;

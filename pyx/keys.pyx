@@ -27,13 +27,13 @@ from cpython.sequence cimport PySequence_Fast_GET_SIZE, PySequence_Fast_ITEMS
 from cpython.tuple cimport PyTuple_GET_SIZE
 from cpython.unicode cimport PyUnicode_CheckExact
 from libc.stddef cimport ptrdiff_t, size_t
-from libc.stdint cimport uint8_t, uint64_t, uintptr_t
+from libc.stdint cimport uint8_t, uint32_t, uint64_t, uintptr_t
 from libc.string cimport memcpy, memset
 
 from csrc.arrow cimport (
     ArrowArray, ArrowArrayStream, ArrowSchema, RL_ARROW_COLUMNS, RL_ARROW_OK, RL_ARROW_REFUSED,
-    rl_arrow, rl_arrow_add, rl_arrow_free, rl_arrow_init, rl_arrow_overlaps, rl_arrow_type,
-    rl_arrow_type_init,
+    rl_arrow, rl_arrow_add, rl_arrow_free, rl_arrow_init, rl_arrow_mark_nulls, rl_arrow_overlaps,
+    rl_arrow_type, rl_arrow_type_init,
 )
 from csrc.base cimport rl_store64
 from csrc.direct cimport RL_COLUMN_CALLS_CAPSULE, rl_column_calls
@@ -41,11 +41,11 @@ from csrc.hash cimport rl_span
 from csrc.keys cimport (
     RL_BLOCK_KEYS, RL_KEYS_CAPSULE, RL_KEYS_CORRUPT, RL_KEYS_NO_MEMORY, RL_KEYS_NULL, RL_KEYS_OK,
     RL_KEYS_PYTHON_ERROR, RL_KEYS_SURROGATE, rl_cells, rl_cells_init_bytes, rl_cells_init_ints,
-    rl_cells_init_text, rl_keys, rl_scratch, rl_scratch_free,
+    rl_cells_init_text, rl_cells_init_whole, rl_keys, rl_scratch, rl_scratch_free,
 )
 from csrc.pycolumn cimport (
-    RL_FREE_THREADED, rl_objects, rl_objects_init, rl_objects_pending, rl_strings, rl_strings_init,
-    rl_tuple_cells,
+    RL_FREE_THREADED, rl_objects, rl_objects_init, rl_objects_mark_nulls, rl_objects_pending,
+    rl_strings, rl_strings_init, rl_tuple_cells,
 )
 from csrc.pykey cimport rl_key_release, rl_key_room, rl_key_span, rl_pykey_init
 
@@ -194,6 +194,22 @@ cdef class Column:
         cdef bint shared = self.overlaps(<uintptr_t>view.buf, <size_t>view.len)
         PyBuffer_Release(&view)
         return shared
+
+    def keep_nulls(self):
+        self._arrow.keeps_nulls = self._objects.keeps_nulls = True
+
+    def mark_nulls(self, uint32_t[:, ::1] out not None):
+        cdef size_t width = <size_t>out.shape[1]
+        if <size_t>out.shape[0] != self._keys.count:
+            raise ValueError(f"out has {out.shape[0]} rows, not {self._keys.count}")
+        if self._keys.count == 0 or width == 0:
+            return
+        if self._keys == &self._arrow.keys:
+            with nogil:
+                rl_arrow_mark_nulls(&self._arrow, &out[0, 0], width)
+        elif self._keys == &self._objects.keys:
+            if rl_objects_mark_nulls(&self._objects, &out[0, 0], width) != 0:
+                raise ColumnError("the list of keys changed its size while it was read")
 
     def raise_error(self, int code, Py_ssize_t index):
         cdef PyObject *pending
@@ -372,7 +388,8 @@ cdef class Column:
                     f"a structured array is not one column of keys; pick one field of {names}, "
                     "as in keys[name]"
                 )
-            return self._from_tuple(PyList_AsTuple(keys.tolist()))  # zeros at the end count
+            rl_cells_init_whole(&self._cells, data, count, stride, width)
+            self.can_fail = False
         else:
             raise KeyTypeError(
                 f"an array of {(<object>keys).dtype.name} has no defined key bytes; "

@@ -19,7 +19,8 @@ from libc.stdint cimport UINT32_MAX, UINT64_MAX, uint32_t, uint64_t, uintptr_t
 from libc.string cimport memcpy, memset
 
 from csrc.direct cimport (
-    RL_COLUMN_CALLS_CAPSULE, RL_TABLE_CALLS_CAPSULE, rl_column_calls, rl_table_calls,
+    RL_COLUMN_CALLS_CAPSULE, RL_FEW_TEXTS_MAX, RL_TABLE_CALLS_CAPSULE, rl_column_calls,
+    rl_few_texts, rl_few_texts_init, rl_table_calls,
 )
 from csrc.excluding cimport rl_prepared_table
 from csrc.keys cimport RL_BLOCK_KEYS, rl_keys, rl_scratch, rl_scratch_free
@@ -134,9 +135,7 @@ cdef class DirectPath:
 
     cdef object _open(self, Call *call, keys, threads, nulls):
         """Complete `call` and return the keys' `Column`, or None if the path is not direct."""
-        if call.table == NULL:
-            return None
-        if not (type(threads) is int and threads == 1 and type(nulls) is str and nulls == "refuse"):
+        if not _is_direct(call, threads, nulls):
             return None
         if not (type(keys) is list or type(keys) is tuple or rl_is_array(keys)):
             return None
@@ -145,6 +144,23 @@ cdef class DirectPath:
         except (KeyTypeError, ColumnError):  # an empty array may have any type
             return None
         return column if call.keys.count <= UINT32_MAX else None
+
+
+cdef inline bint _is_direct(const Call *call, threads, nulls) except -1:
+    if call.table == NULL or type(threads) is not int or type(nulls) is not str:
+        return False
+    return threads == 1 and <str>nulls == "refuse"
+
+
+cdef inline Py_ssize_t _find_few(const Call *call, table, keys, uint32_t *out) noexcept:
+    """`_find` for a few texts. Returns their number, or -1 for any other keys and on an error."""
+    cdef rl_few_texts few
+    cdef rl_scratch scratch = rl_scratch(NULL, 0, 0, 0)
+    if not (type(keys) is list or type(keys) is tuple) or not rl_few_texts_init(&few, keys):
+        return -1
+    if not call.table.owners(table, &few.keys, out, 0, few.keys.count, &scratch):
+        return -1
+    return <Py_ssize_t>few.keys.count
 
 
 def _lookup(DirectPath path, general):
@@ -171,14 +187,19 @@ def _lookup_names(DirectPath path, general):
     def lookup_names(self, keys, *, to=None, threads=1, nulls="refuse", exclude=None):
         cdef Call call
         cdef uint32_t *positions
+        cdef uint32_t few[RL_FEW_TEXTS_MAX]
+        cdef Py_ssize_t count
         if to is None or (type(to) is str and <str>to == "numpy"):
             table = path._table_of(&call, self, exclude)
+            count = _find_few(&call, table, keys, few) if _is_direct(&call, threads, nulls) else -1
+            if count >= 0:
+                return _names(&call, table, few, <size_t>count)
             column = path._open(&call, keys, threads, nulls)
             if column is not None:
                 positions = <uint32_t *>_allocate(call.keys.count * sizeof(uint32_t))
                 try:
                     _find(&call, self, table, column, positions)
-                    return _names(&call, table, positions)
+                    return _names(&call, table, positions, call.keys.count)
                 finally:
                     PyMem_Free(positions)
         return general(self, keys, to=to, threads=threads, nulls=nulls, **_option(exclude))
@@ -277,14 +298,15 @@ cdef int _find_with(kernel, column, size_t count, uint32_t *out) except -1:
     return 0
 
 
-cdef object _names(const Call *call, table, const uint32_t *positions):
+cdef object _names(const Call *call, table, const uint32_t *positions, size_t count):
     """The names at these positions, as an array of objects."""
-    cdef size_t count = call.keys.count, at
+    cdef size_t at, node_count = count + 1
     cdef list known
-    cdef size_t node_count = <size_t>len(table if call.is_snapshot else table.nodes)
+    if count > RL_BLOCK_KEYS:
+        node_count = <size_t>len(table if call.is_snapshot else table.nodes)
     names = rl_array_new(count, NPY_OBJECT)
     # A numbered bucket creates its name each time. In a long column, equal names share one str.
-    if count > RL_BLOCK_KEYS and node_count <= count:
+    if node_count <= count:
         known = [call.table.name(table, <uint32_t>at) for at in range(node_count)]
         for at in range(count):
             rl_array_put(names, at, known[positions[at]])

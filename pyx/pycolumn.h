@@ -19,6 +19,7 @@ typedef struct rl_objects {
     const uint8_t *cells; /* PyObject pointers, maybe unaligned */
     ptrdiff_t stride;
     Py_ssize_t first;     /* the position of key 0, for errors */
+    int keeps_nulls;      /* None reads as the empty key, and is no error */
     PyObject *size_error; /* the exception type for a list that changes its size */
     PyObject *pending;    /* the exception behind the last RL_KEYS_PYTHON_ERROR; owned, until it
                            * is raised: it would keep this column alive through its traceback */
@@ -165,6 +166,11 @@ RL_INLINE size_t rl_objects_walk(const rl_objects *column, const uint8_t *cells,
                 out[i].size = (size_t)PyBytes_GET_SIZE(key);
                 continue;
             }
+            if (key == Py_None && column->keeps_nulls) {
+                out[i].data = (const uint8_t *)"";
+                out[i].size = 0;
+                continue;
+            }
             if (PyLong_CheckExact(key) && RL_LIKELY(scratch->capacity - used >= sizeof(uint64_t))) {
                 int overflow;
                 long long word = PyLong_AsLongLongAndOverflow(key, &overflow);
@@ -227,6 +233,22 @@ static void rl_objects_init(rl_objects *column, PyObject *list, const void *cell
     column->stride = stride;
     column->first = first;
     column->size_error = size_error;
+}
+
+/* Set all bits of out[i * width ...] for each key i that is None. -1 if a list changed its size. */
+static int rl_objects_mark_nulls(const rl_objects *column, uint32_t *out, size_t width) {
+    const uint8_t *cells = column->cells;
+    const size_t count = column->keys.count;
+    const ptrdiff_t stride = column->stride;
+    if (column->list != NULL) {
+        if ((size_t)PyList_GET_SIZE(column->list) != count) return -1;
+        cells = (const uint8_t *)((PyListObject *)column->list)->ob_item;
+    }
+    for (size_t r = 0; r < width; r++)
+        for (size_t i = 0; i < count; i++)
+            out[i * width + r] |=
+                0 - (uint32_t)(rl_object_at(cells + (ptrdiff_t)i * stride) == Py_None);
+    return 0;
 }
 
 /* A tuple never changes and keeps its items in place. */

@@ -10,7 +10,7 @@ import array
 import sys
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from importlib import import_module
 from typing import Any, ClassVar
 
@@ -22,6 +22,8 @@ from ringleader.errors import KeyTypeError, MissingExtra
 
 Column = kernels.keys.Column
 
+#: The types of Arrow that have offsets, and the size of one.
+_OFFSET_BYTES = {"string": 4, "binary": 4, "large_string": 8, "large_binary": 8}
 _SINGLE = (str, bytes, bytearray, memoryview, int, np.generic)
 
 
@@ -70,7 +72,7 @@ def nulls(keys: Any) -> NDArray[np.bool_]:
 class Container:
     """A container of keys whose kind is known.
 
-    Only the result of `rows` has to support `nulls`, `take` and `part`.
+    Only the result of `rows` has to support `nulls`, `take`, `regrouped` and `part`.
 
     Attributes:
         keys: the container itself.
@@ -96,6 +98,13 @@ class Container:
             if other is None:
                 raise
         return Column(other, first)
+
+    def column_with_nulls(self) -> Column | None:
+        """A `Column` that keeps its nulls. None if the container can be read only once."""
+        column = self.column() if hasattr(self.keys, "__len__") else None
+        if column is not None:
+            column.keep_nulls()
+        return column
 
     def _read(self, first: int) -> Column | None:
         return Column(self.keys, first)
@@ -125,6 +134,10 @@ class Container:
     def take(self, rows: NDArray[np.intp]) -> Container:
         """The keys of these rows, in a container of the same library."""
         return type(self)(self.keys.take(rows))
+
+    def regrouped(self, groups: kernels.regroup.Groups) -> Container:
+        """The keys sorted into their groups, in a container of the same library."""
+        return self.take(groups.rows())
 
     def part(self, lo: int, hi: int) -> Any:
         """The keys of the rows lo ... hi-1, as their library holds them."""
@@ -156,6 +169,9 @@ class _Converted(Container):
     def _read(self, first: int) -> Column | None:
         column: Column = self.keys
         return column
+
+    def column_with_nulls(self) -> Column | None:
+        return None  # the caller's column must not change
 
 
 class _Objects(Container):
@@ -290,6 +306,14 @@ class _Polars(_Exporter):
     def take(self, rows: NDArray[np.intp]) -> Container:
         return _Polars(self.keys.gather(rows))
 
+    def regrouped(self, groups: kernels.regroup.Groups) -> Container:
+        keys = self.keys
+        if not keys.dtype.is_integer() or keys.has_nulls():
+            return super().regrouped(groups)
+        dtype = keys[:1].to_numpy().dtype
+        cells = groups.integers(Column(keys), dtype.itemsize, partial(np.empty, dtype=np.uint8))
+        return _Polars(sys.modules["polars"].Series(keys.name, cells.view(dtype)))
+
 
 class _Arrow(_Exporter):
     """Any other object with the Arrow PyCapsule protocol."""
@@ -316,6 +340,22 @@ class _Arrow(_Exporter):
     def nulls(self) -> NDArray[np.bool_]:
         return np.asarray(self.keys.is_null(), dtype=bool)
 
+    def regrouped(self, groups: kernels.regroup.Groups) -> Container:
+        pa, keys, kind = sys.modules["pyarrow"], self.keys, self.keys.type
+        buffers: Any = None
+        if pa.types.is_integer(kind):
+            buffers = [groups.integers(_keeping_nulls(keys), kind.byte_width, pa.allocate_buffer)]
+        elif width := _OFFSET_BYTES.get(str(kind)):
+            buffers = groups.texts(_keeping_nulls(keys), width, pa.allocate_buffer)
+        if not buffers:
+            return super().regrouped(groups)
+        # The nulls are the last group.
+        present = len(keys) - keys.null_count
+        parts = [pa.Array.from_buffers(kind, present, [None, *buffers])]
+        if keys.null_count:
+            parts.append(pa.nulls(keys.null_count, kind))
+        return _Arrow(pa.chunked_array(parts))
+
 
 class _Narwhals(_Arrow):
     """A wrapper of Narwhals around the container of another library."""
@@ -335,6 +375,12 @@ def _package(kind: type) -> str:
     return next((name for name in packages if name in ("pandas", "polars", "narwhals")), "")
 
 
+def _keeping_nulls(keys: Any) -> Column:
+    column = Column(keys)
+    column.keep_nulls()
+    return column
+
+
 def _exports_arrow(keys: Any) -> bool:
     return hasattr(keys, "__arrow_c_stream__") or hasattr(keys, "__arrow_c_array__")
 
@@ -351,6 +397,12 @@ def library(name: str, purpose: str) -> Any:
         return import_module(name)
     except ModuleNotFoundError as error:
         raise MissingExtra(f"{purpose} needs {name}: pip install {name}") from error
+
+
+def arrow_positions(pa: Any, positions: NDArray[np.int32], has_nulls: bool) -> Any:
+    """Positions as an Arrow array, without a copy. If it may have nulls, -1 stands for them."""
+    validity = pa.py_buffer(np.packbits(positions >= 0, bitorder="little")) if has_nulls else None
+    return pa.Array.from_buffers(pa.int32(), len(positions), [validity, pa.py_buffer(positions)])
 
 
 def arrow_bytes(cells: Any) -> int:

@@ -57,6 +57,7 @@ __all__ = [
     "placer",
     "quorum",
     "records",
+    "regroup",
     "rendezvous",
     "replicas",
     "requests",
@@ -68,6 +69,7 @@ __all__ = [
     "skipping",
     "slots",
     "snapshot",
+    "uuids",
     "writer",
 ]
 
@@ -102,6 +104,7 @@ if TYPE_CHECKING:
         placer,
         quorum,
         records,
+        regroup,
         rendezvous,
         replicas,
         requests,
@@ -110,6 +113,7 @@ if TYPE_CHECKING:
         skipping,
         slots,
         snapshot,
+        uuids,
         writer,
     )
 
@@ -136,6 +140,7 @@ KERNELS = (
     "placer",
     "quorum",
     "records",
+    "regroup",
     "rendezvous",
     "replicas",
     "requests",
@@ -144,6 +149,7 @@ KERNELS = (
     "skipping",
     "slots",
     "snapshot",
+    "uuids",
     "writer",
 )
 #: Kernels without C code for this operating system. Their reference implementations are used.

@@ -1,4 +1,4 @@
-from libc.stdint cimport int64_t, uintptr_t
+from libc.stdint cimport int64_t, uint32_t, uintptr_t
 from csrc.keys cimport rl_keys
 
 cdef extern from "arrow.h" nogil:
@@ -26,6 +26,7 @@ cdef extern from "arrow.h" nogil:
         rl_keys keys
         rl_arrow_type type
         int can_fail
+        int keeps_nulls
     int rl_arrow_type_init(
         rl_arrow_type *type, const ArrowSchema *schema, const ArrowSchema **culprit
     ) noexcept
@@ -34,4 +35,5 @@ cdef extern from "arrow.h" nogil:
         rl_arrow *column, ArrowArray *array, const char **what, size_t *index
     ) noexcept
     bint rl_arrow_overlaps(const rl_arrow *column, uintptr_t address, size_t size) noexcept
+    void rl_arrow_mark_nulls(const rl_arrow *column, uint32_t *out, size_t width) noexcept
     void rl_arrow_free(rl_arrow *column) noexcept

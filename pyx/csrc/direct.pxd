@@ -17,3 +17,7 @@ cdef extern from "direct.h":
         ) noexcept
         object (*name)(object table, uint32_t position)
     object rl_decimal(uint32_t number)
+    enum: RL_FEW_TEXTS_MAX
+    ctypedef struct rl_few_texts:
+        rl_keys keys
+    bint rl_few_texts_init(rl_few_texts *few, object keys) noexcept

@@ -42,6 +42,9 @@ cdef extern from "keys.h" nogil:
     void rl_cells_init_bytes(
         rl_cells *cells, const void *data, size_t count, ptrdiff_t stride, size_t width
     ) noexcept
+    void rl_cells_init_whole(
+        rl_cells *cells, const void *data, size_t count, ptrdiff_t stride, size_t width
+    ) noexcept
     void rl_cells_init_text(
         rl_cells *cells, const void *data, size_t count, ptrdiff_t stride, size_t width,
         int is_swapped,

@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 from placement.test_locators import KINDS, NODES, Kind
 
-from ringleader import HashRing, Replicas, errors
+from ringleader import HashRing, Replicas, errors, kernels
 from ringleader.keys import as_column
 from ringleader.placement import NO_NODE, JumpHash
 
@@ -186,3 +186,43 @@ def test_integers_that_gaps_made_floats_get_advice() -> None:
     with pytest.raises(errors.KeyTypeError, match='"Int64"'):
         ring.lookup(keys, nulls="skip")
     assert ring.lookup(keys.astype("Int64"), nulls="skip").tolist() == [0]
+
+
+@pytest.mark.parametrize(
+    "kind", ["int8", "uint32", "int64", "string", "large_binary", "string_view", "dictionary"]
+)
+@pytest.mark.parametrize("count", [2, 2300])
+def test_nulls_and_groups_of_a_sliced_and_chunked_column(kind: str, count: int) -> None:
+    count = min(count, 150) if kernels.PURE else count
+    is_int = "int" in kind
+    keys: list[Any] = [at % 127 if is_int else str(at) * (at % 15) for at in range(count + 3)]
+    keys = [None if at % 7 == 4 else key for at, key in enumerate(keys)]
+    whole = pa.array(keys).dictionary_encode() if kind == "dictionary" else pa.array(keys, kind)
+    column = pa.chunked_array([whole[3:4], whole[4:4], whole[4:]])
+    keys = column.to_pylist()
+    names = [None if key is None else RING[key] for key in keys]
+    assert RING.lookup_names(column, nulls="keep").to_pylist() == names
+    rows = RING.lookup_replicas(column, 2, nulls="keep")
+    assert (rows == RING.lookup_replicas(keys, 2, nulls="keep")).all()
+    assert (rows == 2**32 - 1).all(axis=1).tolist() == [key is None for key in keys]
+    batches = RING.group_keys(column, nulls="keep")
+    for batch in batches.values():
+        batch.validate(full=True)
+    assert {name: batch.to_pylist() for name, batch in batches.items()} == {
+        name: [key for key, owner in zip(keys, names, strict=True) if owner == name]
+        for name in names
+    }
+
+
+@pytest.mark.skipif(kernels.PURE, reason="pyarrow would read the damaged cells")
+@pytest.mark.parametrize("values", [["a", None], [5, None]])
+def test_a_null_may_hide_any_index_or_view(values: list[Any]) -> None:
+    validity = pa.py_buffer(bytes([0b1101]))
+    cells = pa.py_buffer(np.array([0, 99, 1, 0], np.int32))
+    indices = pa.Array.from_buffers(pa.int32(), 4, [validity, cells])
+    column = pa.DictionaryArray.from_arrays(indices, pa.array(values), safe=False)
+    owner = RING[values[0]]
+    assert RING.lookup_names(column, nulls="keep").to_pylist() == [owner, None, None, owner]
+    views = pa.py_buffer(bytes(16) + b"\x7f" * 16 + bytes(16))
+    column = pa.Array.from_buffers(pa.string_view(), 3, [validity, views])
+    assert RING.lookup_names(column, nulls="keep").to_pylist() == [RING[""], None, RING[""]]

@@ -8,6 +8,7 @@ Arrow columns are read by pyarrow here, so that two independent readers check ea
 from __future__ import annotations
 
 import operator
+from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NoReturn
 
@@ -95,10 +96,11 @@ class Column:
         self.is_words = False
         self.needs_gil = False
         self.can_fail = True
+        self._keeps_nulls = False
         if isinstance(keys, list | tuple):
             self.needs_gil = True
             self._count = len(keys)
-            self._read = self._read_objects
+            self._read: Callable[[int], bytes] = self._read_objects
         elif isinstance(keys, np.ndarray):
             self._from_array(keys)
         elif hasattr(keys, "__arrow_c_stream__") or hasattr(keys, "__arrow_c_array__"):
@@ -117,7 +119,31 @@ class Column:
         hi = self._count if hi is None else hi
         if not 0 <= lo <= hi <= self._count:
             raise ValueError(f"[{lo}, {hi}) lies outside a column of {self._count} keys")
-        return [self._read(index) for index in range(lo, hi)]
+        stand_in = bytes(8) if self.is_words else b""
+        return [stand_in if self._is_kept_null(at) else self._read(at) for at in range(lo, hi)]
+
+    def keep_nulls(self) -> None:
+        """From now on, a null of Arrow and a None read as any key, and are no error."""
+        self._keeps_nulls = True
+
+    def mark_nulls(self, out: np.ndarray[Any, Any]) -> None:
+        """Fill the rows of those keys with 2**32 - 1. `out` is uint32, and has two dimensions."""
+        if len(out) != self._count:
+            raise ValueError(f"out has {len(out)} rows, not {self._count}")
+        out[[at for at in range(self._count) if self._is_null(at)]] = 2**32 - 1
+
+    def _is_kept_null(self, index: int) -> bool:
+        return self._keeps_nulls and self._is_null(index)
+
+    def _is_null(self, index: int) -> bool:
+        if self.needs_gil:
+            if len(self._keys) != self._count:
+                raise ColumnError("the list of keys changed its size while it was read")
+            return self._keys[index] is None
+        if isinstance(self._keys, np.ndarray):
+            return False
+        scalar = self._keys[index]
+        return not scalar.is_valid or (hasattr(scalar, "index") and not scalar.value.is_valid)
 
     def has_ints(self, lo: int, hi: int) -> bool:
         """Whether one of the keys [lo, hi) is an integer."""
@@ -189,8 +215,8 @@ class Column:
         self.is_words = kind in "iu"
         self._is_signed = kind == "i"
         is_void = issubclass(keys.dtype.type, np.void)
-        self.needs_gil = kind == "O" or is_void
-        self.can_fail = kind not in "iuS"
+        self.needs_gil = kind == "O"
+        self.can_fail = kind not in "iuS" and not is_void
         if isinstance(keys, np.ma.MaskedArray):
             for index in np.flatnonzero(np.ma.getmaskarray(keys)):
                 self.raise_error(NULL, int(index))
@@ -201,7 +227,8 @@ class Column:
                     "a structured array is not one column of keys; "
                     f"pick one field of {keys.dtype.names}, as in keys[name]"
                 )
-            keys, kind = keys.astype(object), "O"  # zeros at the end count
+            self._keys, self._read = keys, lambda index: keys[index].tobytes()  # zeros count too
+            return
         self._keys = keys
         readers = {
             "i": self._read_object,

@@ -308,7 +308,7 @@ class Located(TableLocator):
             threads: the number of threads. A column of Python objects uses only one thread.
             nulls: what to do with missing keys (null, masked, None, NaN, NA). "refuse" raises an
                 error. "skip" leaves their rows out. "keep" gives them the position `NO_NODE`, which
-                is 2**32 - 1. "skip" and "keep" copy the keys, and need pyarrow for an Arrow column.
+                is 2**32 - 1. For an Arrow stream, "skip" and "keep" need pyarrow.
             exclude: names of nodes to leave out, or an `Exclusion` of them, which is faster if you
                 use it many times. Unknown names are ignored. Positions still refer to all `nodes`.
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
+from itertools import pairwise
 from typing import Any, Literal, TypeAlias, get_args
 
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader import containers, limits
+from ringleader import containers, kernels, limits
 from ringleader.containers import Container, recognise
 from ringleader.errors import KeyTypeError, SettingError
 from ringleader.keys import Column, Kernel, KeyColumn, as_column, check_out
@@ -29,16 +31,23 @@ def _check(name: str, word: object) -> None:
         raise SettingError(f"{name}={word!r} is not one of {', '.join(map(repr, _WORDS[name]))}")
 
 
-def _ready(keys: Container, nulls: Nulls, needs_rows: bool = False) -> Container:
-    """Check `nulls`, and return the keys in a container with rows if these will be selected."""
-    _check("nulls", nulls)
-    return keys.rows() if needs_rows or nulls != "refuse" else keys
-
-
 def _of_every_row(lookup: Lookup, keys: Container, nulls: Nulls) -> Positions:
-    """Look keys up. Unless nulls are refused, they get `NO_NODE`, and `keys` must have rows."""
+    """Look keys up. Unless nulls are refused, they get `NO_NODE`."""
+    _check("nulls", nulls)
     if nulls == "refuse":
         return lookup(keys)
+    # The kernels know the nulls of Arrow, and None. Other nulls and invalid keys raise this error.
+    with suppress(KeyTypeError):
+        column = keys.column_with_nulls()
+        if column is not None:
+            positions = lookup(recognise(column))
+            column.mark_nulls(positions if positions.ndim == 2 else positions[:, np.newaxis])
+            return positions
+    keys = keys.rows()
+    if isinstance(keys.keys, np.ma.MaskedArray) and keys.keys.dtype.kind in "iuS":
+        positions = lookup(recognise(keys.keys.data))
+        positions[np.flatnonzero(keys.nulls())] = NO_NODE
+        return positions
     missing = keys.nulls()
     if not missing.any():
         return lookup(keys)
@@ -60,7 +69,7 @@ def _of_every_row(lookup: Lookup, keys: Container, nulls: Nulls) -> Positions:
 
 def with_nulls(lookup: Lookup, keys: KeyColumn, nulls: Nulls, out: Positions | None) -> Positions:
     """See `Located.lookup`."""
-    positions = _of_every_row(lookup, _ready(recognise(keys), nulls), nulls)
+    positions = _of_every_row(lookup, recognise(keys), nulls)
     if nulls == "skip":
         positions = positions[(positions if positions.ndim == 1 else positions[:, 0]) != NO_NODE]
     if out is None:
@@ -87,7 +96,7 @@ def named(lookup: Lookup, names: Sequence[str], keys: Any, to: Library | None, n
     kind = container.family if to is None else to
     _check("to", kind)
     package = containers.library("pyarrow" if kind == "arrow" else kind, f"to={kind!r}")
-    codes = _of_every_row(lookup, _ready(container, nulls), nulls).view(np.int32)  # NO_NODE is -1
+    codes = _of_every_row(lookup, container, nulls).view(np.int32)  # NO_NODE is -1
     is_labeled = kind == "pandas" and isinstance(keys, package.Series | package.DataFrame)
     index = keys.index if is_labeled else None
     if nulls == "skip":
@@ -104,8 +113,9 @@ def named(lookup: Lookup, names: Sequence[str], keys: Any, to: Library | None, n
         column = package.Categorical.from_codes(codes, names)
         return package.Series(column, index) if is_labeled else column
     if kind == "arrow":
-        indices = package.array(codes, mask=codes == -1 if nulls == "keep" else None)
-        return package.DictionaryArray.from_arrays(indices, package.array(names, package.string()))
+        indices = containers.arrow_positions(package, codes, nulls == "keep")
+        dictionary = package.array(names, package.string())
+        return package.DictionaryArray.from_arrays(indices, dictionary, safe=False)
     rows = codes if nulls == "keep" else codes.view(np.uint32)
     return package.Series("node", [*names, None], package.Enum(names)).gather(rows)
 
@@ -114,19 +124,19 @@ def grouped(
     lookup: Lookup, names: Sequence[str], keys: KeyColumn, rows: bool, nulls: Nulls
 ) -> dict[Any, Any]:
     """See `Located.group_keys`."""
-    container = _ready(recognise(keys), nulls, needs_rows=not rows)
+    _check("nulls", nulls)
+    container = recognise(keys) if rows else recognise(keys).rows()
     positions = _of_every_row(lookup, container, nulls)
     if not len(positions):
         return {}
-    # NumPy sorts up to 16 bits in linear time. NO_NODE stays the highest value.
-    narrow = positions.astype(np.min_scalar_type(len(names)))
-    order = np.argsort(narrow, kind="stable")
-    narrow = narrow[order]
-    starts = [0, *(np.flatnonzero(narrow[1:] != narrow[:-1]) + 1).tolist()]
-    owners = positions[order[starts]].tolist()
-    ordered = recognise(order) if rows else container.take(order)
+    owners: Any = range(len(names) + 1)
+    if len(names) > len(positions):  # count only the nodes that occur
+        used, numbers = np.unique(positions, return_inverse=True)
+        owners, positions = used.tolist(), numbers.astype(np.uint32)
+    groups = kernels.regroup.Groups(positions, len(owners) - 1)
+    ordered = recognise(groups.rows()) if rows else container.regrouped(groups)
     return {
-        None if owner == NO_NODE else names[owner]: ordered.part(lo, hi)
-        for owner, lo, hi in zip(owners, starts, [*starts[1:], len(order)], strict=True)
-        if owner != NO_NODE or nulls == "keep"
+        names[owner] if owner < len(names) else None: ordered.part(lo, hi)
+        for owner, (lo, hi) in zip(owners, pairwise(groups.starts.tolist()), strict=True)
+        if lo < hi and (owner < len(names) or nulls == "keep")
     }

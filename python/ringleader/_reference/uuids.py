@@ -1,0 +1,32 @@
+"""A column of UUIDs in any form, converted to one form by the standard library."""
+
+from __future__ import annotations
+
+import re
+from uuid import UUID
+
+import numpy as np
+from numpy.typing import NDArray
+
+from ringleader._reference.keys import Column
+
+_TEXT = re.compile(rb"(?i)[0-9a-f]{32}|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+
+
+def convert(column: Column, skipped: NDArray[np.uint8] | None, out: NDArray[np.uint8]) -> int:
+    """Write the UUIDs of a column of bytes or text to `out`, whose rows have 16 or 36 cells."""
+    if len(out) != len(column) or out.shape[1] not in (16, 36):
+        raise ValueError("out does not fit the column")
+    if skipped is not None and len(skipped) != len(out):
+        raise ValueError("the flags do not fit the column")
+    if column.is_words:
+        return 0
+    for at in range(len(column)):
+        (key,) = column.tolist(at, at + 1)
+        if skipped is not None and skipped[at]:
+            key = bytes(16)
+        if len(key) != 16 and not _TEXT.fullmatch(key):
+            return at
+        value = UUID(bytes=key) if len(key) == 16 else UUID(key.decode())
+        out[at] = list(value.bytes if out.shape[1] == 16 else str(value).encode())
+    return len(column)
