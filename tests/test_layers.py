@@ -106,8 +106,11 @@ MAY_IMPORT: dict[str, set[str]] = {
     "availability": {"placement"},
     "capi": {"kernels"},
     "numba": {"capi", "kernels", "placement"},
-    "_internal.engines": {"containers", "placement"},
-    **{name: {"placement", "_internal.engines"} for name in ("polars", "duckdb", "spark", "dask")},
+    "_internal.engines": {"containers", "keys", "placement"},
+    **{
+        name: {"containers", "placement", "_internal.engines"}
+        for name in ("polars", "duckdb", "spark", "dask")
+    },
     "cli": {
         *("containers", "availability", "locks", "node", "replicated", "sim"),
         *(ALL_RUNTIME - {"consensus"} | STORE | LOCKS | SCENARIOS),

@@ -52,7 +52,7 @@ COLUMNS: dict[str, tuple[str, Callable[[], Any], list[Goal]]] = {
     "rendezvous-weighted": (
         "100 weighted nodes",
         lambda: Rendezvous(weighted(100)),
-        [Faster(5, PLAIN)],
+        [Faster(5, NUMBA), Faster(1, NUMBA, PLAIN)],
     ),
     "rendezvous-1000": ("1,000 nodes", lambda: Rendezvous(names(1_000)), []),
     "rendezvous-skeleton": (

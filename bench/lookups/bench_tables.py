@@ -247,7 +247,7 @@ def test_multiprobe(compare: Compare) -> None:
                 *yardstick.floors(keys),
                 multiprobe_in_numba(multi, keys),
             ],
-            [AtMost(60), Faster(2, FORCED["scalar"])],
+            [AtMost(60), Faster(2, "numba"), Faster(1, "numba", FORCED["scalar"])],
         )
     )
 

@@ -16,6 +16,7 @@ TITLES = {
     "strings": "Columns of text",
     "scalar": "One key at a time",
     "requests": "The few keys of one request",
+    "routing": "Excluded nodes, tenants, batches and missing keys",
     "replicas": "Replicas",
     "change": "Building and changing a ring",
     "mapped": "Mapped ring files",

@@ -576,7 +576,9 @@ PAGES = (
         summary="This module defines which values are keys, and reads columns of them.",
         module="ringleader.keys",
         sections=(
-            Section("Functions", (Entry("ringleader.keys", "as_column key_bytes compute"),)),
+            Section(
+                "Functions", (Entry("ringleader.keys", "as_column key_bytes uuid_keys compute"),)
+            ),
         ),
     ),
     Page(

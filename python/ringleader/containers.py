@@ -99,6 +99,10 @@ class Container:
                 raise
         return Column(other, first)
 
+    def objects(self) -> list[Any]:
+        """The keys of a container of Python objects."""
+        return list(self)
+
     def column_with_nulls(self) -> Column | None:
         """A `Column` that keeps its nulls. None if the container can be read only once."""
         column = self.column() if hasattr(self.keys, "__len__") else None
@@ -241,6 +245,10 @@ class _Exporter(Container):
                 if not has_array:
                     raise
         return Column(np.asarray(keys), first)
+
+    def objects(self) -> list[Any]:
+        keys = self._for_export()
+        return keys if isinstance(keys, list) else np.asarray(keys, object).ravel().tolist()
 
     def _for_export(self) -> Any:
         """What to read in place of the container."""

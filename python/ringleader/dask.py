@@ -31,11 +31,15 @@ def with_owner(
     column: str = "owner",
     *,
     nulls: engines.Nulls = "refuse",
+    uuids: engines.Uuids | None = None,
 ) -> DataFrame:
     """`df` with one more column: the name of the node that owns the row's `key`.
 
     It is categorical, and its categories are `ring.names`. With `nulls="keep"`, a null key has a
     null owner.
+
+    With `uuids="text"` or `uuids="bytes"`, the keys are UUIDs in any form, and each gets the
+    owner of `str(id)` or of `id.bytes`, as in every other engine.
 
     Raises:
         ColumnNotFound: no column has the name `key`, or several do.
@@ -43,7 +47,7 @@ def with_owner(
         SettingError: `column` exists.
         EmptyRingError: no node has a positive weight.
     """
-    owners = _checked(df, key, ring, nulls)
+    owners = _checked(df, key, ring, nulls, uuids)
     engines.check_name("column", column)
     engines.check_new(column, column in df.columns)
     names = pd.CategoricalDtype(owners.ring.names)
@@ -53,12 +57,14 @@ def with_owner(
     return result
 
 
-def partition_by_owner(df: DataFrame, key: Hashable, ring: Locator) -> DataFrame:
+def partition_by_owner(
+    df: DataFrame, key: Hashable, ring: Locator, *, uuids: engines.Uuids | None = None
+) -> DataFrame:
     """The rows of `df` with their index, with those of the node `ring.names[i]` in partition i.
 
-    Errors are those of `with_owner`.
+    `uuids` and the errors are those of `with_owner`.
     """
-    owners = _checked(df, key, ring)
+    owners = _checked(df, key, ring, "refuse", uuids)
     packed = df.map_partitions(_packed, owners, meta=_packed(df._meta, owners))
     # `shuffle` would hash the positions, and so put several owners into one partition.
     moved = packed.set_index("position", divisions=list(range(len(owners.ring) + 1)))
@@ -68,7 +74,7 @@ def partition_by_owner(df: DataFrame, key: Hashable, ring: Locator) -> DataFrame
 
 
 def _checked(
-    df: DataFrame, key: Hashable, ring: Locator, nulls: engines.Nulls = "refuse"
+    df: DataFrame, key: Hashable, ring: Locator, nulls: engines.Nulls, uuids: engines.Uuids | None
 ) -> engines.Owners:
     if not isinstance(df, DataFrame):
         kind = type(df)
@@ -83,7 +89,7 @@ def _checked(
         dtype = dtype.categories.dtype
     if dtype.kind not in "iuOSU":
         raise engines.wrong_type(f"column {key!r}", dtype, has_floats=dtype.kind == "f")
-    return engines.Owners(ring, key, nulls, has_ints=dtype.kind in "iu")
+    return engines.Owners(ring, key, nulls, uuids=uuids, has_ints=dtype.kind in "iu")
 
 
 def _named(

@@ -1,18 +1,19 @@
 """Owners of the rows of a DuckDB query. Needs the extra `duckdb`.
 
-`register` adds a SQL function, which works in any query. `with_owner` is much faster on large
-tables, because DuckDB calls a Python function once for every 2,048 rows. Both use the ring as it
-is at the call. An error in a running query is a `duckdb.Error` that contains our message.
+`register` adds a SQL function, which works in any query. `with_owner` is usually much faster on
+large tables, because DuckDB calls a Python function once for every 2,048 rows. Both use the ring as
+it is at the call. An error in a running query is a `duckdb.Error` that contains our message.
 """
 
 from __future__ import annotations
 
 import re
+import uuid
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from ringleader import limits
+from ringleader import containers, limits
 from ringleader._internal import engines
 from ringleader.errors import MissingExtra, SettingError, SettingTypeError
 from ringleader.placement import Locator
@@ -38,13 +39,36 @@ _TEXTS = {"varchar", "enum", "uuid"}
 #: The settings that a second connection takes over from the first.
 _SETTINGS = "SELECT name, value FROM duckdb_settings() WHERE name IN ('search_path', 'TimeZone')"
 _TEMPORARY = "SELECT table_name FROM information_schema.tables WHERE table_catalog = 'temp'"
+#: The settings that may change a result.
+_ALL_SETTINGS = """SELECT name, value FROM duckdb_settings()
+    WHERE NOT regexp_matches(name, 'progress|profil|tracked_metrics|streaming_buffer')
+    ORDER BY name"""
+#: What few sessions have. It is not worth asking whether a source uses it.
+_RARE_STATE = """SELECT name FROM duckdb_variables()
+    UNION ALL SELECT type_name FROM duckdb_types() WHERE database_name = 'temp' AND NOT internal
+    UNION ALL SELECT sequence_name FROM duckdb_sequences() WHERE temporary"""
+#: The table functions that list the session's objects, and the temporary macros.
+_FUNCTIONS = """SELECT DISTINCT function_name, database_name = 'temp' FROM duckdb_functions()
+    WHERE database_name = 'temp'
+    OR (internal AND function_type = 'table'
+        AND regexp_matches(function_name, '^(duckdb|pragma)_'))"""
+#: Each session has its own variables, settings, numbers and seed.
+_SESSION_FUNCTIONS = (
+    *("getvariable", "current_setting", "random", "current_query", "current_query_id"),
+    *("current_connection_id", "current_transaction_id", "txid_current"),
+)
 #: A comment, a quoted text or name, a word, or any other character of SQL.
 _TOKEN = re.compile(r"""(?s)--[^\n]*|/\*.*?\*/|'[^']*'|"[^"]*"|(\$\w*\$).*?\1|[\w$]+|\S""")
 _OWNER_TYPE = pa.dictionary(pa.int32(), pa.string())
 
 
 def register(
-    db: DuckDBPyConnection, name: str, ring: Locator, *, nulls: engines.Nulls = "refuse"
+    db: DuckDBPyConnection,
+    name: str,
+    ring: Locator,
+    *,
+    nulls: engines.Nulls = "refuse",
+    uuids: engines.Uuids | None = None,
 ) -> None:
     """Add the SQL function `name(key)`, which returns the name of the node that owns the key.
 
@@ -63,6 +87,8 @@ def register(
         name: the name of the function.
         ring: any locator.
         nulls: "refuse" fails the query if a key is NULL. "keep" returns NULL for that key.
+        uuids: says that the keys are UUIDs, in any form. "text" gives each the owner of `str(id)`,
+            and "bytes" that of `id.bytes`, in every engine.
 
     Raises:
         EmptyRingError: no node has a positive weight.
@@ -71,12 +97,16 @@ def register(
     if not isinstance(name, str):
         raise SettingTypeError(f"name must be a function's name, not {type(name).__name__}")
     subject = f"the argument of {name}()"
-    owners = engines.Owners(ring, name, nulls, joins_filters=True, subject=subject)
+    owners = engines.Owners(ring, name, nulls, uuids=uuids, joins_filters=True, subject=subject)
+    _add_function(db, name, owners)
+
+
+def _add_function(db: DuckDBPyConnection, name: str, owners: engines.Owners) -> None:
     names = pa.array(owners.ring.names, pa.string())
 
     def owner(keys: Any) -> Any:
         if not _is_key(keys.type):
-            raise engines.wrong_type(subject, keys.type)
+            raise engines.wrong_type(owners.subject, keys.type)
         return names.take(_positions(owners, keys))
 
     # The stubs demand enums in place of the words that DuckDB documents. Without a list of
@@ -93,13 +123,18 @@ def with_owner(
     column: str = "owner",
     *,
     nulls: engines.Nulls = "refuse",
+    uuids: engines.Uuids | None = None,
 ) -> DuckDBPyRelation:
     """The rows of `source` with one more column: the name of the node that owns the row's `key`.
 
-    The result is a lazy relation of `db`. Each query on it reads `source` again, in large batches
-    through a second connection. That connection sees only committed rows, and no temporary tables
-    or Python variables. Of the session's settings, it takes over the search path and the time zone.
-    It reads all rows and columns of `source`, so filter and select there.
+    The result is a lazy relation of `db`. Each query on it reads `source` again. If the source
+    does not depend on the session, a second connection reads all its rows and columns in large
+    batches, so filter and select there. That connection sees only committed rows, also if you begin
+    a transaction later.
+
+    If the source may depend on the session, or has a column with a collation, `db` reads it itself.
+    Then the owners come from a SQL function, which is as slow as that of `register`, and stays
+    until `db` is closed. This is decided at the call, from the session as it is then.
 
     Args:
         db: the connection.
@@ -108,12 +143,13 @@ def with_owner(
         ring: any locator.
         column: the name of the new column, which is a VARCHAR.
         nulls: "refuse" fails the query if a key is NULL. "keep" gives that row a NULL owner.
+        uuids: says that the keys are UUIDs, in any form. "text" gives each the owner of `str(id)`,
+            and "bytes" that of `id.bytes`, in every engine.
 
     Raises:
         ColumnNotFound: no column has the name `key`.
         KeyTypeError: its type is not that of a key.
-        SettingError: `column` exists, `db` is in a transaction, or `source` is empty, names a
-            temporary table or reads a SQL variable.
+        SettingError: `column` exists, `db` is in a transaction, or `source` is empty.
         EmptyRingError: no node has a positive weight.
     """
     _check_connection(db)
@@ -124,22 +160,35 @@ def with_owner(
         )
     engines.check_name("key", key)
     engines.check_name("column", column)
-    _check_visible(db, source)
+    # Outside a transaction, each statement has a transaction of its own.
+    if db.sql("SELECT txid_current()").fetchall() == db.sql("SELECT txid_current()").fetchall():
+        raise SettingError(
+            "with_owner reads through a second connection, which cannot see the open transaction; "
+            "commit it, or use register()"
+        )
     rows = _subquery(source)
-    settings = dict(db.sql(_SETTINGS).fetchall())
-    with _second_connection(db, settings) as second:
-        empty = second.sql(f"FROM {rows} LIMIT 0")
-        types = dict(zip(empty.columns, empty.types, strict=True))
-        types_from_arrow = second.from_arrow(empty.to_arrow_table()).types
+    empty = db.sql(f"FROM {rows} LIMIT 0")
+    types = dict(zip(empty.columns, empty.types, strict=True))
 
-        # DuckDB ignores the case of names, and has already renamed columns of equal names.
-        found = [name for name in types if name.lower() == key.lower()]
-        engines.check_key(key, len(found), types)
-        engines.check_new(column, any(name.lower() == column.lower() for name in types))
-        kind = types[found[0]]
-        if kind.id not in {*_INTEGERS, *_TEXTS, "blob"}:
-            raise engines.wrong_type(f"column {key!r}", kind)
-        owners = engines.Owners(ring, found[0], nulls, has_ints=kind.id in _INTEGERS)
+    # DuckDB ignores the case of names, and has already renamed columns of equal names.
+    found = [name for name in types if name.lower() == key.lower()]
+    engines.check_key(key, len(found), types)
+    engines.check_new(column, any(name.lower() == column.lower() for name in types))
+    kind = types[found[0]]
+    if kind.id not in {*_INTEGERS, *_TEXTS, "blob"}:
+        raise engines.wrong_type(f"column {key!r}", kind)
+    owners = engines.Owners(ring, found[0], nulls, uuids=uuids, has_ints=kind.id in _INTEGERS)
+
+    settings = dict(db.sql(_SETTINGS).fetchall())
+    if not _can_read_elsewhere(db, settings, rows):
+        function = f"ringleader_owner_{uuid.uuid4().hex}"
+        _add_function(db, function, owners)
+        keys = _quoted(found[0]) + ("::VARCHAR" if kind.id in _TEXTS else "")
+        return db.sql(f"SELECT *, {function}({keys}) AS {_quoted(column)} FROM {rows}")
+    with _second_connection(db, settings) as second:
+        types_from_arrow = second.from_arrow(
+            second.sql(f"FROM {rows} LIMIT 0").to_arrow_table()
+        ).types
 
         # Arrow would change some types, such as HUGEINT, UUID and TIMETZ. These travel as text.
         pairs = zip(types.items(), types_from_arrow, strict=True)
@@ -203,21 +252,38 @@ def _check_connection(db: object) -> None:
         raise SettingTypeError(f"db must be a DuckDB connection, not {type(db).__name__}")
 
 
-def _check_visible(db: DuckDBPyConnection, source: str) -> None:
-    """Refuse a source in which a second connection might find other rows than `db` does."""
-    reason = "with_owner reads through a second connection, which cannot see"
-    # Outside a transaction, each statement has a transaction of its own.
-    first, second = (db.sql("SELECT txid_current()").fetchall() for _ in range(2))
-    if first == second:
-        raise SettingError(f"{reason} the open transaction; commit it, or use register()")
-    if re.search(r"\bgetvariable\b", source, re.IGNORECASE):
-        raise SettingError(f"{reason} SQL variables; write their values, or use register()")
-    for (table,) in db.sql(_TEMPORARY).fetchall():
-        if re.search(rf"(?<!\w){re.escape(table)}(?!\w)", source, re.IGNORECASE):
-            raise SettingError(
-                f"{reason} the temporary table or view {table!r}; "
-                "copy it into a table, or use register()"
-            )
+def _can_read_elsewhere(db: DuckDBPyConnection, settings: dict[str, str], rows: str) -> bool:
+    """Whether a second connection finds the same rows as `db`, and Arrow can carry their types.
+
+    DuckDB's binder decides, because it looks into views and macros. On a trial connection, all that
+    belongs to a session is replaced by something that cannot be bound.
+    """
+    if db.sql(_RARE_STATE).fetchall():
+        return False
+    functions = db.sql(_FUNCTIONS).fetchall()
+    if any(is_temporary for _, is_temporary in functions):
+        return False
+    temporary = db.sql(_TEMPORARY).fetchall()
+    listings = [name for name, _ in functions] if temporary else []
+    own_settings = db.sql(_ALL_SETTINGS).fetchall()
+    with _second_connection(db, settings) as trial:
+        if trial.sql(_ALL_SETTINGS).fetchall() != own_settings:
+            return False
+        gone, result = (f"ringleader_{uuid.uuid4().hex}" for _ in range(2))
+        traps = [
+            f"CREATE TEMP TABLE {gone} (x INTEGER)",
+            *(f"CREATE TEMP VIEW {_quoted(name)} AS FROM {gone}" for (name,) in temporary),
+            *(f"CREATE TEMP MACRO {name}(a, b, c, d) AS TABLE SELECT 1" for name in listings),
+            *(f'CREATE TEMP MACRO "{name}"(a, b, c, d) AS 1' for name in _SESSION_FUNCTIONS),
+            f"DROP TABLE {gone}",
+        ]
+        try:
+            trial.execute(";".join(traps))
+            trial.execute(f"CREATE TEMP TABLE {result} AS FROM {rows} LIMIT 0")
+            ((plan,),) = trial.sql(f"SELECT json_serialize_plan('FROM {result}')").fetchall()
+        except duckdb.Error:
+            return False
+    return not re.search(r'"error":true|"collation":"[^"]', plan)
 
 
 def _is_key(kind: pa.DataType) -> bool:
@@ -230,7 +296,7 @@ def _is_key(kind: pa.DataType) -> bool:
 
 def _positions(owners: engines.Owners, keys: Any) -> pa.Array:
     positions = owners.positions(keys)
-    return pa.array(positions, mask=positions < 0 if owners.keeps_nulls else None)
+    return containers.arrow_positions(pa, positions, owners.keeps_nulls)
 
 
 def _select_list(columns: dict[str, Any], casts: dict[str, Any]) -> str:

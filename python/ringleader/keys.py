@@ -11,18 +11,20 @@ of the table, fetched while the keys before it are looked up.
 
 from __future__ import annotations
 
+import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
 from operator import index
-from typing import Any, Protocol, TypeAlias, cast
+from typing import Any, Literal, Protocol, TypeAlias, cast
 
 import numpy as np
 from numpy.typing import DTypeLike, NDArray
 
 from ringleader import containers, kernels
 from ringleader.errors import (
+    KeyTypeError,
     OutputError,
     OutputTypeError,
     SettingError,
@@ -35,7 +37,7 @@ from ringleader.limits import (
     THREADS_MAX,
 )
 
-__all__ = ["Column", "Key", "KeyColumn", "as_column", "compute", "key_bytes"]
+__all__ = ["Column", "Key", "KeyColumn", "as_column", "compute", "key_bytes", "uuid_keys"]
 
 Column = kernels.keys.Column
 key_bytes = kernels.keys.key_bytes
@@ -58,6 +60,9 @@ class ArrowArray(Protocol):
 Key: TypeAlias = str | bytes | bytearray | memoryview | int | np.integer[Any]
 KeyColumn: TypeAlias = Iterable[Key] | NDArray[Any] | ArrowStream | ArrowArray
 
+#: The form in which a UUID is hashed.
+Uuids: TypeAlias = Literal["text", "bytes"]
+
 #: Writes the results of keys lo ... hi-1 of the column into result[lo:hi].
 Kernel: TypeAlias = Callable[[Column, NDArray[Any], int, int], object]
 
@@ -73,6 +78,67 @@ def as_column(keys: KeyColumn, first: int = 0) -> Column:
     """
     column = containers.read(keys, first)
     return Column(list(cast("Iterable[Key]", keys)), first) if column is None else column
+
+
+def check_uuids(uuids: object) -> None:
+    """Check the argument `uuids`.
+
+    :meta private:
+    """
+    if not isinstance(uuids, str) or uuids not in ("text", "bytes"):
+        raise SettingError(f"uuids={uuids!r} is not one of 'text', 'bytes'")
+
+
+def uuid_keys(
+    keys: Iterable[Any] | KeyColumn,
+    uuids: Uuids,
+    *,
+    skip: NDArray[np.bool_] | None = None,
+    first: int = 0,
+) -> NDArray[Any]:
+    """Convert a column of UUIDs to one form, so that their owners do not depend on their source.
+
+        >>> uuid_keys([bytes(range(16)), "000102030405060708090A0B0C0D0E0F"], "text").tolist()
+        [b'00010203-0405-0607-0809-0a0b0c0d0e0f', b'00010203-0405-0607-0809-0a0b0c0d0e0f']
+
+    Args:
+        keys: a column as for `lookup`. A UUID is 16 bytes, a `uuid.UUID`, or hexadecimal text in
+            either case, with or without hyphens.
+        uuids: "text" gives the keys `str(id)`, and "bytes" gives the keys `id.bytes`.
+        skip: a flag for each row that is null or needs no owner. It gets the nil UUID.
+        first: the position of the first key, for the messages of errors.
+
+    Returns:
+        A NumPy array that every lookup accepts.
+
+    Raises:
+        KeyTypeError: a key is null or no UUID; the message has its index.
+        SettingError: `uuids` is neither "text" nor "bytes", or `skip` has another length.
+    """
+    check_uuids(uuids)
+    container = containers.recognise(keys)
+    column = container.column(first)
+    if column is None or column.needs_gil:
+        kind = getattr(sys.modules.get("uuid"), "UUID", ())
+        items = container.objects()
+        if skip is not None and len(skip) == len(items):
+            items = [b"" if skips else key for key, skips in zip(items, skip.tolist(), strict=True)]
+        column = Column([key.bytes if issubclass(type(key), kind) else key for key in items], first)
+    elif skip is not None:
+        column = container.column_with_nulls() or column
+    if skip is not None and len(skip) != len(column):
+        raise SettingError(f"skip has {len(skip)} flags for {len(column)} keys")
+    out = np.empty((len(column), 36 if uuids == "text" else 16), np.uint8)
+    flags = None if skip is None else np.ascontiguousarray(skip, bool).view(np.uint8)
+    done = kernels.uuids.convert(column, flags, out)
+    if done < len(column):
+        is_int = column.has_ints(done, done + 1)
+        shown = "an integer" if is_int else repr(column.tolist(done, done + 1)[0][:48])[1:]
+        raise KeyTypeError(
+            f"key at position {first + done} is {shown}, but a UUID has 16 bytes, or 32 "
+            "hexadecimal digits with or without hyphens"
+        )
+    return out.view("S36" if uuids == "text" else "V16")[:, 0]
 
 
 def compute(

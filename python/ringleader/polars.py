@@ -30,7 +30,13 @@ _NUMPY_TYPES: dict[pl.DataType, type[np.integer]] = {
 }
 
 
-def owner(key: str | pl.Expr, ring: Locator, *, nulls: engines.Nulls = "refuse") -> pl.Expr:
+def owner(
+    key: str | pl.Expr,
+    ring: Locator,
+    *,
+    nulls: engines.Nulls = "refuse",
+    uuids: engines.Uuids | None = None,
+) -> pl.Expr:
     """An expression for the name of the node that owns each row's key.
 
         >>> import polars as pl
@@ -49,6 +55,8 @@ def owner(key: str | pl.Expr, ring: Locator, *, nulls: engines.Nulls = "refuse")
         nulls: "refuse" fails the query if a key is null. "keep" gives that row a null owner.
             Polars joins neighbouring filters, so a filter on the owner needs "keep" even after
             `drop_nulls()`.
+        uuids: says that the keys are UUIDs, in any form. "text" gives each the owner of `str(id)`,
+            and "bytes" that of `id.bytes`, in every engine.
 
     Raises:
         EmptyRingError: no node has a positive weight.
@@ -60,7 +68,7 @@ def owner(key: str | pl.Expr, ring: Locator, *, nulls: engines.Nulls = "refuse")
         )
     keys = pl.col(key) if isinstance(key, str) else key
     name = keys.meta.output_name(raise_if_undetermined=False) or str(keys)
-    owners = engines.Owners(ring, name, nulls, joins_filters=True)
+    owners = engines.Owners(ring, name, nulls, uuids=uuids, joins_filters=True)
     names = pl.Enum(owners.ring.names)
     codes = pl.Series(dtype=names).to_physical().dtype
     # Python returns only positions. Polars then declares them an Enum, without reading a name.
@@ -75,6 +83,9 @@ def _positions(owners: engines.Owners, codes: pl.DataType, keys: pl.Series) -> p
     if is_wide or not (kind.is_integer() or isinstance(kind, _OTHER_KEYS)):
         raise engines.wrong_type(owners.subject, kind)
     positions = owners.positions(keys)
-    if owners.keeps_nulls:
+    if owners.keeps_nulls and kind == pl.Object:  # it has other nulls too, such as NaN
         return pl.Series(positions).cast(codes, strict=False)  # -1 does not fit, and becomes null
-    return pl.Series(positions.astype(_NUMPY_TYPES[codes]))
+    found = pl.Series(positions.astype(_NUMPY_TYPES[codes]))
+    if keys.has_nulls():
+        return found.zip_with(keys.is_not_null(), pl.Series([None], dtype=codes))
+    return found

@@ -36,10 +36,14 @@ def with_owner(
     column: str = "owner",
     *,
     nulls: engines.Nulls = "refuse",
+    uuids: engines.Uuids | None = None,
 ) -> DataFrame:
     """`df` with one more column: the name of the node that owns the row's `key`.
 
     With `nulls="keep"`, a null key has a null owner.
+
+    With `uuids="text"` or `uuids="bytes"`, the keys are UUIDs in any form, and each gets the
+    owner of `str(id)` or of `id.bytes`, as in every other engine.
 
     Raises:
         ColumnNotFound: no column has the name `key`, or several do.
@@ -47,7 +51,7 @@ def with_owner(
         SettingError: `column` exists.
         EmptyRingError: no node has a positive weight.
     """
-    keys, owners = _checked(df, key, ring, nulls)
+    keys, owners = _checked(df, key, ring, nulls, uuids)
     engines.check_name("column", column)
     engines.check_new(column, bool(_fields(df, column)))
     # Python returns positions, which cross to the JVM faster than names. Spark folds the JSON into
@@ -57,12 +61,14 @@ def with_owner(
     return df.withColumn(column, functions.get(names, _positions(keys, owners)))
 
 
-def partition_by_owner(df: DataFrame, key: str, ring: Locator) -> DataFrame:
+def partition_by_owner(
+    df: DataFrame, key: str, ring: Locator, *, uuids: engines.Uuids | None = None
+) -> DataFrame:
     """The rows of `df`, with those of the node `ring.names[i]` in partition i.
 
-    Errors are those of `with_owner`.
+    `uuids` and the errors are those of `with_owner`.
     """
-    keys, owners = _checked(df, key, ring)
+    keys, owners = _checked(df, key, ring, "refuse", uuids)
     # `repartition` would hash the positions, and so put several owners into one partition.
     return df.repartitionById(len(owners.ring), _positions(keys, owners))
 
@@ -76,7 +82,7 @@ def _positions(keys: Column, owners: engines.Owners) -> Column:
 
 
 def _checked(
-    df: DataFrame, key: str, ring: Locator, nulls: engines.Nulls = "refuse"
+    df: DataFrame, key: str, ring: Locator, nulls: engines.Nulls, uuids: engines.Uuids | None
 ) -> tuple[Column, engines.Owners]:
     if not isinstance(df, DataFrame):
         kind = type(df)
@@ -91,7 +97,7 @@ def _checked(
     if not has_ints and not isinstance(stored, _OTHER_KEYS):
         raise engines.wrong_type(f"column {key!r}", stored.simpleString())
     quoted = "`" + key.replace("`", "``") + "`"  # or a dot would select a field
-    return df[quoted], engines.Owners(ring, key, nulls, has_ints=has_ints)
+    return df[quoted], engines.Owners(ring, key, nulls, uuids=uuids, has_ints=has_ints)
 
 
 def _fields(df: DataFrame, name: str) -> list[types.StructField]:

@@ -2,10 +2,18 @@
 
 from __future__ import annotations
 
+import datetime
+import decimal
 import importlib.util
+import uuid
+from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from engines import local
 from support.needs import give_up
 
 from ringleader import HashRing, Node, placement
@@ -60,3 +68,60 @@ def locators() -> dict[str, Any]:
         placement.Partitions(6, 2, NAMES),
     ]
     return {type(ring).__name__: ring for ring in made}
+
+
+# --- the manual's table of the types of keys -----------------------------------------------------
+
+UUIDS = [uuid.UUID(int=7**number * 256 % 2**128) for number in range(35, 35 + ROWS)]
+_RAW = [each.bytes for each in UUIDS]
+#: For each row of the table, columns of that type, each with the values that it stands for.
+COLUMNS: dict[str, list[tuple[Any, list[Any]]]] = {
+    title: [(pa.array(KEYS[kind], kind), KEYS[kind]) for kind in kinds]
+    for title, kinds in {
+        "signed integers of any width": ["int8", "int64"],
+        "unsigned integers of up to 32 bits": ["uint32"],
+        "unsigned integers of 64 bits": ["uint64"],
+        "text": ["string"],
+        "bytes": ["binary"],
+    }.items()
+} | {
+    "categories": [(pa.array(TEXTS).dictionary_encode(), TEXTS)],
+    "UUIDs": [(pa.array(_RAW, pa.uuid()), UUIDS)],
+    "UUIDs as 16 bytes": [(pa.array(_RAW, pa.binary(16)), UUIDS)],
+    "UUIDs as text": [
+        (pa.array([(str(it), it.hex.upper())[it.int % 3 % 2] for it in UUIDS]), UUIDS)
+    ],
+    "floats, decimals, dates or booleans": [
+        (pa.array([value]), [value])
+        for value in (1.5, decimal.Decimal("1.5"), datetime.date(2020, 1, 1), True)
+    ],
+}
+_HEAD, _, *_ROWS = (
+    [cell.strip(" `") for cell in line.strip("|").split("|")]
+    for line in local.section("Types of keys").splitlines()
+    if line.startswith("|")
+)
+key_types = pytest.mark.parametrize(
+    "row",
+    [dict(zip(_HEAD, row, strict=True)) for row in _ROWS],
+    ids=[" ".join(row[:2]).strip() for row in _ROWS],
+)
+
+
+def check_key_type(
+    row: dict[str, str], engine: str, folder: Path, run: Callable[..., list[str]], refusal: str
+) -> None:
+    """Check a cell of the table. `run(path, **options)` gives the owners of the column "id".
+
+    `refusal` matches the message of the error for a type that the engine does not take.
+    """
+    options = {"uuids": row["option"].split('"')[1]} if row["option"] else {}
+    forms: dict[str, Any] = {"id": lambda id: id, "str(id)": str, "id.bytes": lambda id: id.bytes}
+    for at, (cells, values) in enumerate(COLUMNS[row["column of the file"]]):
+        path = str(folder / f"{at}.parquet")
+        pq.write_table(pa.table({"id": cells}), path, compression="none")
+        if row[engine] == "error":
+            with pytest.raises(Exception, match=refusal):
+                run(path, **options)
+        else:
+            assert run(path, **options) == owners(map(forms[row[engine]], values))

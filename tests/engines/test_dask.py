@@ -221,3 +221,18 @@ class TestWorkerProcesses:
     def test_an_error_comes_back(self) -> None:
         with pytest.raises(errors.KeyTypeError, match="column 'id' has nulls"):
             partition_by_owner(frame([1, 2, None], "Int64"), "id", RING).compute()
+
+
+@cases.key_types
+def test_the_table_of_key_types(row: dict[str, str], tmp_path: Path) -> None:
+    def run(path: str, **options: Any) -> Any:
+        with dask.config.set({"dataframe.convert-string": True}):  # the default
+            df = dd.read_parquet(path)
+            return with_owner(df, "id", RING, **options).compute()["owner"].tolist()
+
+    cases.check_key_type(row, "Dask", tmp_path, run, "keys are integers|but a key is")
+
+
+def test_partitions_by_uuids() -> None:
+    parts = partitions(partition_by_owner(frame(cases.UUIDS, object), "id", RING, uuids="text"))
+    assert [sorted(map(str, part["id"])) for part in parts] == by_node([*map(str, cases.UUIDS)])

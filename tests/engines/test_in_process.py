@@ -14,10 +14,12 @@ import duckdb
 import polars as pl
 import pyarrow as pa
 import pytest
+from click.testing import CliRunner
 from engines import cases, local
 from engines.cases import KEYS, RING, TEXTS, owners
 
 from ringleader import HashRing, errors, limits
+from ringleader.cli.app import app
 from ringleader.duckdb import register, with_owner
 from ringleader.polars import owner
 
@@ -261,19 +263,53 @@ def test_the_search_path_and_the_time_zone_are_those_of_the_session(db: Any) -> 
     assert placed.fetchall() == [("2020-01-02", RING["2020-01-02"])]
 
 
+def test_an_open_transaction_is_refused(db: Any) -> None:
+    with pytest.raises(errors.SettingError, match=r"the open transaction; .* or use register"):
+        with_owner(db.execute("BEGIN; DELETE FROM t"), "t", "id", RING)
+
+
+VIEW = "CREATE VIEW v AS FROM t WHERE id >= coalesce(getvariable('since'), 0)"
+
+
 @pytest.mark.parametrize(
-    ("before", "source", "message"),
+    ("before", "after"),
     [
-        ("BEGIN; DELETE FROM t", "t", "the open transaction"),
-        ("CREATE TEMP TABLE T AS SELECT 1 id", "t", "the temporary table or view 'T'"),
-        ("SET VARIABLE n = 5", "FROM t WHERE id < getvariable('n')", "SQL variables"),
+        (f"{VIEW}; SET VARIABLE since = 90", ""),
+        (VIEW, "SET VARIABLE since = 90"),
+        ("CREATE VIEW v AS FROM query_table('t'); CREATE TEMP TABLE T AS SELECT 7::BIGINT id", ""),
+        ("CREATE TEMP VIEW v AS FROM t WHERE id < 5", ""),
+        ("CREATE VIEW v AS SELECT abs(id) id FROM t; CREATE TEMP MACRO abs(x) AS 7::BIGINT", ""),
+        ("CREATE VIEW v AS FROM t WHERE id / 50 = 1; SET SESSION integer_division = true", ""),
+        (
+            "CREATE VIEW v AS SELECT table_name id FROM information_schema.tables; "
+            "CREATE TEMP TABLE x (y INT)",
+            "",
+        ),
     ],
 )
-def test_what_a_second_connection_cannot_see_is_refused(
-    db: Any, before: str, source: str, message: str
-) -> None:
-    with pytest.raises(errors.SettingError, match=f"cannot see {message}; .* or use register"):
-        with_owner(db.execute(before), source, "id", RING)
+def test_the_rows_are_those_that_the_session_sees(db: Any, before: str, after: str) -> None:
+    placed = with_owner(db.execute(before), "v", "id", RING)
+    if after:
+        db.execute(after)
+    ids = sorted(column(db.sql("FROM v")))
+    assert len(ids) > 0
+    assert sorted(placed.fetchall()) == [*zip(ids, owners(ids), strict=True)]
+
+
+def test_a_collation_stays(db: Any) -> None:
+    db.execute(
+        "CREATE TABLE c (id VARCHAR COLLATE NOCASE); INSERT INTO c VALUES ('a'), ('A'), (NULL)"
+    )
+    placed = with_owner(db, "c", "id", RING, nulls="keep")
+    assert placed.filter("id = 'a'").fetchall() == [("a", RING["a"]), ("A", RING["A"])]
+
+
+def test_other_sources_are_read_in_large_batches(db: Any, tmp_path: Path) -> None:
+    db.execute(f"COPY t TO '{tmp_path}/t.parquet'; COPY t TO '{tmp_path}/t.csv'")
+    db.execute("CREATE TEMP TABLE id (x INT); SET enable_progress_bar = false")
+    for source in ("SELECT id FROM t", f"'{tmp_path}/t.parquet'", f"'{tmp_path}/t.csv'"):
+        assert with_owner(db, source, "id", RING).fetchall() == [*enumerate(owners(range(100)))]
+    assert not db.sql("FROM duckdb_functions() WHERE function_name LIKE 'ringleader%'").fetchall()
 
 
 def test_bad_input_is_refused_at_the_call(db: Any) -> None:
@@ -296,7 +332,57 @@ def test_bad_input_is_refused_at_the_call(db: Any) -> None:
 # --- the manual and the extras -------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("heading", ["Polars", "DuckDB", "Keys, nulls and changes of the ring"])
+@cases.key_types
+def test_the_table_of_key_types(row: dict[str, str], database: Any, tmp_path: Path) -> None:
+    def in_polars(path: str, **options: Any) -> Any:
+        return pl.read_parquet(path).select(owner("id", RING, **options))["owner"].to_list()
+
+    def in_relation(path: str, **options: Any) -> Any:
+        return column(with_owner(database, f"'{path}'", "id", RING, **options).select("owner"))
+
+    def in_function(path: str, **options: Any) -> Any:
+        register(database, "owner", RING, **options)
+        try:
+            return column(database.sql(f"SELECT owner(id) FROM '{path}'"))
+        finally:
+            database.remove_function("owner")
+
+    def in_assign(path: str, uuids: str = "") -> Any:
+        nodes = ",".join(f"{node.name}={node.weight}" for node in RING.nodes)
+        arguments = ["assign", path, "--nodes", nodes, "-o", f"{path}.arrow"]
+        result = CliRunner().invoke(app, arguments + ["--uuids", uuids] * bool(uuids))
+        if result.exit_code:
+            raise ValueError(f"{result.output} {result.exception}")
+        return pl.read_ipc(f"{path}.arrow")["node"].to_list()
+
+    for engine, run in (
+        *(("Polars", in_polars), ("DuckDB", in_relation), ("DuckDB", in_function)),
+        ("assign", in_assign),
+    ):
+        cases.check_key_type(row, engine, tmp_path, run, "keys are integers|no defined key bytes")
+
+
+def test_uuids_with_nulls_and_what_is_no_uuid(run: Any) -> None:
+    first = cases.UUIDS[0]
+    for cells in ([None, first.bytes], [None, first.hex]):
+        assert run(pa.table({"id": cells}), uuids="text", nulls="keep") == [None, RING[str(first)]]
+    assert run(pa.table({"id": pa.nulls(1, pa.string())}), uuids="bytes", nulls="keep") == [None]
+    for cells, message in (([None, first.hex], "has nulls"), (["x"], "is 'x'"), ([1], "integer")):
+        with pytest.raises((errors.KeyTypeError, duckdb.Error), match=message):
+            run(pa.table({"id": cells}), uuids="bytes")
+    with pytest.raises(errors.SettingError, match="uuids='hex'"):
+        run(cases.table("string"), uuids="hex")
+
+
+def test_uuid_objects_in_polars() -> None:
+    df = pl.DataFrame(pl.Series("id", [None, *cases.UUIDS], dtype=pl.Object))
+    found = df.select(owner("id", RING, uuids="text", nulls="keep"))["owner"].to_list()
+    assert found == [None, *owners(map(str, cases.UUIDS))]
+
+
+@pytest.mark.parametrize(
+    "heading", ["Polars", "DuckDB", "Types of keys", "Keys, nulls and changes of the ring"]
+)
 def test_the_page(heading: str) -> None:
     local.run_examples(heading)
 

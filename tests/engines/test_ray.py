@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
 from engines import cases, local
 from engines.cases import KEYS, RING, owners
+
+from ringleader.keys import uuid_keys
 
 cases.needs_engine("ray")
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")  # Ray, of its own defaults
@@ -45,3 +48,17 @@ def test_nothing_runs_that_asks_a_cloud(cluster: Any) -> None:
     assert node.node_ip_address == "127.0.0.1"
     assert "gcs_server" in node.all_processes
     assert "dashboard" not in node.all_processes
+
+
+@cases.key_types
+def test_the_table_of_key_types(ray: Any, row: dict[str, str], tmp_path: Path) -> None:
+    def run(path: str, uuids: Any = None) -> Any:
+        def add_owner(rows: Any, ring: Any = RING) -> Any:
+            keys = rows["id"] if uuids is None else uuid_keys(rows["id"], uuids)
+            return rows.append_column("owner", ring.lookup_names(keys, to="arrow"))
+
+        df = ray.data.read_parquet(path, override_num_blocks=1)
+        placed = df.map_batches(add_owner, batch_format="pyarrow", batch_size=None)
+        return [each["owner"] for each in placed.take_all()]
+
+    cases.check_key_type(row, "Ray", tmp_path, run, "no defined key bytes")

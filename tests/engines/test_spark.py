@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
@@ -154,3 +155,12 @@ def test_no_column_is_overwritten(spark: Any) -> None:
         assert with_owner(df, "id", RING).columns == ["id", "Owner", "owner"]
     finally:
         spark.conf.unset("spark.sql.caseSensitive")
+
+
+@cases.key_types
+def test_the_table_of_key_types(spark: Any, row: dict[str, str], tmp_path: Path) -> None:
+    def run(path: str, **options: Any) -> Any:
+        placed = with_owner(spark.read.parquet(path), "id", RING, **options)
+        return [each.owner for each in placed.collect()]
+
+    cases.check_key_type(row, "Spark", tmp_path, run, "keys are integers|PARQUET_TYPE")

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import pickle
+import subprocess
+import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -560,3 +562,17 @@ def test_tables_with_a_history_keep_it() -> None:
         assert not table.has_changes
         table.rebalance()
         assert np.array_equal(table.cells, cells)
+
+
+def test_all_that_is_sent_to_a_worker_works_in_a_new_process() -> None:
+    down, shards = placement.Exclusion(NAMES[:3]), placement.ShuffleShards(NODES, 5)
+    locators = [*(kind.make(NODES) for kind in KINDS), shards.subset("t")]
+    expected = [each.get_node("k", exclude=down) for each in locators] + [shards.get_node("t", "k")]
+    code = """
+import pickle, sys
+locators, down, shards = pickle.load(sys.stdin.buffer)
+print(*(each.get_node("k", exclude=down) for each in locators), shards.get_node("t", "k"))
+"""
+    sent = pickle.dumps((locators, down, shards))
+    said = subprocess.check_output([sys.executable, "-c", code], input=sent)
+    assert said.decode().split() == expected

@@ -17,7 +17,9 @@ from ringleader.errors import (
     SettingError,
     SettingTypeError,
 )
-from ringleader.placement import Locator
+from ringleader.keys import Uuids as Uuids
+from ringleader.keys import check_uuids, uuid_keys
+from ringleader.placement import NO_NODE, Locator
 
 #: Whether a null key is an error, or gets a null owner.
 Nulls: TypeAlias = Literal["refuse", "keep"]
@@ -30,6 +32,7 @@ class Owners:
     two owners.
 
     Args:
+        uuids: None, or the form in which the keys are hashed, which are all UUIDs.
         has_ints: whether the keys are known to be integers.
         joins_filters: whether the engine may look up rows that an earlier filter drops.
         subject: what errors call the keys, if they are not a column.
@@ -41,12 +44,15 @@ class Owners:
         key: Hashable,
         nulls: Nulls = "refuse",
         *,
+        uuids: Uuids | None = None,
         has_ints: bool = False,
         joins_filters: bool = False,
         subject: str = "",
     ) -> None:
         if not isinstance(nulls, str) or nulls not in ("refuse", "keep"):
             raise SettingError(f"nulls={nulls!r} is not one of 'refuse', 'keep'")
+        if uuids is not None:
+            check_uuids(uuids)
         # Asked of the class: the object would list all its nodes, however many.
         if not all(hasattr(type(ring), name) for name in ("lookup", "names", "__len__")):
             raise SettingTypeError(
@@ -59,8 +65,11 @@ class Owners:
         self.keeps_nulls = nulls == "keep"
         self.subject = subject or f"column {key!r}"
         self._joins_filters = joins_filters
+        self.uuids = uuids
+        if uuids is not None and has_ints:
+            raise KeyTypeError(f"{self.subject} has integers, which are no UUIDs; omit uuids=")
         # EmptyRingError and IntKeyWarning belong here, not in the log of a worker.
-        self.positions([0 if has_ints else ""])
+        self.ring.lookup([0 if has_ints else ""])
 
     def positions(self, keys: Any) -> NDArray[np.int32]:
         """The position of each key's owner, or -1 for a null that is kept.
@@ -69,7 +78,15 @@ class Owners:
         """
         try:
             lookup = self.ring.lookup
-            found = lookup(keys, nulls="keep") if self.keeps_nulls else lookup(keys)
+            if self.uuids is None:
+                found = lookup(keys, nulls="keep") if self.keeps_nulls else lookup(keys)
+            elif self.keeps_nulls and (missing := containers.nulls(keys)).any():
+                found = np.full(len(missing), NO_NODE, np.uint32)
+                if not missing.all():  # else the column may have any type
+                    found = lookup(uuid_keys(keys, self.uuids, skip=missing))
+                    found[missing] = NO_NODE
+            else:
+                found = lookup(uuid_keys(keys, self.uuids))
         except KeyTypeError as error:
             raise self._explained(error, keys) from None
         positions: NDArray[np.int32] = found.view(np.int32)
@@ -87,7 +104,8 @@ class Owners:
             return KeyTypeError(f"{self.subject} has nulls; {advice}")
         if getattr(getattr(keys, "dtype", None), "kind", None) == "f":
             return wrong_type(self.subject, keys.dtype, has_floats=True)
-        return KeyTypeError(f"{self.subject}: {error}")
+        advice = '; pass uuids="text" or uuids="bytes"' if " is UUID," in str(error) else ""
+        return KeyTypeError(f"{self.subject}: {error}{advice}")
 
 
 def wrong_type(subject: str, kind: object, has_floats: bool = False) -> KeyTypeError:

@@ -46,7 +46,8 @@ class Exclusion(frozenset[str]):
     takes about as much time and memory as building the locator. So for a set that serves only one
     request, pass a plain set. Operators such as `down | {"cache-1"}` return one.
 
-    Threads and locators may share an `Exclusion`.
+    Threads and locators may share an `Exclusion`. If you use several on one locator in turns, each
+    switch between them costs a few microseconds.
 
     Args:
         nodes: names or `Node` objects. A locator ignores names that it does not have.

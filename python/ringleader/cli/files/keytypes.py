@@ -69,7 +69,7 @@ def _typed(piece: Piece, how: ReadOptions, column: str) -> Cells:
     if pa.types.is_null(keys.type):
         return keys.cast(pa.large_string())
     if is_uuid(keys.type):
-        if how.key_type is None:
+        if how.key_type is None and how.uuids is None:
             how.notes.setdefault(
                 "uuids",
                 f"{column} holds UUIDs, hashed as their text (--key-type text). --key-type bytes "

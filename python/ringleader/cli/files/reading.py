@@ -28,6 +28,7 @@ class ReadOptions:
 
     column: str | None = None
     key_type: str | None = None
+    uuids: str | None = None
     nulls: str = "refuse"
     keep_columns: bool = False
     format: str | None = None

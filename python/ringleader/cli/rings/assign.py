@@ -28,6 +28,7 @@ from ringleader.cli.progress import Bar, working
 from ringleader.cli.words import PATH
 from ringleader.errors import SettingError, WeightError
 from ringleader.hashing import HASHES
+from ringleader.keys import Uuids, uuid_keys
 from ringleader.limits import THREADS_MAX
 from ringleader.placement import HashRing, IntKeyWarning, Locator, Node, load_locator
 
@@ -135,6 +136,7 @@ def place(
     replicas: int | None,
     threads: int,
     bar: Bar,
+    uuids: Uuids | None = None,
 ) -> NDArray[np.int64]:
     """Look up the nodes of every key in `batches`, and write each row with its nodes to `sink`.
 
@@ -146,7 +148,7 @@ def place(
     counts = np.zeros((len(ring), width), np.int64)
     done, begun = 0, time.monotonic()
     for batch in batches:
-        keys = batch.keys
+        keys = batch.keys if uuids is None else uuid_keys(batch.keys, uuids, first=done)
         if replicas is None:
             positions = ring.lookup(keys, threads=threads)[:, np.newaxis]
         else:
@@ -225,6 +227,12 @@ def _report(
     "nodes. Decimals and whole floats such as 7.0 need it. Text and bytes have the same hash, "
     "except that bytes keep the .0 in a text file, and a UUID has 16 bytes.  "
     "[default: integers in Parquet, Arrow and JSON as such, else text]",
+)
+@click.option(
+    "--uuids",
+    type=click.Choice(["text", "bytes"]),
+    help="The keys are UUIDs, in any form. Hash each as its text in lower case with hyphens, or as "
+    "its 16 bytes, like the option uuids of Polars, DuckDB, Spark and Dask.",
 )
 @click.option(
     "--nulls",
@@ -339,6 +347,8 @@ def assign(
     """
     if as_json and output == "-":
         raise click.UsageError("--json and -o - both need standard output: give -o a file.")
+    if options["uuids"] and options["key_type"]:
+        raise click.UsageError("--uuids and --key-type both say how keys are hashed: give one.")
     ring = ring_of(nodes, ring_file, vnodes, hash, seed)
     # Check that there are enough nodes before anything is read.
     ring.lookup([]) if replicas is None else ring.lookup_replicas([], replicas)
@@ -368,7 +378,15 @@ def assign(
         first = next(batches)
         with open_sink(writing, first, stdout) as sink, _warnings_as(reading.notes):
             rows = chain([first], batches)
-            counts = place(ring, rows, sink, replicas=replicas, threads=threads, bar=bar)
+            counts = place(
+                ring,
+                rows,
+                sink,
+                replicas=replicas,
+                threads=threads,
+                bar=bar,
+                uuids=options["uuids"],
+            )
     stdout.flush()
     _report(ring, counts, time.perf_counter() - begun, stderr=output == "-", as_json=as_json)
     for note in reading.notes.values():
