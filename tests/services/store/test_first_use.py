@@ -1,35 +1,41 @@
 """The wait of a node's clients for a database that is not open yet."""
 
+from unittest.mock import Mock
+
 import msgspec
 import pytest
 
 from ringleader.limits import DATABASE_OPEN_SECONDS
 from ringleader.runtime.datadir.level import DATABASES, FIRST, MAPPED, Level
 from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, OpenDatabase
-from ringleader.services.store.opener import DatabaseOpener
+from ringleader.services.store.catalog import DatabaseCatalog
 
 
 class Node:
     def __init__(self, active=DATABASES, made_at=DATABASES):
         self.opened, self.asked, self.heard, self.now_s = set(), [], [], 0.0
         self.level = Level(active, made_at)
-        self.opener = DatabaseOpener(
-            self.opened, self.level, self.ask, lambda: self.now_s, lambda: None
-        )
+        runtime = Mock(level=self.level, ask_coordinator=self.ask)
+        runtime.router.shard_of_database, runtime.clock.now_s = self.opened, lambda: self.now_s
+        self.soon = []
+        runtime.loop.call_soon = self.soon.append
+        self.catalog = DatabaseCatalog(runtime)
 
     def ask(self, request, respond):
         assert msgspec.msgpack.decode(request, type=AdminEnvelope).request == OpenDatabase(2)
         self.asked.append(respond)
 
     def use(self, caller):
-        self.opener.open(2, lambda why: self.heard.append((caller, why)))
+        self.catalog.open(2, lambda why: self.heard.append((caller, why)))
 
     def reply(self, *fields):
         self.asked[-1](msgspec.msgpack.encode(AdminReply(*fields)))
 
     def wait(self, seconds=1.0):
         self.now_s += seconds
-        self.opener.check()
+        self.catalog.check()
+        while self.soon:
+            self.soon.pop()()
 
 
 def test_callers_share_one_request_and_are_answered_in_order():
@@ -45,7 +51,8 @@ def test_callers_share_one_request_and_are_answered_in_order():
     assert not node.heard
     node.wait()
     assert node.heard == [(caller, "") for caller in "abcd"]
-    assert not node.opener.is_waiting
+    node.catalog.check()
+    assert not node.soon
 
 
 def test_each_caller_has_its_own_deadline_and_hears_the_last_reason():

@@ -1,9 +1,11 @@
-"""Tells a node's Redis clients which databases exist, even if the node's cluster map is old."""
+"""Creates a database at its first use, and finds out which exist even if the node's map is old."""
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -12,31 +14,44 @@ from ringleader.limits import DATABASE_OPEN_SECONDS
 from ringleader.runtime.datadir import level
 from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, OpenDatabase
 from ringleader.runtime.service import ServiceContext
-from ringleader.services.store.opener import DatabaseOpener
 
 #: This request changes nothing. Its reply has the epoch of a map that a quorum has just confirmed.
 _ASK_EPOCH: Final = msgspec.msgpack.encode(AdminEnvelope(OpenDatabase(0), dry_run=True))
 _SILENT: Final = "no coordinator has answered"
+#: A request that has not succeeded is repeated after this many seconds. A refusal need not last:
+#: the coordinator may have yet to hear from nodes that are up.
+RETRY_S: Final = 0.5
+
+#: Is called with "" after a wait that has succeeded, and otherwise with the reason.
+Done = Callable[[str], None]
+
+
+@dataclass(slots=True)
+class _FirstUse:
+    """The callers that wait for one database, each with its deadline, and their shared request.
+
+    Attributes:
+        ask_s: when the request is sent next, or None while it needs no repetition.
+        why: what the database waits for, as far as this node knows.
+    """
+
+    callers: deque[tuple[float, Done]] = field(default_factory=deque)
+    ask_s: float | None = 0.0
+    why: str = ""
 
 
 class DatabaseCatalog:
     """Has databases created, and lets callers wait until this node knows all that are open.
 
-    One request to the coordinator is in flight at a time. It serves the callers that came before it
-    was sent. Call `check` periodically, and after each new cluster map.
+    One request for `refresh` is in flight at a time. It serves the callers that came before it was
+    sent. Call `check` periodically, and after each new cluster map.
     """
 
     def __init__(self, runtime: ServiceContext) -> None:
         self._runtime = runtime
-        self._opener = DatabaseOpener(
-            runtime.router.shard_of_database,
-            runtime.level,
-            runtime.ask_coordinator,
-            runtime.clock.now_s,
-            lambda: runtime.loop.call_soon(self._continue_opening),
-        )
+        self._uses: dict[int, _FirstUse] = {}
         #: The callers of `refresh` with their deadlines, oldest first.
-        self._callers: deque[tuple[float, Callable[[str], None]]] = deque()
+        self._callers: deque[tuple[float, Done]] = deque()
         #: How many of the first callers the last request serves, and the epoch in its reply.
         self._served_count = 0
         self._epoch = 0
@@ -51,18 +66,7 @@ class DatabaseCatalog:
         """
         return self._runtime.level.active >= level.DATABASES
 
-    def open(self, database: int, done: Callable[[str], None]) -> None:
-        """See `Databases.open`."""
-        self._opener.open(database, done)
-
-    def _continue_opening(self) -> None:
-        """Continue the first uses of databases, and keep the node from idling while one waits."""
-        if self._opener.is_waiting:
-            self._runtime.note_work()
-            self._opener.check()
-            self._runtime.wake()
-
-    def refresh(self, done: Callable[[str], None]) -> None:
+    def refresh(self, done: Done) -> None:
         """See `Databases.refresh`."""
         if not self._callers:
             self._runtime.loop.call_soon(self.check)
@@ -71,8 +75,8 @@ class DatabaseCatalog:
     def check(self) -> None:
         """Answer the callers whose map has arrived or who are overdue, and ask for the others."""
         callers, runtime = self._callers, self._runtime
-        if self._opener.is_waiting:  # callers must not run while a map is half applied
-            runtime.loop.call_soon(self._continue_opening)
+        if self._uses:  # callers must not run while a map is half applied
+            runtime.loop.call_soon(self._check_uses)
         if self._epoch and self._has_map():
             while self._served_count:
                 self._answer("")
@@ -107,3 +111,65 @@ class DatabaseCatalog:
             self._runtime.loop.call_soon(self.check)
         else:
             self._served_count, self._why = 0, reply.reason or _SILENT
+
+    # --- first uses -----------------------------------------------------------------------------
+
+    def open(self, number: int, done: Done) -> None:
+        """Have a database created unless it exists, and call `done` once it is open or cannot be.
+
+        `done` is called exactly once, later, and in the order of the calls for this database. It
+        waits for at most `DATABASE_OPEN_SECONDS`.
+        """
+        if number not in self._uses:
+            self._uses[number] = _FirstUse()
+            self._runtime.loop.call_soon(self._check_uses)
+        self._uses[number].callers.append(
+            (self._runtime.clock.now_s() + DATABASE_OPEN_SECONDS, done)
+        )
+
+    def _check_uses(self) -> None:
+        """Answer the callers whose database is open or overdue, and send due requests."""
+        now_s, is_starting = (
+            self._runtime.clock.now_s(),
+            self._runtime.level.is_starting_at(level.DATABASES),
+        )
+        for number, use in list(self._uses.items()):
+            self._runtime.note_work()  # an idle node would forward the request late
+            self._runtime.wake()
+            if number in self._runtime.router.shard_of_database:
+                self._end(number, "")
+            elif self._runtime.level.active < level.DATABASES and not is_starting:
+                self._end(
+                    number,
+                    f"database {number} needs feature level {level.DATABASES}: upgrade all nodes, "
+                    "and run `ringleader cluster upgrade --finish`",
+                )
+            else:
+                self._wait(number, use, now_s)
+
+    def _wait(self, number: int, use: _FirstUse, now_s: float) -> None:
+        """Give up a database's overdue callers, and ask the coordinator for the others if due."""
+        while use.callers and use.callers[0][0] <= now_s:
+            _, done = use.callers.popleft()
+            done(f"database {number} was not open after {DATABASE_OPEN_SECONDS:g} s: {use.why}")
+        if not use.callers:
+            del self._uses[number]
+        elif self._runtime.level.is_starting_at(level.DATABASES):
+            use.why = "a new cluster creates no database until all its nodes have been up together"
+        elif use.ask_s is not None and use.ask_s <= now_s:
+            use.ask_s, use.why = None, use.why or _SILENT
+            request = msgspec.msgpack.encode(AdminEnvelope(OpenDatabase(number)))
+            self._runtime.ask_coordinator(request, partial(self._on_created, use))
+
+    def _end(self, number: int, why: str) -> None:
+        """Give all callers that wait for a database the same answer."""
+        for _, done in self._uses.pop(number).callers:
+            done(why)
+
+    def _on_created(self, use: _FirstUse, data: bytes) -> None:
+        """Note the coordinator's reply to the request to create a database."""
+        reply = msgspec.msgpack.decode(data, type=AdminReply)
+        if reply.outcome == "done":
+            use.why = "too few of its replicas have started; see `ringleader cluster status`"
+        else:
+            use.ask_s, use.why = self._runtime.clock.now_s() + RETRY_S, reply.reason or use.why
