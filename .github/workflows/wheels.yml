@@ -1,4 +1,6 @@
 # Wheels for every platform in [tool.cibuildwheel], and the sdist.  Run by hand or by a tag.
+# It runs on real machines what .ci/platforms runs in emulators: each wheel's tests, and then a
+# comparison of the owners, saved rings and logs of all platforms.
 name: wheels
 on:
   workflow_dispatch:
@@ -6,6 +8,9 @@ on:
     tags: ["v*"]
 permissions:
   contents: read
+defaults:
+  run:
+    shell: bash
 jobs:
   wheels:
     strategy:
@@ -22,6 +27,51 @@ jobs:
         with:
           name: wheels-${{ matrix.os }}
           path: wheelhouse/*.whl
+  write:
+    needs: wheels
+    strategy:
+      fail-fast: false
+      matrix:
+        # A member needs cryptography, whose wheels may be missing for the other two.
+        os: [ubuntu-latest, ubuntu-24.04-arm, macos-latest, windows-latest]
+    runs-on: ${{ matrix.os }}
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/install-wheel
+        with:
+          os: ${{ matrix.os }}
+      - run: |
+          python .ci/cross/interchange.py write written/${{ matrix.os }}
+          python tests/vectors/digests.py | tr -d '\r' >written/${{ matrix.os }}/digests.txt
+          rm -f written/*/member/log/spare
+      - uses: actions/upload-artifact@v6
+        with:
+          name: written-${{ matrix.os }}
+          path: written
+  read:
+    needs: write
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-latest, ubuntu-24.04-arm, macos-latest, windows-latest]
+    runs-on: ${{ matrix.os }}
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/install-wheel
+        with:
+          os: ${{ matrix.os }}
+      - uses: actions/download-artifact@v6
+        with:
+          pattern: written-*
+          path: written
+          merge-multiple: true
+      - run: |
+          diff written/ubuntu-latest/digests.txt written/${{ matrix.os }}/digests.txt
+          python .ci/cross/interchange.py read written/*
   sdist:
     runs-on: ubuntu-latest
     steps:

@@ -32,7 +32,8 @@ FRACTIONS = {name: 0.1 + at / 7 for at, name in enumerate(NAMES)}
 
 def makers() -> Iterator[tuple[str, Callable[[Any], Any]]]:
     for name in placement.__all__:
-        if name != "Locator" and hasattr(kind := getattr(placement, name), "lookup_replicas"):
+        kind = getattr(placement, name)
+        if name != "Locator" and hasattr(kind, "lookup_replicas") and hasattr(kind, "from_bytes"):
             yield name, partial(kind, 10, 3) if kind is placement.Partitions else kind
     for name in hashing.HASHES:
         yield f"HashRing {name}", partial(placement.HashRing, hash=name, seed=7)

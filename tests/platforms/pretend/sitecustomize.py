@@ -44,6 +44,11 @@ def hide_proc(event: str, arguments: tuple[object, ...]) -> None:
             raise FileNotFoundError(2, os.strerror(2), arguments[0])
 
 
+remove(os, "O_DIRECT O_TMPFILE O_PATH O_NOATIME eventfd fdatasync memfd_create pidfd_open pipe2")
+remove(os, "posix_fadvise posix_fallocate sched_getaffinity splice copy_file_range getrandom")
+remove(socket, "TCP_KEEPIDLE TCP_USER_TIMEOUT TCP_CORK TCP_QUICKACK SO_PEERCRED MSG_MORE")
+remove(time, "CLOCK_BOOTTIME")
+remove(fcntl, "F_SETSIG F_SETLEASE")
 remove(select, "epoll")
 # These ask for the platform when they are imported, and would look for the real system.
 for library in (
@@ -55,11 +60,6 @@ for library in (
         importlib.import_module(library)
 sysconfig.get_config_vars()
 
-remove(os, "O_DIRECT O_TMPFILE O_PATH O_NOATIME eventfd fdatasync memfd_create pidfd_open pipe2")
-remove(os, "posix_fadvise posix_fallocate sched_getaffinity splice copy_file_range getrandom")
-remove(socket, "TCP_KEEPIDLE TCP_USER_TIMEOUT TCP_CORK TCP_QUICKACK SO_PEERCRED MSG_MORE")
-remove(time, "CLOCK_BOOTTIME")
-remove(fcntl, "F_SETSIG F_SETLEASE")
 os.path.isdir = lambda path: not str(path).startswith("/proc") and real_isdir(path)
 sys.addaudithook(hide_proc)
 sys.platform = SYSTEM

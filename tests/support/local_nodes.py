@@ -1,0 +1,27 @@
+"""Three nodes from `ringleader up`, on any platform that runs nodes."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from support.ports import free_ports
+
+
+@contextmanager
+def running_nodes(directory: Path) -> Iterator[int]:
+    """Yield the first node's port. At the end, the nodes must stop cleanly."""
+    port = free_ports(403)[0]
+    command = [sys.executable, "-m", "ringleader", "up", "--json", "--dir", directory]
+    with subprocess.Popen([*command, "--base-port", str(port)], stdout=subprocess.PIPE) as up:
+        try:
+            assert up.stdout is not None
+            assert up.stdout.readline(), "the nodes did not start"
+            yield port
+        finally:
+            up.terminate()
+            up.communicate(timeout=300)
+    assert up.returncode == 0, up.returncode
