@@ -247,7 +247,7 @@ def md5_column(
 ) -> NDArray[np.uint8]:
     """`md5` of every key: the 16 bytes of its digest in a row.
 
-    Keys of up to 55 bytes are hashed 8 or 16 at a time on AVX2 or AVX-512.
+    Keys of up to 55 bytes are hashed 8 or 16 at a time on AVX2, AVX-512 or NEON.
 
     Args:
         keys: any column of keys.
