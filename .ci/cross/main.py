@@ -95,7 +95,7 @@ def test(target: Target, arguments: list[str], **env: str) -> str:
 def test_nodes(target: Target) -> str:
     if target.runs_nodes:
         return test(target, NODES)
-    with tempfile.TemporaryDirectory() as folder, running_nodes(Path(folder)) as port:
+    with tempfile.TemporaryDirectory() as folder, running_nodes(Path(folder, "data")) as port:
         return test(target, NODES, NODES_BASE_PORT=str(port))
 
 

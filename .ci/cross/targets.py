@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import platform
+import re
 import shlex
 import shutil
 import subprocess
@@ -21,6 +22,9 @@ from compiling import CHECKOUT, JOBS, Toolchain, Words
 
 HOME = CHECKOUT / "build/platforms"
 HERE = Path(__file__).parent
+DEBIAN_SOURCES = "/etc/apt/sources.list.d/debian.sources"
+#: NumPy's wheel has packed relocations, which the musl of Debian 12 cannot load.
+MUSL_RELEASE = "trixie"
 ZIG = "ziglang==0.17.0"
 #: What the tests import. Each is installed in the version that .venv has.
 LIBRARIES = ["numpy", "pytest", "hypothesis", "xxhash", "mmh3", "pyarrow", "redis", "kazoo"]
@@ -87,6 +91,8 @@ class Target:
         f"manylinux{each}_x86_64" for each in ("2014", "_2_27", "_2_28", "_2_34")
     )
     libraries = (*LIBRARIES, "uvloop")
+    #: What the libraries need only on this platform. pip would decide that by this machine.
+    implied: tuple[str, ...] = ()
     #: Whether this machine can run its modules, and whether the platform can run nodes.
     runs = runs_nodes = True
     #: How its kernels' generated C is optimized. A release has -O1.
@@ -101,8 +107,8 @@ class Target:
 
     def install(self) -> None:
         once(self.folder / "root.made", self.conda, self.install_python)
-        wanted = [f"{name}=={version(name)}" for name in self.libraries if name != "colorama"]
-        wanted += ["colorama"] * ("colorama" in self.libraries)
+        wanted = [f"{name}=={version(name)}" for name in self.libraries]
+        wanted += self.implied
         once(self.folder / "site.made", wanted, lambda: self._install_libraries(wanted))
         self.prepare()
 
@@ -173,6 +179,7 @@ class Arm(Target):
     """Debian's Python for aarch64, under QEMU."""
 
     name = "arm"
+    implied = ("async-timeout",)
     programs = ("gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross", "qemu-user")
     wheels = tuple(tag.replace("x86_64", "aarch64") for tag in Target.wheels)
 
@@ -202,6 +209,7 @@ class Musl(Target):
     from Debian's sources."""
 
     name = "musl"
+    implied = ("async-timeout",)
     programs = ("musl-tools", "linux-libc-dev", "perl", "make", "bzip2")
     wheels = ("musllinux_1_1_x86_64", "musllinux_1_2_x86_64")
 
@@ -235,7 +243,7 @@ class Musl(Target):
 
     def _download(self, work: Path, names: list[str]) -> None:
         (work / "parts").mkdir(exist_ok=True)
-        sources = Path("/etc/apt/sources.list.d/debian.sources").read_text("utf-8")
+        sources = Path(DEBIAN_SOURCES).read_text("utf-8")
         sources = sources.replace("Types: deb\n", "Types: deb-src\n")
         (work / "parts/debian.sources").write_text(sources, "utf-8")
         apt = own_apt(work, "Dir::Etc::sourcelist=/dev/null", f"Dir::Etc::sourceparts={work}/parts")
@@ -248,6 +256,25 @@ class Musl(Target):
     def toolchain(self) -> Toolchain:
         return Toolchain(["musl-gcc", "-fPIC"], ["ar"], self.headers())
 
+    def prepare(self) -> None:
+        once(self.folder / "libc.made", MUSL_RELEASE, self._install_libc)
+        super().prepare()
+
+    def _install_libc(self) -> None:
+        work = self.folder / "libc"
+        shutil.rmtree(work, ignore_errors=True)
+        work.mkdir()
+        first = Path(DEBIAN_SOURCES).read_text("utf-8").split("\n\n")[0]
+        sources = re.sub("(?m)^Suites: .*", f"Suites: {MUSL_RELEASE}", first)
+        (work / "debian.sources").write_text(sources, "utf-8")
+        apt = own_apt(work, "Dir::Etc::sourcelist=/dev/null", f"Dir::Etc::sourceparts={work}")
+        run(*apt, "download", "musl", cwd=work)
+        run("dpkg-deb", "--extract", next(work.glob("musl_*.deb")), work)
+
+    def launcher(self, interpreter: Path) -> str:
+        loader = self.folder / "libc/usr/lib/x86_64-linux-musl/libc.so"
+        return f'exec {shlex.quote(str(loader))} --argv0 "$0" {shlex.quote(str(interpreter))} "$@"'
+
 
 class Windows(Target):
     """CPython for Windows on x86-64, under Wine. The compiler is GCC, not Microsoft's."""
@@ -256,7 +283,8 @@ class Windows(Target):
     conda = ("win-64", "python=3.11.16")
     programs = ("wine", "wine64", "gcc-mingw-w64-x86-64-win32")
     wheels = ("win_amd64",)
-    libraries = (*LIBRARIES, "colorama")
+    libraries = tuple(LIBRARIES)
+    implied = ("colorama",)
     runs_nodes = False
 
     def toolchain(self) -> Toolchain:

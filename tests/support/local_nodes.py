@@ -16,10 +16,14 @@ def running_nodes(directory: Path) -> Iterator[int]:
     """Yield the first node's port. At the end, the nodes must stop cleanly."""
     port = free_ports(403)[0]
     command = [sys.executable, "-m", "ringleader", "up", "--json", "--dir", directory]
-    with subprocess.Popen([*command, "--base-port", str(port)], stdout=subprocess.PIPE) as up:
+    command += ["--base-port", str(port)]
+    with (
+        directory.with_name("up.log").open("w+b") as log,
+        subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log) as up,
+    ):
         try:
             assert up.stdout is not None
-            assert up.stdout.readline(), "the nodes did not start"
+            assert up.stdout.readline(), Path(log.name).read_text("utf-8")
             yield port
         finally:
             up.terminate()
