@@ -32,7 +32,7 @@ from ringleader.replicated import (
     query,
     replicate,
 )
-from ringleader.runtime.groups import member as group_member
+from ringleader.runtime.groups import replica
 from ringleader.runtime.host import SYSTEM, LogSizes
 
 WAIT_S = 60.0
@@ -117,10 +117,8 @@ def _serve(
     """Run a member, and call the functions that arrive on the pipe with it, until that closes."""
     logging.basicConfig(filename=journal.with_name(f"{arguments['me']}.log"), level=logging.INFO)
     if caller:
-        SYSTEM.sizes = LogSizes(snapshot_bytes_min=2_000)
-        group_member.SHARD_SNAPSHOT_BYTES_MIN = 2_000
-        group_member.SHARD_SNAPSHOT_DIVISOR = 2**30
-        group_member.SHARD_KEEP_ENTRIES = 10
+        SYSTEM.sizes = LogSizes(snapshot_bytes_min=2_000, keep_entries_max=10)
+        replica.SHARD_SNAPSHOT_DIVISOR = 2**30
     member: Member[Any] = replicate(cls, **arguments).start()
     stop = threading.Event()
     given = (stop, member.get(timeout=1), journal, caller)

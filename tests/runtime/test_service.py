@@ -139,7 +139,7 @@ def test_hooks_are_called_in_the_documented_order(tmp_path: Path) -> None:
         try:
             await runtime.start()
             for data in (b"2 for the second", b"3 for nobody", b""):
-                runtime._on_data("b", data)
+                runtime.receive_data("b", data)
         finally:
             await runtime.stop()
 

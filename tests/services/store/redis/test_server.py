@@ -993,7 +993,7 @@ class TestRedisPy:
                 assert client.command_count() > 70
                 assert client.command()["get"]["arity"] == 2
                 assert client.cluster("slots")
-                assert client.wait(1, 100) == 1
+                assert client.wait(1, 100) == 0  # this node has no other replica
                 with pytest.raises(RedisError, match="SORT is not supported"):
                     client.sort("l")
 
