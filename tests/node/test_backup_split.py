@@ -113,7 +113,7 @@ def test_only_the_members_of_the_newest_map_are_a_quorum(restored: Path) -> None
 def test_a_seed_is_salvaged_with_the_map_from_before_or_after_it() -> None:
     store, lower, upper = Store(), range(8192), range(8192, 16384)
     store.apply([(1, store.encode(1, [[b"SET", key, b""] for key in KEYS]))])
-    store.apply([(2, split_entries.split_entry(store, 0, lower, upper))])
+    store.apply([(2, split_entries.split_entry(store.keys, 0, lower, upper))])
     assert keys(PendingSplits(1).keys_of_shard(GroupOutline((), (0, 16384)).spec(0), store)) == set(
         KEYS
     )

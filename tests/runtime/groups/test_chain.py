@@ -48,7 +48,7 @@ def test_only_the_successor_of_the_last_batch_takes_effect(in_steps: bool) -> No
 def test_a_split_keeps_the_chain_of_the_parent_and_gives_the_child_none() -> None:
     store, child = Store(), Store()
     old = store.encode_linked(A + B, 1, [[b"INCR", b"n"]])
-    split = split_entries.split_entry(store, 0, range(8192), range(8192, 16384))
+    split = split_entries.split_entry(store.keys, 0, range(8192), range(8192, 16384))
     entries = [store.encode_linked(NO_BATCH + A, 1, []), split, old]
     assert store.apply(enumerate(entries, 1)) == [[], None, None]
     assert store.child_state is not None

@@ -9,7 +9,7 @@ from support.node_group import NAMES, TICK_S, Answer, NodeGroup
 
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.groups.routing import PENDING, Origin
-from ringleader.services.store.machine.store import Store
+from ringleader.services.store.machine.keys import Keys
 
 pytestmark = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
@@ -73,12 +73,12 @@ def test_a_stale_read_does_not_see_half_of_a_batch(
     run(group, 0.1)
     replica, answer = group["a"].shards[0], Answer()
 
-    def set_half(store: Store, pairs: list[bytes]) -> None:
-        store.set(*pairs[:2])
-        if store is replica.machine:
+    def set_half(keys: Keys, pairs: list[bytes]) -> None:
+        keys.set(*pairs[:2])
+        if keys is replica.machine.keys:
             raise MemoryError
 
-    monkeypatch.setattr(Store, "set_all", set_half)
+    monkeypatch.setattr(Keys, "set_all", set_half)
     replica.enqueue(b"MSET k 1 l 1".split(), Answer())
     with pytest.raises(MemoryError):
         group.settle()

@@ -201,7 +201,7 @@ def test_a_repeat_asks_the_shard_that_was_split_first(was_executed: bool) -> Non
     group.mute.clear()
     for lost in group.held.pop("a", ()):
         lost(PeerResponse(0, "lost"))
-    entry = split_entries.split_entry(store(group, 0), 0, range(8192), range(8192, 16384))
+    entry = split_entries.split_entry(store(group, 0).keys, 0, range(8192), range(8192, 16384))
     parent.driver.propose([entry], lambda outcome: None)
     group.tick(10)
     for node in group.nodes.values():

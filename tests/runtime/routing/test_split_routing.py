@@ -96,7 +96,7 @@ class Splitting(NodeGroup):
 
     def propose(self) -> None:
         entry = split_entries.split_entry(
-            self.parent.machine, 0, range(MIDDLE), range(MIDDLE, SLOTS)
+            self.parent.machine.keys, 0, range(MIDDLE), range(MIDDLE, SLOTS)
         )
         self.parent.driver.propose([entry], lambda outcome: None)
 

@@ -103,7 +103,7 @@ def test_a_drained_shard_ends_its_transaction_and_then_splits(
 
     def propose_split() -> None:
         leader: Any = group[group.leader(0) or ""].router.local_replicas[0]
-        entry = split_entries.split_entry(leader.machine, 0, LOWER, UPPER)
+        entry = split_entries.split_entry(leader.machine.keys, 0, LOWER, UPPER)
         leader.driver.propose([entry], lambda outcome: None)
         group.tick(2)
 

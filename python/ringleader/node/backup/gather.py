@@ -25,10 +25,9 @@ def store_of_slots(slots: range, stores: Iterable[Store | StoreState]) -> Store:
     """
     state = StoreState()
     for each in stores:
-        state.now, state.watch_version = (
-            max(state.now, each.now),
-            max(state.watch_version, each.watch_version),
-        )
+        keys = each.keys if isinstance(each, Store) else each
+        state.now = max(state.now, keys.now)
+        state.watch_version = max(state.watch_version, keys.watch_version)
         upper = keyspace.Keyspace()
         _divide(each.data, slots.start, keyspace.Keyspace(), upper)
         _divide(upper, slots.stop, state.data, keyspace.Keyspace())

@@ -110,7 +110,7 @@ class SplitLog:
     def _catch_up(self, parent: Store, prepared_split: PreparedSplit) -> _Job:
         """Sort the parent shard's latest writes into the halves of the split, in short steps.
         Return the changes to the upper half, as the snapshot's next layer."""
-        yield from prepared_split.catch_up(parent)
+        yield from prepared_split.catch_up(parent.keys)
         return (yield from self._layers.next_layer(prepared_split.upper))
 
     def _resume(self) -> None:

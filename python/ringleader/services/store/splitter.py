@@ -125,7 +125,7 @@ class StoreSplitter:
             store.on_split = self._start_child
             if store.generation + 1 == parent.generation and not store.locked:
                 entry = split_entries.split_entry(
-                    store, store.generation, parent.slots, child.slots
+                    store.keys, store.generation, parent.slots, child.slots
                 )
                 self._propose(parent.number, entry)
         self._start_child()

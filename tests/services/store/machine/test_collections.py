@@ -66,11 +66,11 @@ def plain(data: Any) -> Any:
 def filled(keys: int, items: int) -> Store:
     store, names = Store(), [b"%d" % number for number in range(items)]
     for key in (b"%d" % number for number in range(keys)):
-        store.push(b"l" + key, names, False)
-        store.add_members(b"s" + key, names)
+        store.keys.push(b"l" + key, names, False)
+        store.keys.add_members(b"s" + key, names)
         for number, name in enumerate(names, 1):
-            store.set_score(b"z" + key, name, number % 5)
-            store.append(b"x" + key, number.to_bytes(16), msgpack.encode([b"f", name]))
+            store.keys.set_score(b"z" + key, name, number % 5)
+            store.keys.append(b"x" + key, number.to_bytes(16), msgpack.encode([b"f", name]))
     return store
 
 
@@ -169,12 +169,12 @@ def test_layers_a_split_and_a_backup_keep_every_type(level: int) -> None:
 
     snapshot = layer(store.data)
     for key in list(store.data):
-        store.remove_range(key, 0, key[-1] % 6)
-    store.rename(b"x1", b"renamed")
+        store.keys.remove_range(key, 0, key[-1] % 6)
+    store.keys.rename(b"x1", b"renamed")
     wanted = plain(store.data)
     snapshot += layer(store.data, StoreState(generation=1, slots=range(SLOTS)))
     assert plain(read(snapshot).data) == wanted
-    store.apply([(1, split_entries.split_entry(store, 0, range(8000), range(8000, SLOTS)))])
+    store.apply([(1, split_entries.split_entry(store.keys, 0, range(8000), range(8000, SLOTS)))])
     lower = read(store.snapshot())
     assert lower.child_state is not None
     assert min(len(lower.data), len(lower.child_state.data)) > 10
@@ -216,7 +216,7 @@ def test_a_long_reply_shows_the_state_at_its_start() -> None:
     store = filled(1, 1200)
     for line in (b"ZRANGE z0 0 -1 WITHSCORES", b"XREVRANGE x0 + -"):
         wanted, reply = store.read(line.split()).whole(), store.read(line.split())
-        store.remove_range(line.split()[1], 0, 1199)
+        store.keys.remove_range(line.split()[1], 0, 1199)
         assert isinstance(reply, ValueStream)
         assert reply.whole() == wanted
 

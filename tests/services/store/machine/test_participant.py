@@ -265,7 +265,7 @@ def test_no_form_of_a_command_passes_a_lock_but_a_recorded_reply_does() -> None:
 
 def test_only_the_commit_wakes_blocked_commands_and_fails_watches() -> None:
     shard, events = Shard(), []
-    shard.store.awaited[b"a"] = lambda: events.append("woken")
+    shard.store.keys.awaited[b"a"] = lambda: events.append("woken")
     shard.store.on_unlock = lambda: events.append("unlocked")
     check = exec_args([(b"a", shard("WATCH a"))], [])
     shard.batch(prepare(1, "RPUSH a 1"), txn.abort_args(id_of(1)))
@@ -303,7 +303,7 @@ def test_locked_keys_that_are_due_hold_up_no_others(commits: bool) -> None:
 
 def test_a_split_waits_for_locks_and_leaves_the_records_with_the_parent() -> None:
     shard = Shard()
-    split = split_entry(shard.store, 0, range(8192), range(8192, 16384))
+    split = split_entry(shard.store.keys, 0, range(8192), range(8192, 16384))
     shard.batch(prepare(1, "INCR a"), txn.pause_args(b"split"))
     shard.apply(split)
     assert shard.store.generation == 0

@@ -58,7 +58,7 @@ def child_of(store: Store) -> Store:
 
 def test_the_bytes_stay() -> None:
     store = filled("MSET a 1 b 2")
-    assert split_entries.split_entry(store, 0, LOWER, UPPER) == SPLIT
+    assert split_entries.split_entry(store.keys, 0, LOWER, UPPER) == SPLIT
     store.apply([(2, SPLIT)])
     assert store.snapshot() == SNAPSHOT
     assert batch(store) == bytes.fromhex("c14201 920590")
@@ -84,7 +84,7 @@ def test_each_half_has_its_values_expiries_and_watches() -> None:
     for half in store, child_of(store):
         alone = filled(*(line for key, line in lines.items() if slot_of(key) in half.slots))
         for name in "data", "expires", "watched_until", "size", "now":
-            assert getattr(half, name) == getattr(alone, name)
+            assert getattr(half.keys, name) == getattr(alone.keys, name)
 
 
 @pytest.mark.parametrize("in_steps", [False, True])
@@ -100,8 +100,8 @@ def test_entries_of_another_generation_change_nothing(in_steps: bool) -> None:
 
 def test_a_large_store_is_split_in_steps() -> None:
     store = Store()
-    store.set_all([b"%d" % (at // 2) for at in range(12 * STORE_STEP_ITEMS)])
-    entry = split_entries.split_entry(store, 0, LOWER, UPPER)
+    store.keys.set_all([b"%d" % (at // 2) for at in range(12 * STORE_STEP_ITEMS)])
+    entry = split_entries.split_entry(store.keys, 0, LOWER, UPPER)
     assert len(entry) > APPLY_SLICE_BYTES
     assert len(list(store.applying(1, entry))) >= 6
     assert store.count + child_of(store).count == 6 * STORE_STEP_ITEMS
@@ -177,15 +177,15 @@ def test_preparing_changes_no_result(seed: int, monkeypatch: pytest.MonkeyPatch)
             store.restore(BytesSource(plain.snapshot()))
         ahead = store.prepared_split = store.prepared_split or PreparedSplit(UPPER.start)
         if random.random() < 0.5:
-            steps = ahead.catch_up(store)
+            steps = ahead.catch_up(store.keys)
         list(islice(steps, random.choice([0, 3, 99])))
         if random.random() < 0.3:
             data += written(layers.next_layer(ahead.upper))
     plain.apply([(30, SPLIT)])
-    late = ahead.catch_up(store)
+    late = ahead.catch_up(store.keys)
     for _ in store.applying(30, SPLIT):
         next(random.choice([steps, late]), None)
-    list(chain(steps, late, ahead.catch_up(store)))
+    list(chain(steps, late, ahead.catch_up(store.keys)))
     assert store.child_state is not None
     assert store.snapshot() == plain.snapshot()
     data += written(layers.next_layer(store.child_state.data, store.child_state))
@@ -196,9 +196,9 @@ def test_preparing_changes_no_result(seed: int, monkeypatch: pytest.MonkeyPatch)
 
 def test_after_a_round_only_what_changed_is_left_to_do() -> None:
     store, layers = Store(), LayeredSnapshot()
-    store.set_all([b"%d" % (at // 2) for at in range(12 * STORE_STEP_ITEMS)])
+    store.keys.set_all([b"%d" % (at // 2) for at in range(12 * STORE_STEP_ITEMS)])
     ahead = store.prepared_split = PreparedSplit(UPPER.start)
-    list(ahead.catch_up(store))
+    list(ahead.catch_up(store.keys))
     written(layers.next_layer(ahead.upper))
     lower = ahead.lower
     store.apply([(1, batch(store, "SET a 1")), (2, SPLIT)])

@@ -106,7 +106,7 @@ def test_no_read_sees_half_an_entry(consensus: str, monkeypatch: pytest.MonkeyPa
 
 def test_a_cut_outlives_a_flush_amid_an_entry() -> None:
     store = Store()
-    store.set_all(PAIRS[:4000])
+    store.keys.set_all(PAIRS[:4000])
     before, cut = store.snapshot(), store.cut()
     inside = [[b"DEL", *KEYS[:99]], [b"FLUSHDB"], [b"HSET", b"h", *PAIRS[:4000]]]
     assert in_steps(store, encode_batch(1, [exec_args([], inside)])) == [[99, "OK", 2000]]

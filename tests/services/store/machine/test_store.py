@@ -157,7 +157,7 @@ def overdue(monkeypatch: pytest.MonkeyPatch) -> Shard:
 
 def test_keys_that_are_due_and_still_there_are_not_seen(monkeypatch: pytest.MonkeyPatch) -> None:
     shard = overdue(monkeypatch)
-    version = shard.store.watch_version
+    version = shard.store.keys.watch_version
     shard.now += 50
     replies = shard.batch(
         [
@@ -246,7 +246,7 @@ def test_a_reader_ahead_of_the_store_sees_no_key_that_is_due(shard: Shard) -> No
     assert {read("RANDOMKEY") for _ in range(99)} == {b"later", b"stays"}
     assert read("GET h") is None
     assert read("HGET stays f") == WRONG_TYPE
-    assert shard.store.hide_ms < 0
+    assert shard.store.keys.hide_ms < 0
     assert shard.store.read([b"GET", b"k"]) == b"v"
     assert shard.store.read([b"DBSIZE"]) == 4
     assert shard.store.snapshot() == before
@@ -367,11 +367,11 @@ def test_a_watch_ends(shard: Shard) -> None:
     shard.now += 1
     assert execute(shard, [(b"k", version)]) is NULL_ARRAY
     assert execute(shard, [(b"other", version)]) == []
-    assert list(shard.store.watched) == [b"other"]
+    assert list(shard.store.keys.watched) == [b"other"]
     shard.now += WATCH_MS
     shard.batch([])
-    assert not shard.store.watched
-    assert not shard.store.watched_until
+    assert not shard.store.keys.watched
+    assert not shard.store.keys.watched_until
 
 
 def test_too_many_watched_keys(shard: Shard, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -379,12 +379,12 @@ def test_too_many_watched_keys(shard: Shard, monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(internal, "WATCHED_KEYS_MAX", 3)
     first = shard.line("WATCH a b")
     second = shard.line("WATCH c d")
-    assert list(shard.store.watched_until) == [b"b", b"c", b"d"]
-    assert shard.store.watched.keys() == shard.store.watched_until.keys()
+    assert list(shard.store.keys.watched_until) == [b"b", b"c", b"d"]
+    assert shard.store.keys.watched.keys() == shard.store.keys.watched_until.keys()
     assert shard(*exec_args([(b"a", first)], [])) is NULL_ARRAY
     assert shard(*exec_args([(b"b", first), (b"d", second)], [])) == []
     assert shard.line("WATCH a b c c") == second + 1
-    assert list(shard.store.watched_until) == [b"a", b"b", b"c"]
+    assert list(shard.store.keys.watched_until) == [b"a", b"b", b"c"]
     assert shard(*exec_args([(b"a", first)], [])) is NULL_ARRAY, "it was watched again since"
     assert isinstance(shard.line("WATCH a b c d"), ReplyError)
 
@@ -430,7 +430,7 @@ def test_locks_do_not_outlast_all_time(shard: Shard) -> None:
     assert shard("LOCK.REACQUIRE", "l", "t", INT64_MAX - shard.now) == 1
     assert shard("LOCK.EXTEND", "l", "t", 1, 0) == refused
     assert shard.line("PEXPIRETIME l") == INT64_MAX
-    shard.store.expire_at(b"l", 2**64)
+    shard.store.keys.expire_at(b"l", 2**64)
     assert shard.line("PEXPIRETIME l") == INT64_MAX
     restored = Store()
     restored.restore(BytesSource(shard.store.snapshot()))
@@ -608,7 +608,7 @@ def resident_bytes():
 
 store, before = Store(), resident_bytes()
 for number in range(300_000):
-    store.put(b"key:%012d" % number, b"v" * 100)
+    store.keys.put(b"key:%012d" % number, b"v" * 100)
 print(store.size, resident_bytes() - before)
 """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True)

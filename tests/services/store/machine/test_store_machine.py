@@ -70,23 +70,25 @@ def entries_of(steps: list[tuple[int, list[list[bytes]]]]) -> list[tuple[int, by
 
 def state(store: Store) -> Any:
     return (
-        store.now, store.applied, store.data, store.expires, store.size, store.watch_version,
-        store.watched,
-        list(store.watched_until.items()),
+        store.now, store.applied, store.data, store.expires, store.size, store.keys.watch_version,
+        store.keys.watched,
+        list(store.keys.watched_until.items()),
     )  # fmt: skip
 
 
 def check_invariants(store: Store) -> None:
     assert store.expires.keys() <= store.data.keys()
-    assert store.hide_ms < 0
+    assert store.keys.hide_ms < 0
     overdue = sum(moment <= store.now for moment in store.expires.values())
     assert not overdue or store_module.EXPIRED_KEYS_MAX < 5
     assert {} not in store.data.values()
-    assert store.watched.keys() == store.watched_until.keys()
-    assert list(store.watched_until.values()) == sorted(store.watched_until.values())
-    assert all(watch_version <= store.watch_version for watch_version in store.watched.values())
+    assert store.keys.watched.keys() == store.keys.watched_until.keys()
+    assert list(store.keys.watched_until.values()) == sorted(store.keys.watched_until.values())
     assert all(
-        store.now < moment <= store.now + WATCH_MS for moment in store.watched_until.values()
+        watch_version <= store.keys.watch_version for watch_version in store.keys.watched.values()
+    )
+    assert all(
+        store.now < moment <= store.now + WATCH_MS for moment in store.keys.watched_until.values()
     )
     assert store.next_due_ms == min(store.expires.values(), default=None)
     assert store.faults == 0

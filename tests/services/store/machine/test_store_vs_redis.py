@@ -463,7 +463,7 @@ def compare_chosen(redis: Redis, args: list[bytes], own: Any) -> None:
 
 
 def has_several_scores(store: Store, key: bytes) -> bool:
-    return store.data.type_of(key) == "zset" and len({*store.sorted_set_at(key).values()}) > 1  # type: ignore[union-attr]
+    return store.data.type_of(key) == "zset" and len({*store.keys.sorted_set_at(key).values()}) > 1  # type: ignore[union-attr]
 
 
 def compare_types(redis: Redis, seed: int) -> None:

@@ -156,7 +156,7 @@ def test_one_of_several_msetnx_wins(cluster: Cluster) -> None:
     replies = [client.replies()[0] for client in clients]
     assert sorted(replies) == [0, 0, 1]
     assert cluster.ask("MGET X Y Z") == [[NAMES[replies.index(1)].encode()] * 3]
-    assert not any(cluster.store(shard).watched for shard in range(3))
+    assert not any(cluster.store(shard).keys.watched for shard in range(3))
 
 
 def test_a_too_large_msetnx_changes_nothing() -> None:

@@ -66,7 +66,7 @@ class Cluster:
         for name, state in self.states.items():
             assert not state.blocking.commands
             assert state.blocking.unsettled_count == state.blocking.waits.held_bytes == 0
-            assert not any(shard.machine.awaited for shard in self.group[name].shards)
+            assert not any(shard.machine.keys.awaited for shard in self.group[name].shards)
 
 
 class Client:

@@ -19,7 +19,7 @@ def test_the_usage_of_all_keys_is_what_the_limit_counts() -> None:
     assert text + fields == store.size
     for samples in (b"0", b"1"):
         assert store.read([b"MEMORY", b"USAGE", b"hash", b"samples", samples]) == fields
-    store.expire_at(b"text", 5)
+    store.keys.expire_at(b"text", 5)
     assert store.read([b"MEMORY", b"USAGE", b"text"], hide_due_ms=5) is None
 
 

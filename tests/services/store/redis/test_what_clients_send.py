@@ -87,7 +87,7 @@ class TestFlush:
 
     def test_memory_is_freed_later(self) -> None:
         talk = Talk(FakeRouter(1))
-        talk.router.stores[0].set_all([b"%d" % number for number in range(100_000)])
+        talk.router.stores[0].keys.set_all([b"%d" % number for number in range(100_000)])
         if not keyspace.held_bytes():
             pytest.skip("the reference implementation frees at once")
         keyspace.sweep(2**40)
@@ -114,8 +114,8 @@ def test_older_replicas_get_nothing_new(talk: Talk, text: str, error: str) -> No
 
 def test_a_stored_entry_of_level_3() -> None:
     store = Store()
-    store.set(b"k", b"1")
-    store.expire_at(b"k", 9)
+    store.keys.set(b"k", b"1")
+    store.keys.expire_at(b"k", 9)
     entry = (
         b"\x92\x01\x94\x93\xc4\x0fINCRBY.EXISTING\xc4\x01k\xc4\x011"
         b"\x93\xc4\x0aLOCK.OWNED\xc4\x01k\xc4\x012"

@@ -141,8 +141,8 @@ MUTANTS = {
         "copy.last_batch = chain.last_id\n        for index, entry in ():", FAULTS),
     "copy-skips-ordinary-commands": Mutant(
         "13 16", Trial.rewriting,
-        "yield from _running(copy, logged[tried_count:])\n        copy.hide_ms",
-        "pass\n        copy.hide_ms", FAULTS),
+        "yield from _running(copy, logged[tried_count:])\n        copy.keys.hide_ms",
+        "pass\n        copy.keys.hide_ms", FAULTS),
     "copy-runs-a-recorded-script": Mutant(
         "13 14 16", Trial._request, "copy.generation) is not None:",
         "copy.generation).__class__ is ReplyError:", FAULTS),

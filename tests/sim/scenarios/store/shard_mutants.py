@@ -333,9 +333,9 @@ MUTANTS = (
         "a replica decides for itself what time it is",
         (
             STORE,
-            "            self.now = now\n        self.clock = self.now\n",
-            "            self.now = now\n"
-            "        self.clock = self.now = self.now + (not self.answering)\n",
+            "            keys.now = now\n        keys.clock = keys.now\n",
+            "            keys.now = now\n"
+            "        keys.clock = keys.now = keys.now + (not self.answering)\n",
         ),
     ),
     _mutant(
@@ -345,8 +345,8 @@ MUTANTS = (
         "a leader whose clock is behind takes the time back",
         (
             STORE,
-            "        if now > self.now:\n            self.now = now\n",
-            "        self.now = now\n",
+            "        if now > keys.now:\n            keys.now = now\n",
+            "        keys.now = now\n",
         ),
     ),
     _mutant(
@@ -374,9 +374,9 @@ MUTANTS = (
         "a batch of SETs forgets that its keys no longer expire",
         (
             STORE,
-            "        done = self.data.set_batch(payload, BATCH_COMMANDS_MAX, latest)\n",
+            "        done = self.keys.data.set_batch(payload, BATCH_COMMANDS_MAX, latest)\n",
             "        old = dict(self.expires)\n"
-            "        done = self.data.set_batch(payload, BATCH_COMMANDS_MAX, latest)\n"
+            "        done = self.keys.data.set_batch(payload, BATCH_COMMANDS_MAX, latest)\n"
             "        list(map(self.data.expire, old, old.values()))\n",
         ),
     ),
@@ -387,8 +387,8 @@ MUTANTS = (
         "after a snapshot was installed nothing that it holds expires there",
         (
             STORE,
-            "        self.data = state.data\n",
-            "        self.data = state.data\n"
+            "        keys.data = state.data\n",
+            "        keys.data = state.data\n"
             "        [self.data.expire(key, None) for key in self.data]\n",
         ),
         setting=Setting(seconds=5.0),
@@ -398,7 +398,7 @@ MUTANTS = (
         {5, 16},
         2,
         "after a snapshot was installed nothing is watched there",
-        (STORE, "        self.watched = state.watched\n", "        self.watched = {}\n"),
+        (STORE, "        keys.watched = state.watched\n", "        keys.watched = {}\n"),
         setting=Setting(seconds=5.0),
     ),
     _mutant(
@@ -419,7 +419,7 @@ MUTANTS = (
         "a transaction takes effect though a watched key has expired",
         (
             STORE,
-            "self.remove_all(self.transactions.spare_locked(",
+            "keys.remove_all(self.transactions.spare_locked(",
             "self.data.remove_all(self.transactions.spare_locked(",
         ),
     ),

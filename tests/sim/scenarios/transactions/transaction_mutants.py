@@ -108,7 +108,7 @@ MUTANTS = {
     "pipeline-overtakes-a-held-command": bug(
         (SlotHolds._examine_new, "if is_behind or not", "if not")),
     "prepare-ignores-watches": bug(
-        (participant._admitting, "is_unchanged(store, watches)", "True")),
+        (participant._admitting, "is_unchanged(store.keys, watches)", "True")),
     "script-commits-without-its-watches": bug(
         (spanning_scripts._retrying, "attempt.watched,", "{},")),
     "read-only-script-ignores-a-failed-watch": replace(bug(

@@ -42,10 +42,11 @@ from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.strings import wrong_arity
 
 Run: TypeAlias = Callable[[Keys, list[bytes]], Reply]
+_AnyRun: TypeAlias = Run | Callable[[internal.Executor, list[bytes]], Reply]
 FindKeys: TypeAlias = Callable[[list[bytes]], list[bytes]]
 #: The flags that COMMAND INFO does not show.
 HIDDEN_FLAGS: Final = frozenset(
-    ("internal", "level3", "level5", "once", "pop", "push", "random", "value")
+    ("compound", "internal", "level3", "level5", "once", "pop", "push", "random", "value")
 )
 #: The errors that a bug in a command raises.
 BUG_ERRORS: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
@@ -60,6 +61,7 @@ class DataCommand:
         arity: the number of arguments, including the name; -n means at least n.
         flags: "write" or "read"; "fast" for O(1) or nearly; "denyoom" if it may make the store
             larger, and so is refused when no memory is left; "internal" if it is not for clients;
+            "compound" if it holds other commands, so that `run` gets the store and not its keys;
             "noscript" if scripts may not call it; "push" if it is refused before memory is full;
             "once" or "pop" if it has a request id in database 0 too, and "pop" if its element is
             recorded whatever its size;
@@ -82,6 +84,7 @@ class DataCommand:
         "find_keys",
         "first_key",
         "flags",
+        "is_compound",
         "is_write",
         "last_key",
         "level",
@@ -98,7 +101,7 @@ class DataCommand:
         first_key: int,
         last_key: int,
         step: int,
-        run: Run,
+        run: Callable[[Any, list[bytes]], Reply],
         find_keys: FindKeys | None = None,
     ) -> None:
         self.name = name
@@ -111,6 +114,7 @@ class DataCommand:
         self.find_keys = find_keys
         self.level = max((int(flag[5:]) for flag in self.flags if flag[:5] == "level"), default=0)
         self.is_write = "write" in self.flags
+        self.is_compound = "compound" in self.flags
         self.denyoom = "denyoom" in self.flags
 
     def __repr__(self) -> str:
@@ -121,8 +125,8 @@ class DataCommand:
 
 
 def _table(
-    *rows: tuple[str, int, str, int, int, int, Run]
-    | tuple[str, int, str, int, int, int, Run, FindKeys],
+    *rows: tuple[str, int, str, int, int, int, _AnyRun]
+    | tuple[str, int, str, int, int, int, _AnyRun, FindKeys],
 ) -> dict[bytes, DataCommand]:
     return {row[0].encode(): DataCommand(row[0].encode(), *row[1:]) for row in rows}
 
@@ -263,7 +267,7 @@ COMMANDS: Final = _table(
 
 #: The commands that only nodes send: see `ringleader.services.store.machine.internal`.
 INTERNAL: Final = _table(
-    ("EXEC", 3, "write internal once", 0, 0, 0, internal.exec_),
+    ("EXEC", 3, "write internal compound once", 0, 0, 0, internal.exec_),
     ("FLUSHDB", 1, "write internal level3", 0, 0, 0, generic.flushdb),
     ("HSCAN", -3, "read internal level3", 1, 1, 1, hashes.hscan),
     ("INCRBY.EXISTING", 3, "write denyoom fast internal level3", 1, 1, 1, internal.incrby_existing),
@@ -276,10 +280,10 @@ INTERNAL: Final = _table(
     ("LOCK.SHORTEN", 4, "write fast internal level3", 1, 1, 1, internal.lock_shorten),
     ("MEMORY", -3, "read internal level3", 2, 2, 1, internal.memory),
     ("OBJECT", 3, "read fast internal level3", 2, 2, 1, internal.object_),
-    ("ONCE", -3, "write internal level5", 0, 0, 0, internal.request),
-    ("ONCE.ALL", 3, "write internal level5", 0, 0, 0, internal.request),
-    ("ONCE.OPEN", 2, "write internal level5", 0, 0, 0, internal.request),
-    ("SCRIPT.DONE", -3, "write value internal level5", 0, 0, 0, scripts.done),
+    ("ONCE", -3, "write internal compound level5", 0, 0, 0, internal.request),
+    ("ONCE.ALL", 3, "write internal compound level5", 0, 0, 0, internal.request),
+    ("ONCE.OPEN", 2, "write internal compound level5", 0, 0, 0, internal.request),
+    ("SCRIPT.DONE", -3, "write value internal compound level5", 0, 0, 0, scripts.done),
     ("SCRIPT.EXEC", 6, "write once internal level5", 0, 0, 0, scripts.not_run),
     (
         "SCRIPT.RUN",
@@ -291,17 +295,17 @@ INTERNAL: Final = _table(
         scripts.not_run,
         scripts.declared_keys,
     ),
-    ("SCRIPT.TRY", -3, "read internal level5", 2, -1, 1, scripts.try_),
+    ("SCRIPT.TRY", -3, "read internal compound level5", 2, -1, 1, scripts.try_),
     ("SLOT.COUNT", 2, "read internal", 0, 0, 0, internal.slot_count),
     ("SLOT.KEYS", 3, "read internal", 0, 0, 0, internal.slot_keys),
     ("STREAM.LAST", -2, "read internal level5", 1, -1, 1, blocking.stream_last),
-    ("TXN.ABORT", 2, "write internal level5", 0, 0, 0, internal.two_phase),
-    ("TXN.COMMIT", 3, "write internal level5", 0, 0, 0, internal.two_phase),
-    ("TXN.FORGET", 2, "write internal level5", 0, 0, 0, internal.two_phase),
-    ("TXN.PAUSE", 2, "write internal level5", 0, 0, 0, internal.two_phase),
-    ("TXN.PREPARE", -7, "write internal level5", 0, 0, 0, internal.two_phase),
-    ("TXN.QUERY", 2, "write internal level5", 0, 0, 0, internal.two_phase),
-    ("TXN.RESUME", 2, "write internal level5", 0, 0, 0, internal.two_phase),
+    ("TXN.ABORT", 2, "write internal compound level5", 0, 0, 0, internal.two_phase),
+    ("TXN.COMMIT", 3, "write internal compound level5", 0, 0, 0, internal.two_phase),
+    ("TXN.FORGET", 2, "write internal compound level5", 0, 0, 0, internal.two_phase),
+    ("TXN.PAUSE", 2, "write internal compound level5", 0, 0, 0, internal.two_phase),
+    ("TXN.PREPARE", -7, "write internal compound level5", 0, 0, 0, internal.two_phase),
+    ("TXN.QUERY", 2, "write internal compound level5", 0, 0, 0, internal.two_phase),
+    ("TXN.RESUME", 2, "write internal compound level5", 0, 0, 0, internal.two_phase),
     ("WATCH", -2, "write fast internal", 1, -1, 1, internal.watch),
     ("ZSET.UNPOP", 4, "write once fast internal level5", 1, 1, 1, blocking.zset_unpop),
 )

@@ -30,9 +30,9 @@ client can keep others from watching.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Sequence
+from collections.abc import Generator, Iterable, Sequence
 from itertools import chain
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final, Protocol, TypeAlias
 
 import msgspec
 
@@ -54,6 +54,7 @@ from ringleader.services.store.machine.strings import incrby, integer
 _encode = msgspec.msgpack.Encoder().encode
 #: A watched key, with the version that its WATCH returned, or with a condition (`conditions.py`).
 Watch: TypeAlias = tuple[bytes, int | bytes]
+Steps: TypeAlias = Generator[None, None, Reply]
 _Watches = Annotated[list[Watch], msgspec.Meta(max_length=WATCHED_KEYS_MAX)]
 decode_watches = msgspec.msgpack.Decoder(_Watches).decode
 _decode_commands = msgspec.msgpack.Decoder(Commands).decode
@@ -66,6 +67,21 @@ TWO_PHASE: Final = tuple(
 SUMMARY: Final = struct.Struct("<BI")
 #: The flags say that a command may make the store larger, and that one adds to a list.
 GROWS, PUSHES = 1, 2
+
+
+class Executor(Protocol):
+    """The part of `Store` that a *compound* command needs to run the commands inside it."""
+
+    keys: Keys
+
+    def run_all(self, commands: list[list[bytes]]) -> list[Reply]: ...
+    def run_request(self, args: list[bytes]) -> Reply: ...
+    def run_two_phase(self, args: list[bytes]) -> Reply: ...
+    def run_quick(self, writes: list[list[bytes]]) -> list[list[bytes]]: ...
+    def running(self, commands: Iterable[list[bytes]], is_short: bool) -> Steps: ...
+    def running_on_copy(self, commands: Iterable[list[bytes]]) -> Steps: ...
+    def meets_lock(self, args: list[bytes]) -> bool | Generator[None, None, bool]: ...
+    def internal_error(self, error: Exception) -> Reply: ...
 
 
 def exec_args(watches: Iterable[Watch], commands: Sequence[Sequence[bytes]]) -> list[bytes]:
@@ -113,13 +129,13 @@ def watch(store: Keys, args: list[bytes]) -> Reply:
     return store.watch_version
 
 
-def exec_(store: Keys, args: list[bytes]) -> Reply:
+def exec_(store: Executor, args: list[bytes]) -> Reply:
     """Run EXEC: return the replies to a transaction, or NULL_ARRAY if a watched key changed."""
     try:
         watches, commands = exec_parts(args)
     except FormatError as error:
         raise CommandError(f"ERR {error}") from None
-    return store.run_all(commands) if is_unchanged(store, watches) else NULL_ARRAY
+    return store.run_all(commands) if is_unchanged(store.keys, watches) else NULL_ARRAY
 
 
 def is_unchanged(store: Keys, watches: list[Watch]) -> bool:
@@ -138,12 +154,12 @@ def is_unchanged(store: Keys, watches: list[Watch]) -> bool:
     return True
 
 
-def request(store: Keys, args: list[bytes]) -> Reply:
+def request(store: Executor, args: list[bytes]) -> Reply:
     """Run ONCE, ONCE.ALL or ONCE.OPEN."""
     return store.run_request(args)
 
 
-def two_phase(store: Keys, args: list[bytes]) -> Reply:
+def two_phase(store: Executor, args: list[bytes]) -> Reply:
     """Run a command of `TWO_PHASE`."""
     return store.run_two_phase(args)
 

@@ -7,15 +7,13 @@ takes O(1). A value is bytes, or a collection: `Fields` for a hash, `List`, `Set
 
 from __future__ import annotations
 
-from abc import ABC, abstractmethod
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
-from operator import attrgetter
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar, final
 
 from ringleader.kernels import keyspace
 from ringleader.limits import SLOT_DUE_KEYS_MAX, STORE_STEP_ITEMS, STORE_STEP_PAGES
-from ringleader.runtime.base.replies import INT64_MAX, CommandError, Reply
+from ringleader.runtime.base.replies import INT64_MAX, CommandError
 
 WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
 SLOTS: Final = 2**14
@@ -93,7 +91,8 @@ class Expiries(Mapping[bytes, int]):
         return repr(dict(self))
 
 
-class Keys(ABC):
+@final
+class Keys:
     """The keys of one shard, with their expiries and watches. Commands operate on this class.
 
     Attributes:
@@ -124,57 +123,18 @@ class Keys(ABC):
         "watched_until",
     )
 
-    def __init__(self) -> None:
-        self.now = 0
-        self.clock = 0
-        self.data = keyspace.Keyspace()
-        self.expires = Expiries(self.data)
+    def __init__(self, data: keyspace.Keyspace, now: int) -> None:
+        self.now = self.clock = now
+        self.data = data
+        self.expires = Expiries(data)
         self.watch_version = 0
         self.watched: dict[bytes, int] = {}
         self.watched_until: dict[bytes, int] = {}
-        self.hide_ms = HIDE_NONE
+        due = data.next_due
+        self.hide_ms = HIDE_NONE if due is None or due > now else now
         self.awaited: dict[bytes, Callable[[], None]] = {}
 
-    @abstractmethod
-    def run_all(self, commands: list[list[bytes]]) -> list[Reply]:
-        """Run the commands of a transaction. The subclass `Store` implements this."""
-
-    @abstractmethod
-    def run_request(self, args: list[bytes]) -> Reply:
-        """Begin a command that opens a session, or has a request id. `Store` implements this."""
-
-    @abstractmethod
-    def run_two_phase(self, args: list[bytes]) -> Reply:
-        """Begin a command of a transaction across shards. `Store` implements this."""
-
-    @abstractmethod
-    def meets_lock(self, args: list[bytes]) -> bool | Generator[None, None, bool]:
-        """Find out whether a command needs a locked slot. `Store` implements this."""
-
-    @abstractmethod
-    def running_on_copy(self, commands: Iterable[list[bytes]]) -> Generator[None, None, Reply]:
-        """Run a transaction in steps, without changing any key. `Store` implements this."""
-
-    @abstractmethod
-    def running(
-        self, commands: Iterable[list[bytes]], is_short: bool
-    ) -> Generator[None, None, Reply]:
-        """Run more commands of the current log entry in steps. `Store` implements this."""
-
-    @abstractmethod
-    def run_quick(self, writes: list[list[bytes]]) -> list[list[bytes]]:
-        """Run the first writes that need no pause, and return the rest. `Store` implements this."""
-
-    @abstractmethod
-    def internal_error(self, error: Exception) -> Reply:
-        """Return the error reply for a command that raised because of a bug."""
-
     # --- all keys --------------------------------------------------------------------------------
-
-    @property
-    def count(self) -> int:
-        """Return the number of keys, including expired ones that are not removed yet."""
-        return len(self.data)
 
     @property
     def size(self) -> int:
@@ -195,10 +155,6 @@ class Keys(ABC):
         items += PACKED_ELEMENT_BYTES * data.element_count + PACKED_SCORE_BYTES * data.score_count
         expiry = data.key_bytes // (len(data) or 1) + PACKED_EXPIRY_BYTES
         return data.key_bytes + data.value_bytes + items + expiry * data.expiry_count
-
-    #: The time at which the next key expires, or None if no key has an expiry. Every read asks for
-    #: it, so the property runs no Python code.
-    next_due_ms: Any = property(attrgetter("data.next_due"))
 
     # --- collections -----------------------------------------------------------------------------
     # Each method raises `CommandError`, and changes nothing, if the key holds another type. A write

@@ -12,9 +12,8 @@ Rules, besides those of docs/design/transactions.md:
 
 from __future__ import annotations
 
-from abc import abstractmethod
 from collections.abc import Callable, Generator, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from ringleader.limits import (
     SESSION_RESULTS_MAX,
@@ -46,7 +45,7 @@ from ringleader.services.store.machine.batches import (
     joining,
 )
 from ringleader.services.store.machine.footprints import WRITES_ALL, finding_slots, only_slot
-from ringleader.services.store.machine.internal import SUMMARY, decode_watches, is_unchanged
+from ringleader.services.store.machine.internal import SUMMARY, Steps, decode_watches, is_unchanged
 from ringleader.services.store.machine.keys import HIDE_NONE, SLOTS, Keys
 from ringleader.services.store.machine.records import DONE, Records, recording
 from ringleader.services.store.machine.strings import set_plain
@@ -67,62 +66,28 @@ from ringleader.services.store.machine.two_phase import (
 
 if TYPE_CHECKING:
     from ringleader.kernels import keyspace
-    from ringleader.services.store.machine.stepwise import Steps
 
 _MALFORMED: Final = ReplyError("ERR invalid transaction across shards")
 _ABANDONED_RECORD: Final = pack([ABORTED, ABANDONED])
 
 
-class Participant(Keys):
-    """The part of `Store` on which the commands of two-phase commit operate.
+class Participant(Protocol):
+    """The part of `Store` on which the commands of two-phase commit operate."""
 
-    Attributes:
-        answering, faults, generation, records: see `Store`.
-        transactions: the transactions across shards, and the pauses.
-        locked: the prepared transaction that owns each locked slot. A restore replaces this table.
-        on_unlock: is called when locks may have been released, possibly in the middle of an entry.
-    """
-
-    __slots__ = (
-        "answering",
-        "faults",
-        "generation",
-        "locked",
-        "on_unlock",
-        "records",
-        "transactions",
-    )
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.answering = True
-        self.faults = self.generation = 0
-        self.records = Records()
-        self.transactions = Transactions()
-        self.locked: Mapping[int, Any] = self.transactions.locked
-        self.on_unlock: Callable[[], None] = lambda: None
-
-    @abstractmethod
-    def view(self, data: keyspace.Keyspace, now: int, answering: bool) -> Participant:
-        """Return a store that runs commands on `data` at the time `now`, and has no locks."""
-
-    @abstractmethod
-    def running_transaction(self, commands: Iterable[list[bytes]], is_short: bool) -> Steps:
-        """Run the commands of a transaction in steps, and return its reply."""
-
-    @abstractmethod
-    def remove_due(self, most: int) -> bool:
-        """Remove up to `most` expired keys, and return whether others are left."""
+    keys: Keys
+    records: Records
+    transactions: Transactions
+    locked: Mapping[int, Any]
+    on_unlock: Callable[[], None]
+    answering: bool
+    faults: int
+    generation: int
 
     @property
-    def size(self) -> int:
-        """Return the approximate memory of all keys, values and open transactions, in bytes."""
-        return super().size + self.transactions.size
-
-    @property
-    def snapshot_size(self) -> int:
-        """Return the approximate size of a snapshot, in bytes."""
-        return super().snapshot_size + self.transactions.size
+    def now(self) -> int: ...
+    def view(self, data: keyspace.Keyspace, now: int, answering: bool) -> Participant: ...
+    def running_transaction(self, commands: Iterable[list[bytes]], is_short: bool) -> Steps: ...
+    def remove_due(self, most: int) -> bool: ...
 
 
 # --- locks -------------------------------------------------------------------------------------
@@ -215,7 +180,7 @@ def _preparing(store: Participant, args: list[bytes]) -> Steps:
         return None
     if (sets := _plain_sets(store, prepared)) is not None:
         return [PREPARED, [OK] * len(sets)]
-    _, replies = yield from _running(store, prepared, store.data.copy(), True)
+    _, replies = yield from _running(store, prepared, store.keys.data.copy(), True)
     return [PREPARED, replies]
 
 
@@ -259,7 +224,7 @@ def _admitting(
         yield from decoding_commands(new.commands)
     except BAD_BATCH:
         return _MALFORMED
-    return new if is_unchanged(store, watches) else WATCH_FAILED
+    return new if is_unchanged(store.keys, watches) else WATCH_FAILED
 
 
 def _plain_sets(store: Participant, prepared: Prepared) -> list[list[bytes]] | None:
@@ -304,10 +269,10 @@ def _committing(store: Participant, prepared: Prepared, is_answered: bool) -> St
     is_awaited = store.records.awaits(prepared.id)
     needs_replies = is_awaited and not is_answered
     if (sets := _plain_sets(store, prepared)) is not None:
-        replies: Reply = [set_plain(store, args) for args in sets]
+        replies: Reply = [set_plain(store.keys, args) for args in sets]
     else:
-        view, replies = yield from _running(store, prepared, store.data, needs_replies)
-        store.watch_version = view.watch_version
+        view, replies = yield from _running(store, prepared, store.keys.data, needs_replies)
+        store.keys.watch_version = view.keys.watch_version
         store.faults += view.faults
     if is_awaited:
         record = (yield from recording([COMMITTED, replies])) if needs_replies else DONE
@@ -324,7 +289,7 @@ def _abort(store: Participant, args: list[bytes]) -> Reply:
 
 
 def _aborting(store: Participant, prepared: Prepared) -> Steps:
-    yield from store.transactions.restoring_expiries(store.data, prepared)
+    yield from store.transactions.restoring_expiries(store.keys.data, prepared)
     if store.records.awaits(prepared.id):
         store.records.keep(prepared.id, store.now, _ABANDONED_RECORD)
     yield from _unlocking(store, prepared)
@@ -337,7 +302,7 @@ def _unlocking(store: Participant, prepared: Prepared) -> Steps:
     Unless expired keys are hidden, the later commands of the batch rely on there being none.
     """
     store.transactions.unlock(prepared)
-    while store.hide_ms == HIDE_NONE and store.remove_due(STORE_STEP_ITEMS):
+    while store.keys.hide_ms == HIDE_NONE and store.remove_due(STORE_STEP_ITEMS):
         yield
     store.on_unlock()
 

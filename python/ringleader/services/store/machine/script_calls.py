@@ -27,8 +27,9 @@ from ringleader.services.store.machine.commands import (
     keys_of,
     seeded,
 )
+from ringleader.services.store.machine.internal import Steps
 from ringleader.services.store.machine.scripts import stopped, whole
-from ringleader.services.store.machine.stepwise import Steps, resumed
+from ringleader.services.store.machine.stepwise import resumed
 
 if TYPE_CHECKING:
     from ringleader.services.store.machine.store import Store
@@ -130,7 +131,7 @@ class ScriptCalls:
             self._is_read_only = scripts.READ_ONLY in mode
             self._slots = set(map(hashing.redis_slot, keys)) if scripts.SHARDED in mode else None
         deadline_s = clock_s() + SCRIPT_SECONDS_MAX
-        most_bytes = store.data.value_bytes + COMMAND_BYTES_MAX
+        most_bytes = store.keys.data.value_bytes + COMMAND_BYTES_MAX
         script = runner(args[-3], text, keys, args[3 + len(keys) : -3])
         reply: Reply = None
         try:
@@ -147,7 +148,7 @@ class ScriptCalls:
                         reply = yield from resumed(store, reply)
                     if isinstance(reply, (ReplyStream, Rows)):
                         reply = yield from whole(reply)
-                if store.data.value_bytes > most_bytes:
+                if store.keys.data.value_bytes > most_bytes:
                     raise stopped(f"it added more than {COMMAND_BYTES_MAX >> 20} MiB of data")
                 if not has_time():
                     yield

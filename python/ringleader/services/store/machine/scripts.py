@@ -38,8 +38,7 @@ from ringleader.runtime.base.streams import (
 )
 from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.services.store.machine.batches import BAD_BATCH, decode_commands, decoding_commands
-from ringleader.services.store.machine.internal import Watch, exec_args
-from ringleader.services.store.machine.keys import Keys
+from ringleader.services.store.machine.internal import Executor, Watch, exec_args
 
 RUN: Final = b"SCRIPT.RUN"
 EXEC: Final = b"SCRIPT.EXEC"
@@ -110,7 +109,7 @@ def _parts(array: list[Reply], depth: int) -> Iterator[bytes]:
             yield bytes([depth]) + pack(items)
 
 
-def done(store: Keys, args: list[bytes]) -> Reply:
+def done(store: Executor, args: list[bytes]) -> Reply:
     """Run SCRIPT.DONE: apply a script's writes, and return its reply or the remaining steps."""
     if len(args) > 3 or len(args[1]) > STORE_STEP_BYTES:
         return _long_done(store, args)
@@ -119,7 +118,7 @@ def done(store: Keys, args: list[bytes]) -> Reply:
     return _finishing(store, writes, True, reply) if writes else reply
 
 
-def _long_done(store: Keys, args: list[bytes]) -> Generator[None, None, Reply]:
+def _long_done(store: Executor, args: list[bytes]) -> Generator[None, None, Reply]:
     """Run a SCRIPT.DONE whose writes or reply must be decoded in steps."""
     reply = unpack(args[2])
     for part in args[3:]:
@@ -133,7 +132,7 @@ def _long_done(store: Keys, args: list[bytes]) -> Generator[None, None, Reply]:
 
 
 def _finishing(
-    store: Keys, writes: Iterable[list[bytes]], is_short: bool, reply: Reply
+    store: Executor, writes: Iterable[list[bytes]], is_short: bool, reply: Reply
 ) -> Generator[None, None, Reply]:
     """Apply the remaining writes of a script in steps, and return its reply."""
     yield from store.running(writes, is_short)
@@ -179,7 +178,7 @@ def try_args(commands: list[list[bytes]], keys: list[bytes]) -> list[bytes]:
     return [TRY, _encode(commands), *keys]
 
 
-def try_(store: Keys, args: list[bytes]) -> Reply:
+def try_(store: Executor, args: list[bytes]) -> Reply:
     """Run SCRIPT.TRY: run commands on a copy of the keys, and return the last reply, packed.
 
     Raises:
@@ -196,7 +195,7 @@ def try_(store: Keys, args: list[bytes]) -> Reply:
     )
 
 
-def _trying(store: Keys, payload: bytes) -> Generator[None, None, Reply]:
+def _trying(store: Executor, payload: bytes) -> Generator[None, None, Reply]:
     try:
         commands = yield from decoding_commands(payload)
     except BAD_BATCH:
@@ -207,7 +206,7 @@ def _trying(store: Keys, payload: bytes) -> Generator[None, None, Reply]:
     return pack((yield from whole(replies[-1]))) if replies.__class__ is list else replies
 
 
-def not_run(store: Keys, args: list[bytes]) -> Reply:
+def not_run(store: object, args: list[bytes]) -> Reply:
     """Refuse a script that was logged as it is, by a leader that has no trial copy."""
     raise CommandError(NOT_RUN)
 

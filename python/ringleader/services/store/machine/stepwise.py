@@ -10,7 +10,7 @@ work, and returns the reply.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sized
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from functools import partial
 from types import GeneratorType
 from typing import Final, TypeAlias, final
@@ -31,6 +31,8 @@ from ringleader.services.store.machine.commands import BUG_ERRORS, KNOWN, find, 
 from ringleader.services.store.machine.commands import Run as Function
 from ringleader.services.store.machine.internal import (
     NOT_IN_TRANSACTION,
+    Executor,
+    Steps,
     decode_watches,
     is_unchanged,
 )
@@ -41,7 +43,6 @@ from ringleader.services.store.machine.two_phase import LOCKED
 #: Begins one command, and returns its reply or its remaining steps. It also gets the invalid
 #: commands, and returns their errors.
 Run: TypeAlias = Callable[[list[bytes]], Reply]
-Steps: TypeAlias = Generator[None, None, Reply]
 #: Maps a name and a number of arguments to the command's function, and whether it is in `_QUICK`.
 Direct: TypeAlias = Mapping[tuple[bytes, int], tuple[Function, bool]]
 _LISTS: Final = frozenset((list, dict))
@@ -65,7 +66,7 @@ _SHORT: Final = 2**10
 _DIRECT_ITEMS: Final = 2 * STORE_COMMAND_ITEMS
 
 
-def resumed(store: Keys, steps: Steps) -> Steps:
+def resumed(store: Executor, steps: Steps) -> Steps:
     """Run the steps that a command has returned, and turn their errors into replies."""
     try:
         return (yield from steps)
@@ -82,13 +83,14 @@ def _skip(store: Keys, args: list[bytes]) -> None:
 def _direct(*, skips_reads: bool) -> Direct:
     """Build the table, by name and number of arguments, of the short commands that return no list.
     These can be called without the store's checks."""
-    others = NOT_IN_TRANSACTION | _LISTINGS | _SCANS | {b"MGET", b"HMGET"}
+    others = _LISTINGS | _SCANS | {b"MGET", b"HMGET", b"WATCH"}
     table: dict[tuple[bytes, int], tuple[Function, bool]] = {}
     for name, command in KNOWN.items():
         is_skipped = skips_reads and not command.is_write
         found = (_skip, True) if is_skipped else (command.run, command.name in _QUICK)
+        is_direct = command.name not in others and not command.is_compound
         for count in range(1, STORE_FEW_ARGS + 1):
-            if command.name not in others and has_arity(command, [name] * count):
+            if is_direct and has_arity(command, [name] * count):
                 table[name, count] = found
     table[b"SET", 3] = table[b"set", 3] = set_plain, True
     return table
@@ -99,19 +101,19 @@ DIRECT: Final = _direct(skips_reads=False)
 DIRECT_WRITES: Final = _direct(skips_reads=True)
 
 
-def run_quick(store: Keys, writes: list[list[bytes]]) -> list[list[bytes]]:
+def run_quick(store: Executor, writes: list[list[bytes]]) -> list[list[bytes]]:
     """Run the first of some short writes whose replies nobody needs, and return the rest.
 
     It stops where an `EntryRunner` would look at the clock, and costs less for a few writes.
     """
-    if store.hide_ms != HIDE_NONE or len(writes) > STORE_FEW_ARGS:
+    if store.keys.hide_ms != HIDE_NONE or len(writes) > STORE_FEW_ARGS:
         return writes
     for at, args in enumerate(writes):
         found = DIRECT_WRITES.get((args[0], len(args)))
         if found is None or not found[1]:
             return writes[at:]
         try:
-            if type(found[0](store, args)) is bytes:
+            if type(found[0](store.keys, args)) is bytes:
                 return writes[at + 1 :]
         except CommandError:
             return writes[at + 1 :]
@@ -134,7 +136,7 @@ class EntryRunner:
     __slots__ = ("_direct", "_has_time", "_listed", "_reply_bytes_max", "_store")
 
     def __init__(
-        self, store: Keys, direct: Direct, has_time: Callable[[], bool], reply_bytes_max: int
+        self, store: Executor, direct: Direct, has_time: Callable[[], bool], reply_bytes_max: int
     ) -> None:
         self._store = store
         self._direct = direct
@@ -156,6 +158,7 @@ class EntryRunner:
         is the store's live table of locks, unless the commands have been checked against it.
         """
         store, direct, has_time = self._store, self._direct, self._has_time
+        keys = store.keys
         replies: list[Reply] = []
         work = size = 0
         is_too_large = False
@@ -174,7 +177,7 @@ class EntryRunner:
                 work += _DIRECT_ITEMS
                 function, is_quick = found
                 try:
-                    reply = function(store, args)
+                    reply = function(keys, args)
                 except CommandError as error:
                     reply, is_quick = error.reply, False
                 except BUG_ERRORS as error:
@@ -218,7 +221,7 @@ class EntryRunner:
         """Run a command with many arguments in short steps. Then clear `args` in steps too, because
         freeing them at once would take long."""
         if long := _LONG.get(args[0].upper()):
-            reply = yield from long(self._store, args, run)
+            reply = yield from long(self._store.keys, args, run)
         elif type(reply := run(args)) is GeneratorType:
             reply = yield from resumed(self._store, reply)
         else:
@@ -235,7 +238,7 @@ class EntryRunner:
             commands = yield from decoding_commands(args[2])
         except BAD_BATCH:
             return run(args)
-        if not is_unchanged(self._store, watches):
+        if not is_unchanged(self._store.keys, watches):
             return NULL_ARRAY
         return (yield from self.transaction(commands, run))
 

@@ -24,6 +24,7 @@ from __future__ import annotations
 
 import struct
 from itertools import islice, takewhile
+from operator import attrgetter
 from types import GeneratorType
 from typing import TYPE_CHECKING, Any, Final, Protocol, final
 
@@ -61,8 +62,8 @@ from ringleader.services.store.machine.batches import (
 )
 from ringleader.services.store.machine.commands import BUG_ERRORS, KNOWN, DataCommand, find, keys_of
 from ringleader.services.store.machine.holds import SlotHolds
-from ringleader.services.store.machine.internal import NOT_IN_TRANSACTION
-from ringleader.services.store.machine.keys import HIDE_NONE, WRONG_TYPE, Expiries, sweeping
+from ringleader.services.store.machine.internal import NOT_IN_TRANSACTION, Steps
+from ringleader.services.store.machine.keys import HIDE_NONE, WRONG_TYPE, Expiries, Keys, sweeping
 from ringleader.services.store.machine.overlay import Overlay
 from ringleader.services.store.machine.prepared_splits import PreparedSplit
 from ringleader.services.store.machine.records import Records, recording
@@ -126,10 +127,11 @@ class Rewriter(Protocol):
 
 
 @final
-class Store(participant.Participant, ReplicaMachine):
+class Store(ReplicaMachine):
     """The key-value state machine of one shard, which applies log entries and serves reads.
 
     Attributes:
+        keys: the keys, on which commands operate. `now`, `data` and `expires` are theirs.
         applied: the index of the last entry applied.
         answering: True if `apply` returns replies. Otherwise it skips reads.
         faults: the number of invalid entries, and of commands that hit a bug.
@@ -140,6 +142,9 @@ class Store(participant.Participant, ReplicaMachine):
         generation: the number of splits that led to this store.
         last_batch: the id of the last linked batch that took effect.
         records: the client sessions, with the replies to their requests.
+        transactions: the transactions across shards, and the pauses.
+        locked: the prepared transaction that owns each locked slot. A restore replaces this table.
+        on_unlock: is called when locks may have been released, possibly in the middle of an entry.
         child_state: the state of the shard that was last split off this one. It is kept until a log
             entry releases it.
         prepared_split: the keys, divided in advance for a coming split, or None. This saves time,
@@ -154,18 +159,26 @@ class Store(participant.Participant, ReplicaMachine):
 
     __slots__ = (
         "_is_recording",
+        "answering",
         "applied",
         "child_state",
         "extra_commands",
+        "faults",
+        "generation",
         "has_time",
+        "keys",
         "last_batch",
         "level",
+        "locked",
         "on_split",
+        "on_unlock",
         "prepared_split",
+        "records",
         "released",
         "reply_bytes_max",
         "saved_as",
         "slots",
+        "transactions",
         "trial",
     )
 
@@ -178,7 +191,13 @@ class Store(participant.Participant, ReplicaMachine):
         reply_bytes_max: int = 0,
         has_time: Callable[[], bool] = lambda: True,
     ) -> None:
-        super().__init__()
+        self.keys = Keys(keyspace.Keyspace(), 0)
+        self.records = Records()
+        self.transactions = Transactions()
+        self.locked = self.transactions.locked
+        self.on_unlock: Callable[[], None] = lambda: None
+        self.answering = True
+        self.faults = self.generation = 0
         self.has_time = has_time
         self.level = level
         self.reply_bytes_max = reply_bytes_max
@@ -194,6 +213,27 @@ class Store(participant.Participant, ReplicaMachine):
         self.trial: Rewriter | None = None
         self.on_split: Callable[[], None] = lambda: None
         self.saved_as: SnapshotSource | None = None
+
+    # Every read asks for some of these, so they run no Python code.
+    now: Any = property(attrgetter("keys.now"))
+    data: Any = property(attrgetter("keys.data"))
+    expires: Any = property(attrgetter("keys.expires"))
+    next_due_ms: Any = property(attrgetter("keys.data.next_due"))
+
+    @property
+    def count(self) -> int:
+        """Return the number of keys, including expired ones that are not removed yet."""
+        return len(self.keys.data)
+
+    @property
+    def size(self) -> int:
+        """Return the approximate memory of all keys, values and open transactions, in bytes."""
+        return self.keys.size + self.transactions.size
+
+    @property
+    def snapshot_size(self) -> int:
+        """Return the approximate size of a snapshot, in bytes."""
+        return self.keys.snapshot_size + self.transactions.size
 
     # --- applying ------------------------------------------------------------------------------
 
@@ -213,7 +253,7 @@ class Store(participant.Participant, ReplicaMachine):
                 pass
             return None
         payload = payload[start:]
-        if not self.watched and not self.locked:
+        if not self.keys.watched and not self.locked:
             replies = self._set_batch(payload)
             if replies is not None:
                 return replies if self.answering else None
@@ -223,10 +263,10 @@ class Store(participant.Participant, ReplicaMachine):
             return self._bad_batch()
         self._begin_batch(now)
         replies = list(map(self._run_unless_locked, commands))
-        self.hide_ms = HIDE_NONE
+        self.keys.hide_ms = HIDE_NONE
         return replies if self.answering else None
 
-    def applying(self, index: int, payload: bytes) -> stepwise.Steps:
+    def applying(self, index: int, payload: bytes) -> Steps:
         """Apply one log entry in short steps, and return its replies as `apply` would.
 
         Do not read the store between the steps.
@@ -236,7 +276,7 @@ class Store(participant.Participant, ReplicaMachine):
             yield from self._splitting(payload)
             return None
         batch: Any = memoryview(payload)[start:] if start else payload
-        replies = None if self.watched or self.locked else self._set_batch(batch)
+        replies = None if self.keys.watched or self.locked else self._set_batch(batch)
         if replies is None:
             commands: Iterable[list[bytes]]
             try:
@@ -250,12 +290,12 @@ class Store(participant.Participant, ReplicaMachine):
             try:
                 self._begin_batch(now)
                 direct = stepwise.DIRECT if self.answering else stepwise.DIRECT_WRITES
-                if not is_short or self.hide_ms != HIDE_NONE:
+                if not is_short or self.keys.hide_ms != HIDE_NONE:
                     direct = {}  # arguments may be long, or keys may be due
                 runner = stepwise.EntryRunner(self, direct, self.has_time, self.reply_bytes_max)
                 replies = yield from runner.all(commands, self._run_one, False, self.locked)
             finally:
-                self.hide_ms = HIDE_NONE
+                self.keys.hide_ms = HIDE_NONE
         return replies if self.answering else None
 
     def _enter(self, entry: bytes) -> int | None:
@@ -293,7 +333,7 @@ class Store(participant.Participant, ReplicaMachine):
         elif self.locked:
             return
         elif state := (
-            yield from split_entries.splitting(self, self.applied, entry, self.prepared_split)
+            yield from split_entries.splitting(self.keys, self.applied, entry, self.prepared_split)
         ):
             self.transactions.pauses.clear()
             state.parts = self.state().parts
@@ -309,11 +349,12 @@ class Store(participant.Participant, ReplicaMachine):
     def _begin_batch(self, now: int) -> None:
         """Advance the store's time to `now`, the time in a log entry, and remove expired keys and
         WATCH registrations."""
+        keys = self.keys
         self._advance(now)
-        due = self.data.next_due
-        if due is not None and due <= self.now and self.remove_due(EXPIRED_KEYS_MAX):
-            self.hide_ms = self.now
-        if self.watched_until:
+        due = keys.data.next_due
+        if due is not None and due <= keys.now and self.remove_due(EXPIRED_KEYS_MAX):
+            keys.hide_ms = keys.now
+        if keys.watched_until:
             self._end_watches()
 
     def _set_batch(self, payload: bytes, until: int = CLOCK_MS_MAX) -> list[Reply] | None:
@@ -322,11 +363,11 @@ class Store(participant.Participant, ReplicaMachine):
 
         Return the replies, or None if nothing was done.
         """
-        due = self.data.next_due
+        due = self.keys.data.next_due
         latest = until if due is None else min(due - 1, until)
-        if latest < self.now:
+        if latest < self.keys.now:
             return None
-        done = self.data.set_batch(payload, BATCH_COMMANDS_MAX, latest)
+        done = self.keys.data.set_batch(payload, BATCH_COMMANDS_MAX, latest)
         if done is None:
             return None
         now, count = done
@@ -334,17 +375,20 @@ class Store(participant.Participant, ReplicaMachine):
         return [OK] * count
 
     def _advance(self, now: int) -> None:
-        if now > self.now:
-            self.now = now
-        self.clock = self.now
+        keys = self.keys
+        if now > keys.now:
+            keys.now = now
+        keys.clock = keys.now
 
     def _run_one(self, args: list[bytes]) -> Reply:
-        return set_plain(self, args) if len(args) == 3 and args[0] in _SET else self._begin(args)
+        return (
+            set_plain(self.keys, args) if len(args) == 3 and args[0] in _SET else self._begin(args)
+        )
 
     def _run_unless_locked(self, args: list[bytes]) -> Reply:
         if self.locked and (meets := self.meets_lock(args)) and (meets is True or finish(meets)):
             return LOCKED
-        return set_plain(self, args) if len(args) == 3 and args[0] in _SET else self._run(args)
+        return set_plain(self.keys, args) if len(args) == 3 and args[0] in _SET else self._run(args)
 
     def _run(self, args: list[bytes]) -> Reply:
         """Run one command of a log entry to its end, without a pause."""
@@ -365,13 +409,13 @@ class Store(participant.Participant, ReplicaMachine):
         if not self.answering and not command.is_write and not self._is_recording:
             return None
         try:
-            if self.hide_ms != HIDE_NONE:
+            if self.keys.hide_ms != HIDE_NONE:
                 if not command.is_write:
-                    return self._read_hiding(args, self.hide_ms)
-                self.remove_all(keys_of(command, args), self.now)
+                    return self._read_hiding(args, self.keys.hide_ms)
+                self.keys.remove_all(keys_of(command, args), self.keys.now)
             if command in _MAY_BE_LONG and self.reply_bytes_max:
                 return self._long(command, args)
-            return command.run(self, args)
+            return command.run(self if command.is_compound else self.keys, args)
         except CommandError as error:
             return error.reply
         except BUG_ERRORS as error:
@@ -393,11 +437,11 @@ class Store(participant.Participant, ReplicaMachine):
         name, id = args[0].upper(), args[1]
         if name == OPEN:
             self.extra_commands -= 1
-            return self.records.open(id, self.now)
-        if (answer := self.records.begin(id, self.now, self.generation)) is not None:
+            return self.records.open(id, self.keys.now)
+        if (answer := self.records.begin(id, self.keys.now, self.generation)) is not None:
             return answer
         if name != ONCE:
-            replies = None if self.watched else self._set_batch(args[2], self.now)
+            replies = None if self.keys.watched else self._set_batch(args[2], self.keys.now)
             if replies is None:
                 return self._running_request(args)
         else:
@@ -412,18 +456,18 @@ class Store(participant.Participant, ReplicaMachine):
             if type(reply) not in _SHORT_TYPES:
                 return self._recording(id, reply, "pop" in command.flags)
             replies = [reply]
-        self.records.keep(id, self.now, pack(replies))
+        self.records.keep(id, self.keys.now, pack(replies))
         self.extra_commands += len(replies) - 1
         return replies
 
-    def _recording(self, id: bytes, reply: Reply, is_pop: bool) -> stepwise.Steps:
+    def _recording(self, id: bytes, reply: Reply, is_pop: bool) -> Steps:
         """Finish the only write of a request, record its reply, and return a list of that."""
         if type(reply) is GeneratorType:
             reply = yield from stepwise.resumed(self, reply)
-        self.records.keep(id, self.now, (yield from recording([reply], is_pop)))
+        self.records.keep(id, self.keys.now, (yield from recording([reply], is_pop)))
         return [reply]
 
-    def _running_request(self, args: list[bytes], is_pop: bool = False) -> stepwise.Steps:
+    def _running_request(self, args: list[bytes], is_pop: bool = False) -> Steps:
         """Run the commands of a request in steps, record their replies, and return the list."""
         commands: Iterable[list[bytes]]
         if args[0].upper() == ONCE:
@@ -434,7 +478,7 @@ class Store(participant.Participant, ReplicaMachine):
             except BAD_BATCH:
                 raise CommandError("ERR the request is not a list of commands") from None
         is_short = len(args) <= STORE_FEW_ARGS and sum(map(len, args)) <= STORE_STEP_BYTES
-        direct = stepwise.DIRECT if is_short and self.hide_ms == HIDE_NONE else {}
+        direct = stepwise.DIRECT if is_short and self.keys.hide_ms == HIDE_NONE else {}
         runner = stepwise.EntryRunner(self, direct, self.has_time, self.reply_bytes_max)
         self._is_recording = True
         try:
@@ -455,20 +499,21 @@ class Store(participant.Participant, ReplicaMachine):
             hide_due_ms: the reader's clock: keys that expire then or before are hidden, and TTL
                 counts from then. Without it the clock is `now`.
         """
-        due = self.data.next_due
-        if due is not None and (due <= self.now or due <= (hide_due_ms or 0)):
-            return self._read_hiding(args, max(self.now, hide_due_ms or 0))
+        keys = self.keys
+        due = keys.data.next_due
+        if due is not None and (due <= keys.now or due <= (hide_due_ms or 0)):
+            return self._read_hiding(args, max(keys.now, hide_due_ms or 0))
         name = args[0]
         if len(args) == 2 and (name == b"GET" or name == b"get"):
-            value = self.data.get(args[1])
+            value = keys.data.get(args[1])
             return value if value.__class__ is bytes or value is None else _WRONG_TYPE_REPLY
-        self.clock = self.now if hide_due_ms is None else max(self.now, hide_due_ms)
+        keys.clock = keys.now if hide_due_ms is None else max(keys.now, hide_due_ms)
         return self._read(args)
 
     @property
     def getter(self) -> Callable[[bytes], object]:
         """Return the function that gives a key's value, and ignores expiry."""
-        return self.data.get
+        return self.keys.data.get
 
     def make_holds(self, has_time: Callable[[], bool], on_unlock: Callable[[], None]) -> SlotHolds:
         """Return the object that makes a leader's commands wait for this store's locked slots."""
@@ -479,7 +524,7 @@ class Store(participant.Participant, ReplicaMachine):
         self, args: list[bytes], hide_due_ms: int | None = None
     ) -> long_reads.LongRead | None:
         """Start a stepwise read of the current state, or return None if `read` will be quick."""
-        return long_reads.begin(self.data, args, max(self.now, hide_due_ms or 0))
+        return long_reads.begin(self.keys.data, args, max(self.keys.now, hide_due_ms or 0))
 
     def _read(self, args: list[bytes]) -> Reply:
         """Check and run a read-only command, and turn its errors into replies."""
@@ -492,7 +537,7 @@ class Store(participant.Participant, ReplicaMachine):
         try:
             if command in _MAY_BE_LONG and self.reply_bytes_max:
                 return self._long(command, args)
-            return command.run(self, args)
+            return command.run(self if command.is_compound else self.keys, args)
         except CommandError as error:
             return error.reply
         except BUG_ERRORS as error:
@@ -505,7 +550,7 @@ class Store(participant.Participant, ReplicaMachine):
         """
         values, size, most = [], 0, self.reply_bytes_max
         for at in range(first, len(args), _VALUES_TOGETHER):
-            some = command.run(self, args[:first] + args[at : at + _VALUES_TOGETHER])
+            some = command.run(self.keys, args[:first] + args[at : at + _VALUES_TOGETHER])
             size += sum(map(len, filter(None, some)))
             if size > most + CLIENT_OUTPUT_PAUSE_BYTES:
                 raise CommandError(
@@ -518,12 +563,12 @@ class Store(participant.Participant, ReplicaMachine):
         """Run a read whose reply may be long, and return a stream if it is a long listing."""
         if command.arity < 0:
             if len(args) <= _VALUES_TOGETHER:
-                return command.run(self, args)
+                return command.run(self.keys, args)
             return self._values(command, args, -command.arity - 1)
-        source = self.long_read(args, self.hide_ms)
+        source = self.long_read(args, self.keys.hide_ms)
         if source is None:
-            return command.run(self, args)
-        stream = ListingStream(source, lambda: self.long_read(args, self.hide_ms))
+            return command.run(self.keys, args)
+        stream = ListingStream(source, lambda: self.long_read(args, self.keys.hide_ms))
         stream.args = args
         return stream
 
@@ -537,19 +582,20 @@ class Store(participant.Participant, ReplicaMachine):
 
     def _read_hiding(self, args: list[bytes], clock: int) -> Reply:
         """Run a read-only command while hiding the keys that have expired by `clock`."""
-        self.clock = clock
+        keys = self.keys
+        keys.clock = clock
         command = find(args[0])
         if command is None or command.is_write:
             return self._read(args)
-        before = self.data, self.hide_ms
-        self.hide_ms = clock
+        before = keys.data, keys.hide_ms
+        keys.hide_ms = clock
         # Commands on several keys, or on all, heed `hide_ms`. Those on one key need not.
         if 0 < command.first_key == command.last_key and self.is_due(command, args, clock):
-            self.data = keyspace.Keyspace()
+            keys.data = keyspace.Keyspace()
         try:
             return self._read(args)
         finally:
-            self.data, self.hide_ms = before
+            keys.data, keys.hide_ms = before
 
     def is_due(self, command: DataCommand, args: list[bytes], wall_ms: int) -> bool:
         """Return whether a key that the command reads expires at or before `wall_ms`.
@@ -557,14 +603,14 @@ class Store(participant.Participant, ReplicaMachine):
         The leader must then remove that key through the log before it answers. A command without
         keys reads all keys.
         """
-        due = self.data.next_due
+        due = self.keys.data.next_due
         if due is None or due > wall_ms:
             return False
         if not command.first_key:
             return True
         keys = keys_of(command, args)
-        visible = self.data.count_of(keys, wall_ms)
-        return visible < len(keys) and visible < self.data.count_of(keys)
+        visible = self.keys.data.count_of(keys, wall_ms)
+        return visible < len(keys) and visible < self.keys.data.count_of(keys)
 
     def encode(self, now_ms: int, commands: list[list[bytes]]) -> bytes:
         """Encode commands and the leader's clock as a log entry. The entry has no effect if the
@@ -601,18 +647,21 @@ class Store(participant.Participant, ReplicaMachine):
     def trial_copy(self) -> Store:
         """Return a copy for `trial`, in a time that depends on neither keys nor watches."""
         state = self.state()
-        state.data, state.child_state = self.data.copy(), None
+        state.data, state.child_state = self.keys.data.copy(), None
         state.parts = {name: part.copy() for name, part in state.parts.items()}
-        copied: Any = dict if len(self.watched) <= TRIAL_COPIED_WATCHES_MAX else Overlay
-        state.watched, state.watched_until = copied(self.watched), copied(self.watched_until)
+        copied: Any = dict if len(self.keys.watched) <= TRIAL_COPIED_WATCHES_MAX else Overlay
+        state.watched, state.watched_until = (
+            copied(self.keys.watched),
+            copied(self.keys.watched_until),
+        )
         copy = Store(self.level, self.reply_bytes_max, self.has_time)
         copy._set_state(state)
         return copy
 
-    def running(self, commands: Iterable[list[bytes]], is_short: bool) -> stepwise.Steps:
+    def running(self, commands: Iterable[list[bytes]], is_short: bool) -> Steps:
         """Run more commands of the current log entry in steps. `is_short` says that they are small
         together."""
-        direct = stepwise.DIRECT_WRITES if is_short and self.hide_ms == HIDE_NONE else {}
+        direct = stepwise.DIRECT_WRITES if is_short and self.keys.hide_ms == HIDE_NONE else {}
         runner = stepwise.EntryRunner(self, direct, self.has_time, self.reply_bytes_max)
         return runner.all(commands, self._run_one, False, self.locked)
 
@@ -638,28 +687,26 @@ class Store(participant.Participant, ReplicaMachine):
         Unless `data` is a copy, it shares this store's watches and blocked commands, and the caller
         takes over its `watch_version`. It has only the attributes that commands on keys need.
         """
-        view, due = Store.__new__(Store), data.next_due
-        view.data, view.expires, view.now, view.clock = data, Expiries(data), now, now
-        view.hide_ms = HIDE_NONE if due is None or due > now else now
-        shared = (self.watched, self.watched_until, self.awaited) if data is self.data else None
-        view.watched, view.watched_until, view.awaited = shared or ({}, {}, {})
-        view.watch_version, view.locked, view.faults = self.watch_version, {}, 0
+        view, own = Store.__new__(Store), self.keys
+        keys = view.keys = Keys(data, now)
+        if data is own.data:
+            keys.watched, keys.watched_until = own.watched, own.watched_until
+            keys.awaited = own.awaited
+        keys.watch_version, view.locked, view.faults = own.watch_version, {}, 0
         view.has_time, view.reply_bytes_max = self.has_time, self.reply_bytes_max
         view.answering, view._is_recording = answering, False
         return view
 
-    def running_on_copy(self, commands: Iterable[list[bytes]]) -> stepwise.Steps:
+    def running_on_copy(self, commands: Iterable[list[bytes]]) -> Steps:
         """Run a transaction on a copy of the keys, at the time of the current read."""
-        view = self.view(self.data.copy(), self.clock, True)
+        view = self.view(self.keys.data.copy(), self.keys.clock, True)
         view.has_time = lambda: True  # the caller counts the steps
         return view.running_transaction(commands, False)
 
-    def running_transaction(
-        self, commands: Iterable[list[bytes]], is_short: bool
-    ) -> stepwise.Steps:
+    def running_transaction(self, commands: Iterable[list[bytes]], is_short: bool) -> Steps:
         """Run the commands of a transaction in steps, and return its reply."""
         direct = stepwise.DIRECT if self.answering else stepwise.DIRECT_WRITES
-        if not is_short or self.hide_ms != HIDE_NONE:
+        if not is_short or self.keys.hide_ms != HIDE_NONE:
             direct = {}
         runner = stepwise.EntryRunner(self, direct, self.has_time, self.reply_bytes_max)
         return runner.transaction(commands, self._run_one)
@@ -668,18 +715,18 @@ class Store(participant.Participant, ReplicaMachine):
 
     def remove_due(self, most: int) -> bool:
         """Remove up to `most` expired keys, earliest first, and return whether others are left."""
-        data = self.data
-        if not (count := data.due_count(self.now)):
+        keys, data = self.keys, self.keys.data
+        if not (count := data.due_count(keys.now)):
             return False
         _, due = data.listed(0, min(count, most), INT64_MAX)
-        self.remove_all(self.transactions.spare_locked(data, due) if self.locked else due)
+        keys.remove_all(self.transactions.spare_locked(data, due) if self.locked else due)
         return count > len(due)
 
     def _end_watches(self) -> None:
         """Forget the keys whose WATCH has timed out. They come first in `watched_until`."""
-        moments = self.watched_until.values()
-        if next(iter(moments)) <= self.now:
-            self.drop_watches(len(list(takewhile(self.now.__ge__, moments))))
+        moments = self.keys.watched_until.values()
+        if next(iter(moments)) <= self.keys.now:
+            self.keys.drop_watches(len(list(takewhile(self.keys.now.__ge__, moments))))
 
     # --- snapshots -----------------------------------------------------------------------------
 
@@ -689,8 +736,9 @@ class Store(participant.Participant, ReplicaMachine):
 
     def state(self) -> StoreState:
         """Return the replicated state, which later entries change unless it is copied."""
+        keys = self.keys
         state = StoreState(
-            self.now, self.applied, self.watch_version, self.data, self.watched, self.watched_until
+            keys.now, self.applied, keys.watch_version, keys.data, keys.watched, keys.watched_until
         )
         state.generation, state.slots, state.child_state = (
             self.generation,
@@ -753,13 +801,14 @@ class Store(participant.Participant, ReplicaMachine):
         self._set_state(state)
 
     def _set_state(self, state: StoreState) -> None:
-        self.now = self.clock = state.now
+        keys = self.keys
+        keys.now = keys.clock = state.now
         self.applied = state.applied
-        self.watch_version = state.watch_version
-        self.data = state.data
-        self.expires = Expiries(state.data)
-        self.watched = state.watched
-        self.watched_until = state.watched_until
+        keys.watch_version = state.watch_version
+        keys.data = state.data
+        keys.expires = Expiries(state.data)
+        keys.watched = state.watched
+        keys.watched_until = state.watched_until
         self.generation, self.slots, self.child_state = (
             state.generation,
             state.slots,

@@ -61,17 +61,17 @@ class _Savepoint:
     __slots__ = ("_data", "_store", "_watches", "is_used", "kept")
 
     def __init__(self, store: Store) -> None:
-        self._store = store
-        self._data = store.data.copy()
-        self._watches = store.watch_version, store.watched.copy(), store.watched_until.copy()
+        self._store, keys = store, store.keys
+        self._data = keys.data.copy()
+        self._watches = keys.watch_version, keys.watched.copy(), keys.watched_until.copy()
         self.kept: list[list[bytes]] = []
         self.is_used = False
 
     def rolling_back(self) -> Generator[None, None, int]:
         """Undo the changes, and return by how many bytes they had made the store larger."""
-        store, size = self._store, self._store.size
-        store.data, store.expires = self._data, Expiries(self._data)
-        store.watch_version, store.watched, store.watched_until = self._watches
+        store, keys, size = self._store, self._store.keys, self._store.size
+        keys.data, keys.expires = self._data, Expiries(self._data)
+        keys.watch_version, keys.watched, keys.watched_until = self._watches
         self.is_used = True
         yield from _running(store, self.kept)
         return size - store.size
@@ -141,7 +141,7 @@ class Trial:
             yield
         if len(logged) > tried_count:
             yield from _running(copy, logged[tried_count:])
-        copy.hide_ms = HIDE_NONE
+        copy.keys.hide_ms = HIDE_NONE
         copy.last_batch = chain.next_id
         self._copy = copy
         return logged
@@ -175,7 +175,7 @@ class Trial:
             if index > applied:
                 for _ in copy.applying(index, entry):
                     yield
-                    if store.applied != applied and isinstance(copy.watched, Overlay):
+                    if store.applied != applied and isinstance(copy.keys.watched, Overlay):
                         copy.last_batch = b""
                         return
 
@@ -248,7 +248,7 @@ class Trial:
         """Run a SCRIPT.EXEC, which becomes an ordinary EXEC."""
         watches, texts = decode_watches(args[1]), scripts.decode_texts(args[-2])
         commands = yield from decoding_commands(args[2])
-        if not is_unchanged(copy, watches):
+        if not is_unchanged(copy.keys, watches):
             return exec_args(watches, [])
         logged, room = [], TRANSACTION_BYTES_MAX
         for inside in commands:

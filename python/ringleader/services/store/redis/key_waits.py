@@ -33,11 +33,10 @@ from ringleader.limits import (
 from ringleader.runtime.base.replies import OK, Reply, ReplyError
 from ringleader.runtime.base.timers import Timer, Timers
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.groups.machine import ReplicaMachine
 from ringleader.runtime.groups.replica import Args, Replica
 from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.runtime.routing.leader_calls import Answer
-from ringleader.services.store.machine.keys import Keys
+from ringleader.services.store.machine.store import Store
 
 WAIT: Final = b"KEYS.WAIT"
 DONE: Final = b"KEYS.DONE"
@@ -97,7 +96,7 @@ class _Queue:
 
     __slots__ = ("_changed", "key", "reserved_count", "store", "waits")
 
-    def __init__(self, store: Keys, key: bytes, changed: dict[_Queue, None]) -> None:
+    def __init__(self, store: Store, key: bytes, changed: dict[_Queue, None]) -> None:
         self.store = store
         self.key = key
         self.waits: dict[bytes, list[_Wait]] = {}
@@ -110,7 +109,7 @@ class _Queue:
 
     def has_element_for(self, wait: _Wait) -> bool:
         """Return whether the key has an element that the wait wants, even if it is reserved."""
-        data = self.store.data
+        data = self.store.keys.data
         if data.type_of(self.key).encode() != wait.kind:
             return False
         return wait.kind != STREAM or _has_entry_after(data.get(self.key), wait.ids[self.key])
@@ -186,20 +185,20 @@ class KeyWaits:
         if not self._owns(replica, wait.keys):
             self._end(wait, None)
             return
-        store = cast(Keys, replica.machine)
+        store = cast("Store", replica.machine)
         for at, key in enumerate(wait.keys if is_strict else ()):
             if replica.machine.locked and slot_of(key) in replica.machine.locked:
                 self._end(wait, at)
                 return
-            if (kind := store.data.type_of(key)) != "none":
+            if (kind := store.keys.data.type_of(key)) != "none":
                 if kind.encode() == wait.kind:
                     break
                 self._end(wait, at)
                 return
         queues = []
         for key in dict.fromkeys(wait.keys):
-            if (queue := cast("_Queue | None", store.awaited.get(key))) is None:
-                queue = store.awaited[key] = _Queue(store, key, self.changed)
+            if (queue := cast("_Queue | None", store.keys.awaited.get(key))) is None:
+                queue = store.keys.awaited[key] = _Queue(store, key, self.changed)
             insort(queue.waits.setdefault(wait.kind, []), wait, key=_rank)
             queues.append(queue)
         wait.queues, wait.generation = queues, replica.machine.generation
@@ -229,7 +228,7 @@ class KeyWaits:
         if wait.kind == STREAM:
             return True
         ahead = bisect_left(queue.waits[wait.kind], wait.rank, key=_rank)
-        return ahead + queue.reserved_count < len(queue.store.data.get(queue.key) or ())
+        return ahead + queue.reserved_count < len(queue.store.keys.data.get(queue.key) or ())
 
     def wake_changed(self, has_time: Callable[[], bool]) -> None:
         """Wake the waiters of modified keys: one, and more while `has_time()`."""
@@ -237,10 +236,10 @@ class KeyWaits:
         while changed:
             queue = next(iter(changed))
             del changed[queue]
-            kind = queue.store.data.type_of(queue.key).encode()
+            kind = queue.store.keys.data.type_of(queue.key).encode()
             waits = queue.waits.get(kind, [])
             if kind != STREAM:
-                count = len(queue.store.data.get(queue.key) or ()) - queue.reserved_count
+                count = len(queue.store.keys.data.get(queue.key) or ()) - queue.reserved_count
                 waits = waits[: max(0, count)]
             for wait in waits.copy():
                 # An answer may have run other commands, which have ended or woken this wait.
@@ -275,7 +274,7 @@ class KeyWaits:
         """End a wait or a reservation whose time is over."""
         if wait.answer is None or not wait.queues:
             self._end(wait, None)
-        elif cast(ReplicaMachine, wait.queues[0].store).generation != wait.generation:
+        elif wait.queues[0].store.generation != wait.generation:
             self._end(wait, None)  # the keys may be in the new shard, with their elements
         else:
             has_elements = any(queue.has_element_for(wait) for queue in wait.queues)
@@ -309,4 +308,4 @@ class KeyWaits:
     @staticmethod
     def _drop_if_unused(queue: _Queue) -> None:
         if not queue.waits and not queue.reserved_count:
-            del queue.store.awaited[queue.key]
+            del queue.store.keys.awaited[queue.key]

@@ -2,13 +2,27 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from ringleader.runtime.base.replies import INT64_MAX
+from ringleader.services.store.machine.keys import Keys
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.frontend.process import ObservedStore, RedisProcess
 from ringleader.sim.scenarios.queues.calls import QueueScripts
 from ringleader.sim.scenarios.queues.history import Histories
+
+
+class _QueueKeys(Keys):  # type: ignore[misc]
+    """The keys of a store, which tell it of each change."""
+
+    __slots__ = ("report",)
+    report: Callable[[bytes], None]
+
+    def touched(self, key: bytes) -> None:
+        """Record and report that a key was modified."""
+        super().touched(key)
+        self.report(key)
 
 
 class _QueueStore(ObservedStore):  # type: ignore[misc]
@@ -20,13 +34,14 @@ class _QueueStore(ObservedStore):  # type: ignore[misc]
         super().__init__(process, shard, *settings)
         #: The index of the entry that made the last change, and the number of its changes.
         self._changes = 0, 0
+        self.keys = keys = _QueueKeys(self.data, 0)
+        keys.report = self._report
 
-    def touched(self, key: bytes) -> None:
+    def _report(self, key: bytes) -> None:
         """Report the new elements of a queue that a log entry has changed."""
-        super().touched(key)
         index, count = self._changes if self._changes[0] == self.applied else (self.applied, 0)
         self._changes = index, count + 1
-        value = self.list_at(key)
+        value = self.keys.list_at(key)
         state = tuple(value.listed(0, len(value), INT64_MAX)[1]) if value else ()
         process = self._process
         process.histories.observe(process.name, (self._shard, index, count), key, state)

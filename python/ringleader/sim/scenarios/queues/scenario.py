@@ -51,7 +51,7 @@ class QueueScenario(RedisScenario):
                 is_own = database == queue.database and (
                     database or slot_of(queue.key) in shard.slots
                 )
-                value = first.list_at(queue.key)
+                value = first.keys.list_at(queue.key)
                 held = tuple(value.listed(0, len(value), INT64_MAX)[1]) if value else ()
                 if held != (histories[queue.key].states[-1] if is_own else ()):
                     checker.violate(6, f"{GroupText(shard)} ends with {held} in {queue}")

@@ -317,7 +317,7 @@ class ShardMachine:
     def state(self) -> object:
         """Return the store's replicated state, so that the simulator can compare nodes."""
         store = self.store
-        return store.now, store.data, store.expires, store.watched, store.watch_version
+        return store.now, store.data, store.expires, store.keys.watched, store.keys.watch_version
 
     def snapshot(self) -> bytes:
         """Return the store's snapshot, behind the simulator's own header and padding."""

@@ -125,7 +125,7 @@ class _Attempt:
         state = self._session.state
         yield from self._watching(scripts.declared_keys(run))
         empty = Store(has_time=lambda: False)  # it gives the script only its time
-        empty.now = state.router.clock.wall_ms()
+        empty.keys.now = state.router.clock.wall_ms()
         calls = ScriptCalls(empty, lambda command, args: None, self._calling)
         self.writes = calls.writes
         # No shard waits for this script, so `_check` limits its time, and not this clock.
