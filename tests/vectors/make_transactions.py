@@ -1,6 +1,7 @@
 """Made transactions.json: the commands of transactions across shards, with replies and a snapshot.
 
-Later releases must read these bytes, so the file is never made again.
+With the argument 6, it made transactions_6.json, for feature level 6. Later releases must read
+these bytes, so the files are never made again.
 
     PYTHONPATH=tests python tests/vectors/make_transactions.py
 """
@@ -8,9 +9,16 @@ Later releases must read these bytes, so the file is never made again.
 from __future__ import annotations
 
 import json
+import sys
 from pathlib import Path
 
-from services.store.machine.transaction_samples import TEXTS, TIME_MS, commands, long_prepare_digest
+from services.store.machine.transaction_samples import (
+    TEXTS,
+    TIME_MS,
+    commands,
+    long_prepare_digest,
+    timed_commands,
+)
 
 from ringleader.runtime.base.replies import pack
 from ringleader.runtime.base.scheduler import finish
@@ -18,8 +26,8 @@ from ringleader.services.store.machine.store import Store
 
 
 def main() -> None:
-    store, steps = Store(), {}
-    for index, (name, args) in enumerate(commands().items(), 1):
+    store, steps, is_timed = Store(), {}, sys.argv[1:] == ["6"]
+    for index, (name, args) in enumerate((timed_commands() if is_timed else commands()).items(), 1):
         entry = store.encode(TIME_MS, [args])
         (reply,) = finish(store.applying(index, entry))
         steps[name] = {
@@ -33,7 +41,8 @@ def main() -> None:
         "errors": TEXTS,
         "long prepare": long_prepare_digest(),
     }
-    with Path(__file__).with_name("transactions.json").open("x", encoding="utf-8") as file:
+    name = "transactions_6.json" if is_timed else "transactions.json"
+    with Path(__file__).with_name(name).open("x", encoding="utf-8") as file:
         print(json.dumps(vectors, indent=1), file=file)
 
 

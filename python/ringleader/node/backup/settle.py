@@ -69,12 +69,15 @@ class Settlement:
                 store.data.clear()
                 store.child_state = None
         store = self._asked[shard]
-        return GONE if store is None else int(participant.run(store, two_phase.query_args(id)))
+        if store is None:
+            return GONE
+        state = participant.run(store, two_phase.query_args(id))
+        return int(state if type(state) is int else finish(state))
 
 
 def _some_keys(prepared: Prepared) -> list[str]:
     """Return the first keys of a prepared transaction's commands, as text."""
-    commands = finish(decoding_commands(prepared.commands))
+    commands = [] if prepared.is_waiting else finish(decoding_commands(prepared.commands))
     keys = chain.from_iterable(
         keys_of(command, args) for args in commands if (command := find(args[0]))
     )

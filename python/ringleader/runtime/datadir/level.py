@@ -42,6 +42,8 @@ PUBSUB: Final = 5
 TRANSACTIONS: Final = 5
 #: From this level on, a backup freezes all groups, and so is of one moment.
 FREEZES: Final = 6
+#: From this level on, all shards run a transaction or a script at the same time of their logs.
+ONE_TIME: Final = 6
 
 
 class Level:

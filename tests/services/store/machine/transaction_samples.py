@@ -64,6 +64,31 @@ def commands() -> dict[str, list[bytes]]:
     }
 
 
+def timed_commands() -> dict[str, list[bytes]]:
+    """Return the commands of level 6 by name. At their end, a transaction waits for its time."""
+
+    def prepare_at(number: int, time_ms: int | None, agrees: bool, *args: bytes) -> list[bytes]:
+        part = txn.encode_part([], [[*args]], agrees)
+        part = txn.before_time(part) if time_ms is None else txn.with_time(part, time_ms)
+        return [*prepare(number, [])[:4], *part]
+
+    return {
+        "session": [request_ids.OPEN, request_ids.NONCE.pack(7)],
+        "prepare without a need for the time": prepare_at(1, None, True, b"INCR", b"n"),
+        "prepare that uses the time": prepare_at(2, None, True, b"PSETEX", b"e", b"50", b"v"),
+        "its time": prepare_at(2, 1010, True, b"PSETEX", b"e", b"50", b"v"),
+        "commit": txn.commit_args(id_of(2), is_answered=True),
+        "watch of a script": [scripts.WATCH, b"s"],
+        "dry run": scripts.try_args([[b"PTTL", b"e"]], [b"e"], 1005),
+        "prepare of a script": prepare_at(3, 1005, False, b"XADD", b"s", b"*", b"f", b"v"),
+        "time without locks": prepare_at(4, 1010, True, b"PTTL", b"e"),
+        "prepare to query": prepare_at(5, None, True, b"PTTL", b"e"),
+        "query": txn.query_args(id_of(5)),
+        "time after the query": prepare_at(5, 1010, True, b"PTTL", b"e"),
+        "prepare of a key with an expiry": prepare_at(6, None, True, b"PTTL", b"e"),
+    }
+
+
 def long_prepare_digest() -> str:
     """Return the SHA-256 of a prepare whose commands are in pieces, wherever those are cut."""
     args = prepare(9, [], *[[b"SET", b"k", bytes(2**16)]] * 64)

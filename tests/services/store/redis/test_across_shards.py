@@ -338,7 +338,6 @@ def test_competing_scripts_and_writes_lose_no_update(cluster: Cluster) -> None:
     ("call", "error"),
     [
         ("redis.pcall('rename', KEYS[1], KEYS[2])", "call RENAME with keys in several shards"),
-        ("redis.pcall('xadd', KEYS[2], '*', 'f', 1)", "call XADD with *"),
         ("redis.pcall('lrange', KEYS[2], 0, -1)", "too much work"),
         ("while true do end", "was stopped"),
     ],

@@ -25,6 +25,7 @@ MUST_HAPPEN = (
     "batches voided",
     "commands held",
     "commits deferred",
+    "expiries compared",
     "faults aimed at the coordinator of a transaction",
     "faults aimed at the participant of a transaction",
     "prepares aborted: a query or an abort came first",

@@ -18,12 +18,13 @@ from ringleader.runtime.groups.stale_reads import StaleReads
 from ringleader.services.store.machine import participant
 from ringleader.services.store.machine.holds import SlotHolds
 from ringleader.services.store.machine.store import Store
-from ringleader.services.store.redis.commands import spanning_scripts
+from ringleader.services.store.redis.commands import atomic, spanning_scripts
 from ringleader.services.store.transactions import recovery
 from ringleader.services.store.transactions.attempt import Attempt, _Branch
 from ringleader.sim.runner import SECOND, Settings, run
 from ringleader.sim.scenarios.cluster.operator import Operator
 from ringleader.sim.scenarios.frontend.faults import BurstNemesis
+from ringleader.sim.scenarios.transactions.clients import TransactionClients
 from ringleader.sim.scenarios.transactions.faults import TransactionNemesis
 from ringleader.sim.scenarios.transactions.scenario import TransactionScenario
 
@@ -37,6 +38,13 @@ LOST_REPLIES = (
 )
 #: This change makes transactions meet in opposite order although nothing fails.
 CROWDS = ((BurstNemesis._load, "BURST_CLIENTS, self._burst_us", "30, 0"),)
+#: This change makes all transactions and scripts use timers.
+ONLY_TIMERS = ((TransactionClients.plan, "random.random() < TIMER_RATE", "True"),)
+#: With these changes, transactions run as they do at feature level 5, and no client uses timers.
+LEVEL_5 = (
+    (atomic.has_one_time, ">= level.ONE_TIME", "< 0"),
+    (TransactionClients.plan, "random.random() < TIMER_RATE", "False"),
+)
 #: A split that waits for a lock would fail the run only after three simulated minutes.
 NO_SPLITS = ((Operator.ask, "self.open[id] = request", "pass"),)
 
@@ -79,7 +87,8 @@ MUTANTS = {
         (_Branch._prepare_answered, "self.prepare(self.id(), is_repeat=True)",
          "attempt.on_aborted(ABANDONED)")),
     "rule-4-repeated-prepare-meets-its-own-lock": bug(
-        (participant._preparing, "transactions.prepared.get(_key(id))", "None")),
+        (participant._preparing, "transactions.prepared.get(_key(id))",
+         "waiting_for(store, args)")),
     "rule-4-commit-waits-behind-held-commands": bug(
         (SlotHolds.admit, "is_urgent(queued[0]):",
          "is_urgent(queued[0]) and not self.connections:"),
@@ -109,6 +118,12 @@ MUTANTS = {
         (SlotHolds._examine_new, "if is_behind or not", "if not")),
     "prepare-ignores-watches": bug(
         (participant._admitting, "is_unchanged(store.keys, watches)", "True")),
+    "each-shard-uses-its-own-time": bug(
+        (participant._admitting, "store.now if time_ms is None else time_ms", "store.now")),
+    "key-with-an-expiry-needs-no-common-time": replace(bug(
+        (participant._admitting, "(store.keys.expires and", "(False and")), baseline=ONLY_TIMERS),
+    "waiting-shard-counts-as-prepared": bug(
+        (participant._query, "if prepared.is_waiting else", "if False else"), found_by="6 12 18"),
     "script-commits-without-its-watches": bug(
         (spanning_scripts._retrying, "attempt.watched,", "{},")),
     "read-only-script-ignores-a-failed-watch": replace(bug(
@@ -127,6 +142,17 @@ MUTANTS = {
         found_by="6 18"),
 }
 # fmt: on
+#: These mistakes are looked for at the newest level. The others have seeds that need level 5.
+AT_NEWEST_LEVEL = {
+    "rule-1-coordinator-commits-before-the-last-prepare",
+    "rule-1-recovery-commits-without-an-answer",
+    "rule-4-commit-waits-behind-held-commands",
+    "each-shard-uses-its-own-time",
+    "key-with-an-expiry-needs-no-common-time",
+    "waiting-shard-counts-as-prepared",
+}
+for name in MUTANTS.keys() - AT_NEWEST_LEVEL:
+    MUTANTS[name] = replace(MUTANTS[name], baseline=MUTANTS[name].baseline + LEVEL_5)
 TABLE = Table(MUTANTS, _run, 150, Path(__file__).with_suffix(".json"))
 
 

@@ -46,7 +46,7 @@ _AnyRun: TypeAlias = Run | Callable[[internal.Executor, list[bytes]], Reply]
 FindKeys: TypeAlias = Callable[[list[bytes]], list[bytes]]
 #: The flags that COMMAND INFO does not show.
 HIDDEN_FLAGS: Final = frozenset(
-    ("compound", "internal", "level3", "level5", "once", "pop", "push", "random", "value")
+    ("compound", "internal", "level3", "level5", "level6", "once", "pop", "push", "random", "value")
 )
 #: The errors that a bug in a command raises.
 BUG_ERRORS: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
@@ -66,7 +66,7 @@ class DataCommand:
             "once" or "pop" if it has a request id in database 0 too, and "pop" if its element is
             recorded whatever its size;
             "random" if it needs the seed of `seeded`; "value" for a write whose reply may hold a
-            stored value; "level3" or "level5" for the feature level that it needs.
+            stored value; "level3", "level5" or "level6" for the feature level that it needs.
         first_key, last_key, step: the positions of its keys, as in COMMAND INFO. A `last_key` of
             -1 is the last argument, and a command without keys has 0, 0, 0.
         find_keys: returns the keys if their positions depend on the arguments; or None. The
@@ -296,6 +296,8 @@ INTERNAL: Final = _table(
         scripts.declared_keys,
     ),
     ("SCRIPT.TRY", -3, "read internal compound level5", 2, -1, 1, scripts.try_),
+    ("SCRIPT.TRYAT", -4, "read internal compound level6", 3, -1, 1, scripts.try_at),
+    ("SCRIPT.WATCH", -2, "write fast internal level6", 1, -1, 1, scripts.watch_keys),
     ("SLOT.COUNT", 2, "read internal", 0, 0, 0, internal.slot_count),
     ("SLOT.KEYS", 3, "read internal", 0, 0, 0, internal.slot_keys),
     ("STREAM.LAST", -2, "read internal level5", 1, -1, 1, blocking.stream_last),
@@ -419,6 +421,22 @@ def seeded(command: DataCommand, args: list[bytes]) -> list[bytes]:
     """Return a client's command as it enters the log. A "random" command gets a seed as its last
     argument, so that all replicas choose alike."""
     return [*args, random.randbytes(8)] if "random" in command.flags else args
+
+
+_SETS_EXPIRY: Final = frozenset(
+    b"EXPIRE EXPIREAT GETEX PEXPIRE PEXPIREAT PSETEX SETEX "
+    b"LOCK.EXTEND LOCK.REACQUIRE LOCK.SHORTEN".split()
+)
+_EXPIRY_OPTIONS: Final = frozenset((b"EX", b"EXAT", b"PX", b"PXAT"))
+
+
+def uses_time(command: DataCommand, args: list[bytes]) -> bool:
+    """Return whether a command may depend on the time even if none of its keys has an expiry."""
+    if command.name == b"SET":
+        return not _EXPIRY_OPTIONS.isdisjoint(map(bytes.upper, args[3:]))
+    if command.name == b"XADD":
+        return streams.uses_time(args)
+    return command.name in _SETS_EXPIRY or command.name == scripts.RUN
 
 
 def may_grow(command: DataCommand, args: list[bytes]) -> bool:

@@ -4,18 +4,22 @@ Rules, besides those of docs/design/transactions.md:
 
     P1  From a prepare until its commit or abort, nothing changes a key in its slots. No command
         runs there (`meets_lock`), and no key expires there (`Transactions.spare_locked`).
-    P2  A transaction's commands always run at the time of its prepare. With P1, the replies that a
-        prepare computes on a copy are those of the commit, on every replica and at any later time.
+    P2  A transaction's commands always run at the time that its prepare has fixed. With P1, the
+        replies that a prepare computes on a copy are those of the commit, on every replica.
     P3  A commit or an abort is recorded in the coordinator's session too, until its watermark
         passes. So no prepare takes effect after it, even when the commit has been reported.
+    P4  If the shards agree on the time, a shard prepares at its own time only if any later time
+        would give the same result. Otherwise it waits with its locks for the transaction's time.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from ringleader.limits import (
+    CLOCK_MS_MAX,
     SESSION_RESULTS_MAX,
     STORE_STEP_BYTES,
     STORE_STEP_ITEMS,
@@ -25,7 +29,7 @@ from ringleader.limits import (
     TRANSACTION_PLAIN_BYTES_MAX,
     TRANSACTIONS_REPORTED_MAX,
 )
-from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError, pack
+from ringleader.runtime.base.replies import INT64_MAX, OK, CommandError, Reply, ReplyError, pack
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.groups.request_ids import (
     EXECUTED,
@@ -44,9 +48,19 @@ from ringleader.services.store.machine.batches import (
     decoding_commands,
     joining,
 )
+from ringleader.services.store.machine.commands import find, has_arity, keys_of
 from ringleader.services.store.machine.footprints import WRITES_ALL, finding_slots, only_slot
-from ringleader.services.store.machine.internal import SUMMARY, Steps, decode_watches, is_unchanged
-from ringleader.services.store.machine.keys import HIDE_NONE, SLOTS, Keys
+from ringleader.services.store.machine.internal import (
+    AGREES_ON_TIME,
+    HAS_TIME,
+    SUMMARY,
+    USES_TIME,
+    Steps,
+    Watch,
+    decode_watches,
+    is_unchanged,
+)
+from ringleader.services.store.machine.keys import HIDE_NONE, Keys
 from ringleader.services.store.machine.records import DONE, Records, recording
 from ringleader.services.store.machine.strings import set_plain
 from ringleader.services.store.machine.transactions import Committed, Prepared, Transactions
@@ -61,6 +75,7 @@ from ringleader.services.store.machine.two_phase import (
     PAUSED,
     PREPARE_ARGS,
     PREPARED,
+    WAITING,
     WATCH_FAILED,
 )
 
@@ -138,11 +153,12 @@ def _outcome(store: Participant, id: bytes) -> Reply:
 
 
 def _query(store: Participant, args: list[bytes]) -> Reply:
-    """Run TXN.QUERY: return a transaction's state, and first record an abort if it is unknown."""
+    """Run TXN.QUERY: return a transaction's state, and first abort it unless it is prepared."""
     id = args[1]
     key = _key(id)
     if key in store.transactions.prepared:
-        return PREPARED
+        prepared = store.transactions.prepared[key]
+        return _aborting(store, prepared) if prepared.is_waiting else PREPARED
     if key in store.transactions.committed:
         return COMMITTED
     if type(outcome := _outcome(store, id)) is list:
@@ -176,12 +192,33 @@ def _preparing(store: Participant, args: list[bytes]) -> Steps:
             store.records.keep(id, store.now, pack([ABORTED, admitted]))
             return [ABORTED, admitted]
         transactions.lock(prepared := admitted)
+    elif prepared.is_waiting and not _asks_for_time(args):
+        admitted = yield from _admitting(store, args, prepared)
+        if isinstance(admitted, ReplyError):
+            yield from _aborting(store, prepared, admitted)
+            return [ABORTED, admitted]
+        transactions.lock(prepared := admitted)
     if not store.answering:
         return None
+    if prepared.is_waiting:
+        return [WAITING, None, prepared.since_ms]
     if (sets := _plain_sets(store, prepared)) is not None:
-        return [PREPARED, [OK] * len(sets)]
-    _, replies = yield from _running(store, prepared, store.keys.data.copy(), True)
-    return [PREPARED, replies]
+        replies: Reply = [OK] * len(sets)
+    else:
+        _, replies = yield from _running(store, prepared, store.keys.data.copy(), True)
+    return [PREPARED, replies, prepared.since_ms] if _asks_for_time(args) else [PREPARED, replies]
+
+
+def _asks_for_time(args: list[bytes]) -> bool:
+    """Return whether a prepare is the first of a transaction whose shards agree on the time."""
+    return two_phase.flags_in(args) & (AGREES_ON_TIME | HAS_TIME) == AGREES_ON_TIME
+
+
+def waiting_for(store: Participant, args: list[bytes]) -> Prepared | None:
+    """Return the waiting transaction to which a prepare brings its time, or None."""
+    prepared = store.transactions.prepared.get(_key(args[1]))
+    is_awaited = prepared and prepared.is_waiting and two_phase.time_in(args) is not None
+    return prepared if is_awaited else None
 
 
 def would_prepare(store: Participant, args: list[bytes]) -> bool:
@@ -196,17 +233,20 @@ def would_prepare(store: Participant, args: list[bytes]) -> bool:
 
 
 def _admitting(
-    store: Participant, args: list[bytes]
+    store: Participant, args: list[bytes], waiting: Prepared | None = None
 ) -> Generator[None, None, Prepared | ReplyError]:
-    """Check a new transaction, and return it or the reason for its abort."""
+    """Check a new transaction, or one that is `waiting`. Return it, or the reason for its abort."""
     transactions = store.transactions
-    if not SUMMARY.size <= len(args[4]) <= SUMMARY.size + 2 * SLOTS:
+    if not SUMMARY.size <= len(args[4]) <= two_phase.SUMMARY_BYTES_MAX:
         return _MALFORMED
-    slots = two_phase.slots_in(args)
-    if transactions.pauses and transactions.is_paused(store.now):
-        return PAUSED
-    if not transactions.locked.keys().isdisjoint(slots):
-        return LOCKED
+    slots, time_ms = two_phase.slots_in(args), two_phase.time_in(args)
+    if waiting is None:
+        if time_ms is not None and two_phase.flags_in(args) & AGREES_ON_TIME:
+            return ABANDONED  # its slots were not locked at that time
+        if transactions.pauses and transactions.is_paused(store.now):
+            return PAUSED
+        if not transactions.locked.keys().isdisjoint(slots):
+            return LOCKED
     commands: Joined = args[6]
     if commands == IN_PIECES:
         commands = yield from joining(args[PREPARE_ARGS:], sum(map(len, args[PREPARE_ARGS:])))
@@ -214,17 +254,74 @@ def _admitting(
         is_refused = len(args) == PREPARE_ARGS + 1
         return ReplyError(args[-1].decode(errors="replace") if is_refused else scripts.NOT_RUN)
     _, key_count = SUMMARY.unpack_from(args[4])
-    new = Prepared(args[1], store.now, args[3], args[2], slots, key_count, commands)
-    if not new.is_valid:
+    since_ms = store.now if time_ms is None else time_ms
+    new = Prepared(args[1], since_ms, args[3], args[2], slots, key_count, commands)
+    if not new.is_valid or since_ms > CLOCK_MS_MAX:
+        return _MALFORMED
+    if waiting and ((slots, key_count) != waiting[4:6] or since_ms < waiting.since_ms):
         return _MALFORMED
     if error := transactions.bound_met_by(new):
         return error
     try:
         watches = decode_watches(args[5])
-        yield from decoding_commands(new.commands)
+        decoded = yield from decoding_commands(new.commands)
     except BAD_BATCH:
         return _MALFORMED
-    return new if is_unchanged(store.keys, watches) else WATCH_FAILED
+    if since_ms > store.now:
+        yield from _raising_time(store, since_ms)
+    if waiting:
+        return new if (yield from _was_unchanged(store, new, watches)) else WATCH_FAILED
+    if not is_unchanged(store.keys, watches):
+        return WATCH_FAILED
+    if _asks_for_time(args) and (
+        two_phase.flags_in(args) & USES_TIME
+        or (store.keys.expires and (yield from _has_expiry(store.keys, watches, decoded)))
+    ):
+        return new._replace(commands=b"")  # rule P4
+    return new
+
+
+def _has_expiry(
+    keys: Keys, watches: list[Watch], commands: Iterable[list[bytes]]
+) -> Generator[None, None, bool]:
+    """Return whether a key that a transaction watches or uses has an expiry, in short steps."""
+    used = (
+        keys_of(command, args)
+        for args in commands
+        if (command := find(args[0])) and has_arity(command, args)
+    )
+    names = chain((key for key, _ in watches), chain.from_iterable(used))
+    try:
+        while some := list(islice(names, STORE_STEP_ITEMS // 2)):
+            if keys.data.count_of(some, INT64_MAX) < keys.data.count_of(some):
+                return True
+            yield
+    except CommandError:
+        return True  # a command's keys are malformed, and hide those of the later commands
+    return False
+
+
+def _raising_time(store: Participant, time_ms: int) -> Iterator[None]:
+    """Advance the store's time in the middle of a batch, to that of a shard which is ahead."""
+    keys = store.keys
+    keys.now = keys.clock = time_ms
+    if keys.hide_ms != HIDE_NONE:
+        keys.hide_ms = time_ms
+    return _removing_due(store)
+
+
+def _was_unchanged(
+    store: Participant, prepared: Prepared, watches: list[Watch]
+) -> Generator[None, None, bool]:
+    """Do what `is_unchanged` does, for keys that are locked, at the time of their transaction."""
+    if not watches:
+        return True
+    data, watched = store.keys.data.copy(), store.keys.watched
+    yield from store.transactions.restoring_expiries(data, prepared)
+    then = Keys(data, prepared.since_ms)
+    then.watch_version = store.keys.watch_version
+    then.watched = {key: watched[key] for key, _ in watches if key in watched}
+    return is_unchanged(then, watches)
 
 
 def _plain_sets(store: Participant, prepared: Prepared) -> list[list[bytes]] | None:
@@ -244,7 +341,7 @@ def _plain_sets(store: Participant, prepared: Prepared) -> list[list[bytes]] | N
 def _running(
     store: Participant, prepared: Prepared, data: keyspace.Keyspace, answering: bool
 ) -> Generator[None, None, tuple[Participant, Reply]]:
-    """Run a transaction's commands at the time of its prepare, on the store's keys or on a copy.
+    """Run a transaction's commands at its time, on the store's keys or on a copy.
     Return the view that has run them, and their replies."""
     if store.transactions.suspended:
         yield from store.transactions.restoring_expiries(data, prepared)
@@ -260,7 +357,7 @@ def _running(
 def _commit(store: Participant, args: list[bytes]) -> Reply:
     """Run TXN.COMMIT. It is a query unless the transaction is prepared."""
     prepared = store.transactions.prepared.get(_key(args[1]))
-    if prepared is None:
+    if prepared is None or prepared.is_waiting:
         return _query(store, args)
     return _committing(store, prepared, args[2] == b"1")
 
@@ -288,23 +385,25 @@ def _abort(store: Participant, args: list[bytes]) -> Reply:
     return _query(store, args) if prepared is None else _aborting(store, prepared)
 
 
-def _aborting(store: Participant, prepared: Prepared) -> Steps:
+def _aborting(store: Participant, prepared: Prepared, why: ReplyError = ABANDONED) -> Steps:
     yield from store.transactions.restoring_expiries(store.keys.data, prepared)
     if store.records.awaits(prepared.id):
-        store.records.keep(prepared.id, store.now, _ABANDONED_RECORD)
+        store.records.keep(prepared.id, store.now, pack([ABORTED, why]))
     yield from _unlocking(store, prepared)
     return ABORTED
 
 
 def _unlocking(store: Participant, prepared: Prepared) -> Steps:
-    """Release a transaction's locks, and remove its keys that have expired since its prepare.
-
-    Unless expired keys are hidden, the later commands of the batch rely on there being none.
-    """
+    """Release a transaction's locks, and remove its keys that have expired since its prepare."""
     store.transactions.unlock(prepared)
+    yield from _removing_due(store)
+    store.on_unlock()
+
+
+def _removing_due(store: Participant) -> Iterator[None]:
+    """Remove all expired keys unless they are hidden. The later commands of a batch rely on it."""
     while store.keys.hide_ms == HIDE_NONE and store.remove_due(STORE_STEP_ITEMS):
         yield
-    store.on_unlock()
 
 
 def settle(store: Participant, id: bytes, commits: bool) -> None:

@@ -3,14 +3,16 @@
     SCRIPT.RUN mode count key ... argument ... sha1 text ATTACHED
     SCRIPT.EXEC watches commands digest texts ATTACHED
     SCRIPT.DONE writes reply [items ...]
+    SCRIPT.WATCH key ...
     SCRIPT.TRY commands key ...
+    SCRIPT.TRYAT time commands key ...
 
 SCRIPT.EXEC is an EXEC with scripts among its commands. Their texts are moved to `texts`. Neither it
 nor SCRIPT.RUN enters the log: the leader runs each script, and logs SCRIPT.DONE in its place
 (`trial.py`). That applies the script's writes and returns its reply. A long array continues in
 further arguments, so that it is decoded in steps.
 
-SCRIPT.TRY is a read, which serves a script across shards (`redis/commands/spanning_scripts.py`).
+The last three serve a script across shards (`redis/commands/spanning_scripts.py`).
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from typing import Final
 import msgspec
 
 from ringleader.limits import (
+    CLOCK_MS_MAX,
     LUA_MEMORY_BYTES_MAX,
     LUA_REPLY_ITEMS_MAX,
     SCRIPT_TRY_STEPS_MAX,
@@ -38,12 +41,16 @@ from ringleader.runtime.base.streams import (
 )
 from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.services.store.machine.batches import BAD_BATCH, decode_commands, decoding_commands
-from ringleader.services.store.machine.internal import Executor, Watch, exec_args
+from ringleader.services.store.machine.internal import Executor, Watch, exec_args, watch
+from ringleader.services.store.machine.keys import Keys
+from ringleader.services.store.machine.strings import integer
 
 RUN: Final = b"SCRIPT.RUN"
 EXEC: Final = b"SCRIPT.EXEC"
 DONE: Final = b"SCRIPT.DONE"
+WATCH: Final = b"SCRIPT.WATCH"
 TRY: Final = b"SCRIPT.TRY"
+TRY_AT: Final = b"SCRIPT.TRYAT"
 _NO_COMMANDS: Final = "ERR the dry run of a script has no valid list of commands"
 ONE_SHARD: Final = "Give its keys one {hash tag}, or use a database from 1 to 15"
 #: The letters of a mode: the script may not write, and it may use only the slots of its keys.
@@ -173,18 +180,38 @@ def whole(reply: Reply) -> Generator[None, None, Reply]:
     return shaped(items, reply.kind) if isinstance(reply, ValueStream) else items
 
 
-def try_args(commands: list[list[bytes]], keys: list[bytes]) -> list[bytes]:
-    """Return the SCRIPT.TRY for these commands. `keys` are those of the last one."""
-    return [TRY, _encode(commands), *keys]
+def watch_keys(store: Keys, args: list[bytes]) -> Reply:
+    """Run SCRIPT.WATCH: watch keys like WATCH, and return their version and the shard's time."""
+    return [watch(store, args), store.now]
+
+
+def try_args(
+    commands: list[list[bytes]], keys: list[bytes], time_ms: int | None = None
+) -> list[bytes]:
+    """Return the dry run of these commands. `keys` are those of the last one."""
+    head = [TRY] if time_ms is None else [TRY_AT, b"%d" % time_ms]
+    return [*head, _encode(commands), *keys]
 
 
 def try_(store: Executor, args: list[bytes]) -> Reply:
-    """Run SCRIPT.TRY: run commands on a copy of the keys, and return the last reply, packed.
+    """Run SCRIPT.TRY: a dry run at the time of this read."""
+    return _try(store, args[1], store.keys.clock)
+
+
+def try_at(store: Executor, args: list[bytes]) -> Reply:
+    """Run SCRIPT.TRYAT: a dry run at the script's own time."""
+    if not 0 <= (time_ms := integer(args[1])) <= CLOCK_MS_MAX:
+        raise CommandError("ERR the dry run of a script has no valid time")
+    return _try(store, args[2], time_ms)
+
+
+def _try(store: Executor, payload: bytes, time_ms: int) -> Reply:
+    """Run commands on a copy of the keys, and return the last reply, packed.
 
     Raises:
         CommandError: the commands are malformed, or take too long for a read, which cannot pause.
     """
-    steps = _trying(store, args[1])
+    steps = _trying(store, payload, time_ms)
     try:
         for _ in range(SCRIPT_TRY_STEPS_MAX):
             next(steps)
@@ -195,18 +222,18 @@ def try_(store: Executor, args: list[bytes]) -> Reply:
     )
 
 
-def _trying(store: Executor, payload: bytes) -> Generator[None, None, Reply]:
+def _trying(store: Executor, payload: bytes, time_ms: int) -> Generator[None, None, Reply]:
     try:
         commands = yield from decoding_commands(payload)
     except BAD_BATCH:
         raise CommandError(_NO_COMMANDS) from None
-    replies = yield from store.running_on_copy(commands)
+    replies = yield from store.running_on_copy(commands, time_ms)
     if replies == []:
         raise CommandError(_NO_COMMANDS)
     return pack((yield from whole(replies[-1]))) if replies.__class__ is list else replies
 
 
-def not_run(store: object, args: list[bytes]) -> Reply:
+def not_run(store: Keys, args: list[bytes]) -> Reply:
     """Refuse a script that was logged as it is, by a leader that has no trial copy."""
     raise CommandError(NOT_RUN)
 

@@ -682,7 +682,7 @@ class Store(ReplicaMachine):
         return participant.run(self, args)
 
     def view(self, data: keyspace.Keyspace, now: int, answering: bool) -> Store:
-        """Return a store that runs commands on `data` at the earlier time `now`, and has no locks.
+        """Return a store that runs commands on `data` at the time `now`, and has no locks.
 
         Unless `data` is a copy, it shares this store's watches and blocked commands, and the caller
         takes over its `watch_version`. It has only the attributes that commands on keys need.
@@ -697,9 +697,9 @@ class Store(ReplicaMachine):
         view.answering, view._is_recording = answering, False
         return view
 
-    def running_on_copy(self, commands: Iterable[list[bytes]]) -> Steps:
-        """Run a transaction on a copy of the keys, at the time of the current read."""
-        view = self.view(self.keys.data.copy(), self.keys.clock, True)
+    def running_on_copy(self, commands: Iterable[list[bytes]], time_ms: int) -> Steps:
+        """Run a transaction on a copy of the keys, at this time."""
+        view = self.view(self.keys.data.copy(), time_ms, True)
         view.has_time = lambda: True  # the caller counts the steps
         return view.running_transaction(commands, False)
 

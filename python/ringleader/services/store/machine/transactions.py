@@ -51,11 +51,12 @@ class Prepared(NamedTuple):
 
     Attributes:
         id: its request id on this shard.
-        since_ms: the log time of its prepare, which is also the time of its commands.
+        since_ms: the time of its commands. Unless it was given one, that is the log time of its
+            prepare.
         participants: all of its shards, for `two_phase.unpack_participants`.
         age: decides which of two transactions waits for the other (`two_phase.age_of`).
         key_count: the keys of its commands and watches, with duplicates.
-        commands: its encoded commands, which never change.
+        commands: its encoded commands, which never change. They are b"" while it `is_waiting`.
     """
 
     id: bytes
@@ -71,6 +72,11 @@ class Prepared(NamedTuple):
         """Return the approximate memory of the transaction, in bytes."""
         locks = _LOCK_BYTES * len(self.slots)
         return _OVERHEAD_BYTES + len(self.participants) + locks + len(self.commands)
+
+    @property
+    def is_waiting(self) -> bool:
+        """Return whether it has only locked its slots, and waits for its time."""
+        return not self.commands
 
     @property
     def is_valid(self) -> bool:
@@ -141,13 +147,14 @@ class Transactions:
 
     def bound_met_by(self, new: Prepared) -> ReplyError | None:
         """Return the error that names the bound which a new transaction would exceed, or None."""
-        if len(self.prepared) >= PREPARED_MAX:
+        old = self.prepared.get(new.id[:KEY_BYTES])  # if it is waiting, only its size grows
+        if not old and len(self.prepared) >= PREPARED_MAX:
             bound = f"{PREPARED_MAX} open transactions across shards"
-        elif len(self.prepared) + len(self.committed) >= UNREPORTED_COMMITS_MAX:
+        elif not old and len(self.prepared) + len(self.committed) >= UNREPORTED_COMMITS_MAX:
             bound = f"{UNREPORTED_COMMITS_MAX} transactions that other shards have yet to confirm"
-        elif self.key_count + new.key_count > PREPARED_KEYS_MAX:
+        elif not old and self.key_count + new.key_count > PREPARED_KEYS_MAX:
             bound = f"{PREPARED_KEYS_MAX} keys in open transactions across shards"
-        elif self.size + new.size > PREPARED_BYTES_MAX:
+        elif self.size + new.size - (old.size if old else 0) > PREPARED_BYTES_MAX:
             bound = f"{PREPARED_BYTES_MAX} bytes in open transactions across shards"
         else:
             return None
@@ -156,7 +163,11 @@ class Transactions:
         )
 
     def lock(self, new: Prepared) -> None:
-        """Add a prepared transaction, none of whose slots is locked."""
+        """Add a prepared transaction, none of whose slots is locked by another. It takes the place
+        of its own record, if that is waiting."""
+        if old := self.prepared.get(new.id[:KEY_BYTES]):
+            self.key_count -= old.key_count
+            self.size -= old.size
         self.prepared[new.id[:KEY_BYTES]] = new
         for slot in new.slots:
             self.locked[slot] = new

@@ -181,14 +181,23 @@ class Trial:
 
     def _prepare(self, copy: Store, args: list[bytes]) -> _Tried:
         """Run the scripts of a prepare and undo them, and return the prepare with their writes."""
-        before, self._refusal = _Savepoint(copy), None
+        before, self._refusal, keys = _Savepoint(copy), None, copy.keys
+        outside = keys.now, keys.clock, keys.hide_ms, copy.locked
         try:
-            if not participant.would_prepare(copy, args):
+            if waiting := participant.waiting_for(copy, args):
+                yield from copy.transactions.restoring_expiries(keys.data, waiting)
+                keys.now = keys.clock = keys.hide_ms = min(
+                    two_phase.time_in(args) or 0, CLOCK_MS_MAX
+                )
+                copy.locked = {}  # the slots that its commands use are its own
+            elif not participant.would_prepare(copy, args):
                 return [*args[:5], b"", b"", scripts.NOT_RUN.encode()]  # it meets the same reason
             tried = yield from self._transaction(copy, [scripts.EXEC, *args[5:]])
         except BUG_ERRORS as error:
             yield from before.rolling_back()
             return two_phase.refused(args, self._store.internal_error(error))
+        finally:
+            keys.now, keys.clock, keys.hide_ms, copy.locked = outside
         if (yield from before.rolling_back()) > 0 and self._refusal is not None:
             return two_phase.refused(args, self._refusal)
         return [*args[:5], *tried[1:]]

@@ -14,6 +14,10 @@ has there. `participant.py` runs the commands, and docs/formats/log.md describes
 A prepare with scripts ends with an attachment, like SCRIPT.EXEC, until its leader has replaced the
 scripts by their writes. A prepare that its leader has `refused` ends with the error instead. Long
 `commands` follow in pieces, so that no step has to copy them all.
+
+From level 6 on, the shards *agree on the time* of a transaction. Each adds its own time to its
+reply. One whose part depends on the time only locks its slots, and answers `WAITING`. It then gets
+the prepare again, with the latest of all those times (`with_time`).
 """
 
 from __future__ import annotations
@@ -30,12 +34,15 @@ from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.runtime.groups.request_ids import REQUEST_ID
 from ringleader.services.store.machine import scripts
 from ringleader.services.store.machine.batches import encoding_commands
-from ringleader.services.store.machine.commands import KNOWN, find, keys_of
+from ringleader.services.store.machine.commands import KNOWN, find, keys_of, uses_time
 from ringleader.services.store.machine.internal import (
+    AGREES_ON_TIME,
     GROWS,
+    HAS_TIME,
     PUSHES,
     SUMMARY,
     TWO_PHASE,
+    USES_TIME,
     Watch,
     exec_args,
 )
@@ -48,6 +55,8 @@ NEVER_HELD: Final = frozenset((COMMIT, ABORT, QUERY, FORGET, PAUSE, RESUME))
 #: The states of a transaction on one shard. `GONE` means that the shard has no record, and will
 #: never prepare it: either it never did, or no participant is still prepared.
 PREPARED, COMMITTED, ABORTED, GONE = 1, 2, 3, 4
+#: The shard has locked the slots, but has not prepared. Any query aborts such a transaction.
+WAITING: Final = 5
 
 LOCKED: Final = ReplyError(
     "TRYAGAIN a transaction across shards has locked a key: this command was not executed"
@@ -68,6 +77,9 @@ PREPARE_ARGS: Final = 7
 IN_PIECES: Final = b"\xc1"
 _KEYS_TOGETHER: Final = 4 * STORE_STEP_ITEMS
 PARTICIPANT: Final = struct.Struct(f"<I{REQUEST_ID.size}s")
+_TIME_BYTES: Final = 8
+#: The size of the longest summary.
+SUMMARY_BYTES_MAX: Final = SUMMARY.size + 2 * SLOTS + _TIME_BYTES
 _AGE: Final = struct.Struct(">QQ")
 _NO_KEYS: Final = "ERR a command without keys cannot be part of a transaction across shards"
 
@@ -93,7 +105,10 @@ def unpack_participants(packed: bytes) -> list[tuple[int, bytes]]:
 
 
 def encoding_part(
-    watches: Iterable[Watch], commands: Sequence[list[bytes]], own_slots: range = range(SLOTS)
+    watches: Iterable[Watch],
+    commands: Sequence[list[bytes]],
+    own_slots: range = range(SLOTS),
+    agrees_on_time: bool = False,
 ) -> Generator[None, None, list[bytes]]:
     """Encode one shard's watches and commands for `prepare_args`, in short steps.
 
@@ -105,6 +120,7 @@ def encoding_part(
     watches = list(watches)
     slots = {hashing.redis_slot(key) for key, _ in watches}
     key_count, flags, work, size, has_scripts = len(watches), 0, 0, 0, False
+    flags |= AGREES_ON_TIME * agrees_on_time
     for args in commands:
         command = KNOWN.get(args[0]) or find(args[0])
         if command is not None and command.name == b"FLUSHDB":
@@ -117,6 +133,8 @@ def encoding_part(
         yield from adding_slots(slots, keys)
         if command.denyoom:
             flags |= GROWS | PUSHES * ("push" in command.flags)
+        if agrees_on_time and uses_time(command, args):
+            flags |= USES_TIME
         has_scripts |= args[-1] is ATTACHED
         size += len(args) + (sum(map(len, args)) if len(args) < STORE_STEP_BYTES else 0)
         if (work := work + STORE_COMMAND_ITEMS + len(keys)) > STORE_STEP_ITEMS:
@@ -141,10 +159,23 @@ def adding_slots(slots: set[int], keys: list[bytes]) -> Iterator[None]:
         slots.update(map(hashing.redis_slot, keys[at : at + _KEYS_TOGETHER]))
 
 
-def encode_part(watches: Iterable[Watch], commands: Sequence[list[bytes]]) -> list[bytes]:
+def encode_part(
+    watches: Iterable[Watch], commands: Sequence[list[bytes]], agrees_on_time: bool = False
+) -> list[bytes]:
     """Do what `encoding_part` does, without a pause."""
-    part: list[bytes] = finish(encoding_part(watches, commands))
+    part: list[bytes] = finish(encoding_part(watches, commands, agrees_on_time=agrees_on_time))
     return part
+
+
+def before_time(part: list[bytes]) -> list[bytes]:
+    """Return what a shard needs of its part at first. One that will wait needs no commands yet."""
+    return [*part[:2], exec_args([], [])[2]] if part[0][0] & USES_TIME else part
+
+
+def with_time(part: list[bytes], time_ms: int) -> list[bytes]:
+    """Return a part whose commands run at this time."""
+    summary = bytes([part[0][0] | HAS_TIME]) + part[0][1:] + time_ms.to_bytes(_TIME_BYTES, "little")
+    return [summary, *part[1:]]
 
 
 def prepare_args(id: bytes, age: bytes, participants: bytes, part: list[bytes]) -> list[bytes]:
@@ -167,9 +198,25 @@ def age_in(prepare: list[bytes]) -> bytes:
     return prepare[2]
 
 
+def flags_in(prepare: list[bytes]) -> int:
+    """Return the flags of a prepare's summary."""
+    return int.from_bytes(prepare[4][:1])
+
+
+def time_in(prepare: list[bytes]) -> int | None:
+    """Return the time that `with_time` has given to a prepare, or None."""
+    has_time = flags_in(prepare) & HAS_TIME
+    return int.from_bytes(prepare[4][-_TIME_BYTES:], "little") if has_time else None
+
+
 def slots_in(prepare: list[bytes]) -> tuple[int, ...]:
     """Return the slots that a prepare locks."""
-    return unpack_slots(prepare[4][SUMMARY.size :])
+    return unpack_slots(packed_slots(prepare[4]))
+
+
+def packed_slots(summary: bytes) -> bytes:
+    """Return the part of a summary that lists its slots."""
+    return summary[SUMMARY.size : -_TIME_BYTES if summary and summary[0] & HAS_TIME else None]
 
 
 def unpack_slots(packed: bytes) -> tuple[int, ...]:

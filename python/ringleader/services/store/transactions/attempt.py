@@ -3,6 +3,9 @@
     reserve an id on each shard ─► prepare ─┬─► all have prepared ─► commit ─► report
                                             └─► one has aborted ───► abort the others
 
+A shard whose part depends on the time answers its first prepare with `WAITING`. When all shards
+have their locks, it gets a second prepare with the latest of their times.
+
 An attempt never decides by itself. It only learns what the shards have recorded, so it agrees with
 any leader that recovers the transaction at the same time. Each command is repeated until its shard
 answers, also after the client was told that the outcome is unknown.
@@ -24,11 +27,14 @@ from ringleader.services.store.machine.two_phase import (
     COMMITTED,
     GONE,
     PREPARED,
+    WAITING,
     abort_args,
+    before_time,
     commit_args,
     pack_participants,
     prepare_args,
     query_args,
+    with_time,
 )
 from ringleader.services.store.transactions.sender import Sender
 
@@ -67,14 +73,25 @@ class Attempt:
     Attributes:
         outcome: COMMITTED or ABORTED, or 0 while it is not known.
         is_overdue: whether the attempt only finds out its outcome, and sends no more prepares.
+        time_ms: the latest time at which a shard has taken its locks.
     """
 
-    __slots__ = ("_missing", "branches", "is_overdue", "outcome", "owner", "packed", "sender")
+    __slots__ = (
+        "_missing",
+        "_unlocked",
+        "branches",
+        "is_overdue",
+        "outcome",
+        "owner",
+        "packed",
+        "sender",
+        "time_ms",
+    )
 
     def __init__(self, sender: Sender, owner: Owner) -> None:
         self.sender = sender
         self.owner = owner
-        self.outcome = 0
+        self.outcome = self.time_ms = 0
         self.is_overdue = False
         #: The encoded participants, from the time at which the prepares are sent.
         self.packed = b""
@@ -83,6 +100,8 @@ class Attempt:
         self.branches = [_Branch(self, it, router.generation_of(it), now_s) for it in owner.parts]
         #: The number of branches that have not finished the present step.
         self._missing = len(self.branches)
+        #: The number of branches that are not known to have their locks.
+        self._unlocked = len(self.branches)
 
     def begin(self) -> None:
         """Reserve the request ids. The prepares follow when all are there."""
@@ -128,6 +147,18 @@ class Attempt:
             for branch, id in zip(branches, ids, strict=True):
                 branch.prepare(id)
 
+    def on_locked(self, time_ms: int) -> None:
+        """Note that one more shard has its locks. After the last, send the time to those that wait.
+
+        No locked key can change, so all shards can run the transaction at the latest time.
+        """
+        self.time_ms = max(self.time_ms, time_ms)
+        self._unlocked -= 1
+        if not self._unlocked and not self.is_overdue:
+            for branch in self.branches:
+                if branch.is_waiting:
+                    branch.prepare(branch.id())
+
     def on_prepared(self) -> None:
         """Note that one more shard has prepared, and commit if it was the last."""
         self._missing -= 1
@@ -168,11 +199,12 @@ class _Branch(Reservation):
 
     Attributes:
         state: the state that the shard has answered, or 0.
+        is_waiting: whether the shard has answered `WAITING`, which `state` never is.
         replies: the replies to the shard's commands, once it has prepared.
         last_id: the id in the last prepare.
     """
 
-    __slots__ = ("_attempt", "_refusal", "last_id", "replies", "state")
+    __slots__ = ("_attempt", "_refusal", "is_waiting", "last_id", "replies", "state")
 
     def __init__(self, attempt: Attempt, shard: int, generation: int, since_s: float) -> None:
         super().__init__(shard, generation, since_s)
@@ -180,6 +212,7 @@ class _Branch(Reservation):
         #: The reason to give if a query finds the transaction aborted.
         self._refusal = ABANDONED
         self.state = 0
+        self.is_waiting = False
         self.replies: Reply = EXECUTED
         self.last_id = b""
 
@@ -196,7 +229,9 @@ class _Branch(Reservation):
         """Send the prepare, always to the same shard."""
         attempt = self._attempt
         self.last_id, owner = id, attempt.owner
-        args = prepare_args(id, owner.age, attempt.packed, owner.parts[self.shard])
+        part = owner.parts[self.shard]
+        part = with_time(part, attempt.time_ms) if self.is_waiting else before_time(part)
+        args = prepare_args(id, owner.age, attempt.packed, part)
         attempt.sender.send(self.shard, args, self._prepare_answered, is_repeat)
 
     def _prepare_answered(self, reply: Reply) -> None:
@@ -238,14 +273,20 @@ class _Branch(Reservation):
         else:
             self.prepare(self.id(), is_repeat=True)  # only a prepare returns the replies
 
-    def _answered(self, state: int, detail: Reply) -> None:
+    def _answered(self, state: int, detail: Reply, time_ms: int = 0) -> None:
         """Handle the state that the shard has recorded, with its replies or its reason."""
         attempt = self._attempt
+        if state == WAITING:
+            self.is_waiting = True
+            attempt.on_locked(time_ms)
+            return
         if state == GONE and detail == NO_SESSION:
             attempt.sender.router.requests.leave_session(self)
         self.learn(state)
         if state in (PREPARED, COMMITTED):
             self.replies = detail
+            if not self.is_waiting:
+                attempt.on_locked(time_ms)
             attempt.on_prepared()
         else:
             may_have_committed = state == GONE and self.is_unknown

@@ -37,13 +37,13 @@ from ringleader.runtime.groups.request_ids import EXECUTED, GIVEN_UP, NO_SESSION
 from ringleader.runtime.groups.routing import PENDING, CommandRouter, Origin, ReplyWaiter
 from ringleader.runtime.routing.pending import REMOVED, UNCERTAIN
 from ringleader.runtime.routing.router import Router
-from ringleader.services.store.machine.internal import SUMMARY
 from ringleader.services.store.machine.two_phase import (
     ABANDONED,
     LOCKED,
     PAUSED,
     WATCH_FAILED,
     age_of,
+    packed_slots,
     unpack_slots,
 )
 from ringleader.services.store.transactions.attempt import Attempt
@@ -177,7 +177,7 @@ class _Transaction:
         self.age = age
         self._size = size
         self._shard_count = shard_count
-        self._slots = unpack_slots(b"".join([it[0][SUMMARY.size :] for it in parts.values()]))
+        self._slots = unpack_slots(b"".join([packed_slots(it[0]) for it in parts.values()]))
         self.deadline_s = coordinator.router.clock.now_s() + coordinator.router.timeout_s
         self._attempt: Attempt | None = None
         #: The younger transactions that wait until this one's attempt is decided.

@@ -1,6 +1,7 @@
 """Lets each shard's leader finish the transactions that their coordinator has left behind.
 
     prepared for two seconds                query the others, and then commit or abort
+    waiting for its time for two seconds    query this shard too, which aborts it
     committed for a minute, no report       query the others, and forget it if none is prepared
 
 A leader changes only its own shard, because the other leaders do the same for theirs. Every answer
@@ -24,6 +25,7 @@ from ringleader.limits import (
 from ringleader.runtime.base.replies import Reply
 from ringleader.runtime.groups.replica import Replica
 from ringleader.services.store.machine.store import Store
+from ringleader.services.store.machine.transactions import Prepared
 from ringleader.services.store.machine.two_phase import (
     ABORTED,
     COMMITTED,
@@ -108,6 +110,8 @@ class Recovery:
                     name = shard, key, is_prepared
                     if (inquiry := known.get(name)) is None:
                         inquiry = _Inquiry(shard, record.id, record.participants, is_prepared)
+                        if type(record) is Prepared and record.is_waiting:
+                            inquiry.ids[shard], inquiry.states[shard] = record.id, 0
                         new_count += 1
                     self._inquiries[name] = inquiry
         now_s, left = self._sender.router.clock.now_s(), RECOVERY_TURN_COMMANDS

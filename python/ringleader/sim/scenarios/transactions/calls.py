@@ -9,6 +9,9 @@ values. The last word of a key's name gives its kind:
     source  a Redis list with one element, for which several LMOVE compete. It stands for the call
             that filled it, followed by the call that took the element.
     target  a Redis list that belongs to one LMOVE. It stands for that call, if it has the element.
+
+A *timer* is a string that one transaction writes together with others, all with the same TTL.
+Timers are no part of that history. A reply must show one expiry for all, or that all are missing.
 """
 
 from __future__ import annotations
@@ -42,6 +45,8 @@ class Verb(Enum):
     SCRIPT = "run a script that reads and appends to"
     WATCHED = "rely on the watched"
     REWRITE = "extend the watched"
+    START = "start the timer"
+    LOOK = "read the expiry of"
 
 
 class Step(NamedTuple):
@@ -65,6 +70,10 @@ class Step(NamedTuple):
             return ["GET", key] if is_string else ["LRANGE", key, "0", "-1"]
         if verb is Verb.APPEND:
             return ["APPEND", key, f"{value} "] if is_string else ["RPUSH", key, value]
+        if verb is Verb.START:
+            return ["SET", key, "1", "PX", key.split(".")[1]]
+        if verb is Verb.LOOK:
+            return ["PEXPIRETIME", key]
         if verb is Verb.SCRIPT:
             return ["EVAL", "append", "1", key, value]
         return ["SET", key, f"{seen.decode()}{value} "] if verb is Verb.REWRITE else []
@@ -108,6 +117,11 @@ class TransactionCall(Call):
         """Return what the call does."""
         steps = ", ".join(f"{it.verb.value} {it.key}" for it in self.steps)
         return f"{self.kind.value} ({steps})"
+
+    @property
+    def has_timers(self) -> bool:
+        """Return whether the call uses timers, and so no other keys."""
+        return self.steps[0].key.endswith("timer")
 
     def commands(self) -> list[list[bytes]]:
         """Return the Redis commands of the call."""
@@ -185,7 +199,7 @@ class Translator:
         if call.is_ok and not (kind is Kind.WATCHED_MULTI and reply is None):
             outcome = Outcome.COMMITTED
         times = call.invoked_us - LAG_US * (kind is Kind.READONLY), call.returned_us or 0
-        if kind is Kind.WATCH:
+        if kind is Kind.WATCH or call.has_timers:
             return []
         if kind not in (Kind.MGET, Kind.KEYS):
             operations = [*self._operations(call, outcome is Outcome.COMMITTED)]

@@ -22,6 +22,7 @@ from ringleader.sim.scenarios.transactions.calls import (
 TAGS: Final = ("{3}", "{b}", "{c}", "{1}", "{d}", "{a}")
 _LISTS: Final = tuple(f"{tag}list" for tag in TAGS)
 _TEXTS: Final = tuple(f"{tag}text" for tag in TAGS)
+_VALUELESS: Final = (Verb.READ, Verb.WATCHED, Verb.START, Verb.LOOK)
 _WEIGHTS: Final = {
     Kind.MULTI: 10,
     Kind.SINGLE: 5,
@@ -40,6 +41,9 @@ NEAR_US: Final = 1000
 CALM_REPLY_US: Final = 1_500_000
 #: This many calls of MSETNX or LMOVE compete for the same keys.
 RIVALS: Final = 3
+#: The share of the transactions and scripts that use timers, and the TTLs of these.
+TIMER_RATE: Final = 0.2
+TIMER_MS: Final = (3, 30, 300, 3000)
 #: The share of the packets after which the client disappears.
 CLOSE_RATE: Final = 0.08
 #: The share of the acknowledged transactions whose keys another client reads at once.
@@ -74,7 +78,7 @@ class TransactionConnection(Connection[TransactionCall]):
         for kind, steps in plans:
             name = f"t{len(self.clients.calls)}"
             named = [
-                it if it.verb in (Verb.READ, Verb.WATCHED) else it._replace(value=f"{name}.{at}")
+                it if it.verb in _VALUELESS else it._replace(value=f"{name}.{at}")
                 for at, it in enumerate(steps)
             ]
             now_us = self.checker.clock.now_us
@@ -130,6 +134,10 @@ class TransactionConnection(Connection[TransactionCall]):
             count = sum(it.verb is not Verb.WATCHED for it in call.steps)
             if type(reply) is not list or len(reply) != count or ReplyError in map(type, reply):
                 self.checker.violate(18, f"{call} does not have the replies to {count} commands")
+            elif call.has_timers:
+                self.checker.coverage["expiries compared"] += 1
+                if len({it for it in reply if type(it) is int}) > 1:
+                    self.checker.violate(18, f"{call} has different times on its shards")
 
     def _rewrite(self) -> None:
         """Extend some of the watched keys by a transaction, and perhaps write to another key."""
@@ -157,6 +165,8 @@ class TransactionClients(Clients):
         #: The keys of the latest MSET or MSETNX, and of the latest LMOVE.
         self._written: Sequence[str] = ()
         self._moved: Sequence[str] = ()
+        #: The latest timers.
+        self._timers: Sequence[str] = ()
         #: The keys for which calls now compete, once for each call that is still to come.
         self._contested: list[list[str]] = []
         self._sources: list[str] = []
@@ -197,6 +207,11 @@ class TransactionClients(Clients):
             return kind, [self.step(random)]
         if kind is Kind.MGET:
             return kind, _steps(Verb.READ, random.sample(_TEXTS, count))
+        if kind in (Kind.MULTI, Kind.EVAL) and random.random() < TIMER_RATE:
+            if self._timers and random.randrange(2):
+                return kind, _steps(Verb.LOOK, self._timers)
+            self._timers = self._new_keys(random, f"{random.choice(TIMER_MS)}.timer", count)
+            return kind, _steps(Verb.START, self._timers) + _steps(Verb.LOOK, self._timers)
         if kind in (Kind.EVAL, Kind.EVAL_RO):
             # Keys repeat, so that a script also reads its own writes.
             keys = random.choices(random.sample(_LISTS + _TEXTS, 3), k=count + 1)

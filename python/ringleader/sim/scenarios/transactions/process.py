@@ -20,6 +20,7 @@ _STATES: Final = {
     two_phase.COMMITTED: "a commit",
     two_phase.ABORTED: "an abort",
     two_phase.GONE: "no record",
+    two_phase.WAITING: "a need for the time",
 }
 _REASONS: Final = {
     two_phase.LOCKED: "wait-die",
@@ -47,7 +48,7 @@ class _ParticipantStore(ObservedStore):  # type: ignore[misc]
         """Begin a command of two-phase commit, and count its outcome."""
         before = self.transactions.prepared.get(two_phase.key_of(args[1]))
         reply = super().run_two_phase(args)
-        if args[0] == two_phase.QUERY:
+        if args[0] == two_phase.QUERY and isinstance(reply, int):
             self.cover(f"queries that find {_STATES[reply]}")
         elif args[0] == two_phase.PREPARE and isinstance(reply, GeneratorType):
             return self._preparing(args, reply, is_repeat=before is not None)
@@ -61,7 +62,7 @@ class _ParticipantStore(ObservedStore):  # type: ignore[misc]
     ) -> Generator[None, None, Reply]:
         """Run the steps of a prepare, and count its outcome."""
         reply = yield from steps
-        state, why = reply or (two_phase.PREPARED, None)  # a follower computes no replies
+        state, why, *_ = reply or (two_phase.PREPARED, None)  # a follower computes no replies
         if state == two_phase.ABORTED and type(why) is ReplyError:
             self.cover(f"prepares aborted: {_REASONS.get(why, 'an error')}")
         elif is_repeat or state != two_phase.PREPARED:

@@ -70,6 +70,7 @@ class TransactionScenario(RedisScenario):
         keys = {
             step.key: None
             for call in clients.calls
+            if not call.has_timers
             for step in call.steps
             if call.is_ok or not step.key.endswith("source")
         }

@@ -36,7 +36,7 @@ from ringleader.services.store.machine.cross_shard import (
 )
 from ringleader.services.store.machine.internal import Watch
 from ringleader.services.store.machine.scripts import DONE, transaction_args, unwrapped
-from ringleader.services.store.machine.two_phase import encoding_part
+from ringleader.services.store.machine.two_phase import encoding_part, with_time
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.transactions.coordinator import ROUTE_AGAIN
 
@@ -52,6 +52,11 @@ def may_span_shards(session: RedisSession) -> bool:
     """Return whether the connection's database and the feature level allow transactions across
     shards."""
     return not session.database and session.state.cluster.level.active >= level.TRANSACTIONS
+
+
+def has_one_time(session: RedisSession) -> bool:
+    """Return whether the feature level lets all shards run a transaction at the same time."""
+    return session.state.cluster.level.active >= level.ONE_TIME
 
 
 def awaited(start: Callable[[ReplyWaiter], Reply]) -> Steps[Reply]:
@@ -173,21 +178,31 @@ def send(
 
 
 def running(
-    session: RedisSession, watched: Watched, commands: list[list[bytes]], slots: Collection[int]
+    session: RedisSession,
+    watched: Watched,
+    commands: list[list[bytes]],
+    slots: Collection[int],
+    time_ms: int | None = None,
 ) -> Steps[Reply]:
     """Run commands as one transaction, however the shards of these slots are split meanwhile.
 
     The result is the list of their replies, NULL_ARRAY if a watch has failed, or an error.
+    `time_ms` is the time at which commands across shards run, if the shards need not agree on one.
+    All their keys must have been watched since then.
     """
     while True:
         shards = set(map(session.shards.__getitem__, slots))
-        reply = yield from attempt(session, watched, commands, shards)
+        reply = yield from attempt(session, watched, commands, shards, time_ms)
         if reply is not ROUTE_AGAIN:
             return reply
 
 
 def attempt(
-    session: RedisSession, watched: Watched, commands: list[list[bytes]], shards: Collection[int]
+    session: RedisSession,
+    watched: Watched,
+    commands: list[list[bytes]],
+    shards: Collection[int],
+    time_ms: int | None = None,
 ) -> Steps[Reply]:
     """Do what `running` does, on the shards that have the keys now. If one of them is split
     meanwhile, do nothing and return ROUTE_AGAIN.
@@ -206,7 +221,9 @@ def attempt(
         yield None
         if router.shard_count != shard_count:
             return ROUTE_AGAIN
-    parts = yield from division.encoding()
+    parts = yield from division.encoding(time_ms is None and has_one_time(session))
+    if time_ms is not None:
+        parts = {shard: with_time(part, time_ms) for shard, part in parts.items()}
     execute = session.state.transactions.execute
     reply = yield from awaited(lambda waiter: execute(session.origin, parts, waiter, shard_count))
     if reply.__class__ is not list:
@@ -272,13 +289,15 @@ class _Division:
             self._commands[number].append(part)
         return [number for number, _ in parts], merge
 
-    def encoding(self) -> Steps[dict[int, list[bytes]]]:
+    def encoding(self, agrees_on_time: bool) -> Steps[dict[int, list[bytes]]]:
         """Return each shard's part as the coordinator needs it."""
         parts = {}
         own = _slots_by_shard(self._shard_of_slot) if self._has_flush else {}
         for number, commands in self._commands.items():
             slots = own.get(number, range(0))
-            parts[number] = yield from encoding_part(self._watches[number], commands, slots)
+            parts[number] = yield from encoding_part(
+                self._watches[number], commands, slots, agrees_on_time
+            )
         return parts
 
     def merging(self, replies: list[list[Reply]]) -> Steps[Reply]:

@@ -8,6 +8,9 @@ No leader has all its keys, so the script runs on the client's node:
 3. It commits the writes as one transaction with those watches, and then answers.
 
 If a watched key was modified, nothing has happened, and the script runs again.
+
+From feature level 6 on, the script's time is the latest at which a shard has watched its declared
+keys. All dry runs and the commit use that time.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ from ringleader.runtime.base.replies import NULL_ARRAY, CommandError, Reply, Rep
 from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.base.streams import whole_string
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.groups.routing import Origin
+from ringleader.runtime.groups.routing import Gather, Origin, ReplyWaiter
 from ringleader.services.store.machine import scripts, streams
 from ringleader.services.store.machine.commands import INTERNAL, KNOWN, keys_of
 from ringleader.services.store.machine.cross_shard import DIVISIBLE, by_shard
@@ -32,6 +35,7 @@ from ringleader.services.store.redis.commands import atomic
 from ringleader.services.store.redis.commands.watches import send_watch
 from ringleader.services.store.redis.session import RedisSession
 
+_WATCH: Final = INTERNAL[scripts.WATCH]
 _TOO_SLOW: Final = ReplyError(
     "TRYAGAIN this script across shards did not finish in time, and was not executed. Other "
     "clients kept modifying its keys, a shard was slow, or it makes too many calls. "
@@ -73,7 +77,9 @@ def _retrying(
         except CommandError as error:
             # A mix of old and new values may have led it to a limit. Its watches tell that.
             reply, attempt.writes = error.reply, []
-        outcome = yield from atomic.running(session, attempt.watched, attempt.writes, slots)
+        outcome = yield from atomic.running(
+            session, attempt.watched, attempt.writes, slots, attempt.time_ms
+        )
         if outcome is not NULL_ARRAY:
             return reply if outcome.__class__ is list else outcome
     return _TOO_SLOW
@@ -115,6 +121,8 @@ class _Attempt:
     def __init__(self, session: RedisSession, deadline_s: float) -> None:
         self.watched: dict[bytes, int] = {}
         self.writes: list[list[bytes]] = []
+        #: The script's time, or None if each shard uses its own.
+        self.time_ms: int | None = None
         self._session = session
         self._shard_count = session.state.router.shard_count
         self._deadline_s = deadline_s
@@ -123,9 +131,11 @@ class _Attempt:
     def running(self, run: list[bytes]) -> Steps[Reply]:
         """Run the script, and return its reply with its messages."""
         state = self._session.state
+        if atomic.has_one_time(self._session):
+            self.time_ms = yield from self._beginning(scripts.declared_keys(run))
         yield from self._watching(scripts.declared_keys(run))
         empty = Store(has_time=lambda: False)  # it gives the script only its time
-        empty.keys.now = state.router.clock.wall_ms()
+        empty.keys.now = self.time_ms or state.router.clock.wall_ms()
         calls = ScriptCalls(empty, lambda command, args: None, self._calling)
         self.writes = calls.writes
         # No shard waits for this script, so `_check` limits its time, and not this clock.
@@ -139,12 +149,34 @@ class _Attempt:
         if reply.__class__ is ReplyError:
             raise _AttemptError(None if reply.text.startswith("UNCERTAIN") else reply)
 
-    def _watching(self, keys: list[bytes]) -> Steps[None]:
-        """Watch those of these keys that are not watched yet."""
+    def _unwatched(self, keys: list[bytes]) -> list[bytes]:
+        """Return those of these keys that are not watched yet, unless they are too many."""
         fresh = [key for key in keys if key not in self.watched]
         if len(self.watched) + len(fresh) > CLIENT_WATCHED_KEYS_MAX:
             raise _refusal(f"use more than {CLIENT_WATCHED_KEYS_MAX} keys")
-        if fresh:
+        return fresh
+
+    def _beginning(self, keys: list[bytes]) -> Steps[int]:
+        """Watch the script's declared keys, and return the latest time of their shards."""
+        session = self._session
+        numbers = [session.shards[slot_of(key)] for key in self._unwatched(keys)]
+        parts, _ = by_shard(scripts.WATCH, [scripts.WATCH, *keys], numbers)
+
+        def start(waiter: ReplyWaiter) -> Reply:
+            gather = Gather(waiter, len(parts), list)
+            for at, (number, part) in enumerate(parts):
+                gather.put(at, session.execute(_WATCH, part, number, gather.part(at)))
+            return gather.answer()
+
+        replies = yield from atomic.awaited(start)
+        for (_, part), reply in zip(parts, replies, strict=True):
+            self._check(reply)
+            self.watched.update(dict.fromkeys(part[1:], reply[0]))
+        return max(int(reply[1]) for reply in replies)
+
+    def _watching(self, keys: list[bytes]) -> Steps[None]:
+        """Watch those of these keys that are not watched yet."""
+        if fresh := self._unwatched(keys):
             versions = yield from atomic.awaited(partial(send_watch, self._session, fresh))
             self._check(versions)
             self.watched.update(zip(fresh, versions, strict=True))
@@ -152,7 +184,7 @@ class _Attempt:
     def _calling(self, args: list[bytes]) -> Steps[Reply]:
         """Return the reply that one of the script's calls will have."""
         command = KNOWN[args[0].upper()]
-        if command.name == b"XADD" and streams.uses_time(args):
+        if self.time_ms is None and command.name == b"XADD" and streams.uses_time(args):
             raise _refusal("call XADD with *")  # the id would depend on the time of the commit
         keys = keys_of(command, args)
         yield from self._watching(keys)
@@ -172,11 +204,11 @@ class _Attempt:
         command = KNOWN[args[0].upper()]
         keys = keys_of(command, args)
         earlier = self._histories.of(keys)
-        dry_run = scripts.try_args([*earlier, args], keys)
+        dry_run = scripts.try_args([*earlier, args], keys, self.time_ms)
         execute = self._session.state.router.execute
         self._check(None)
         packed = yield from atomic.awaited(
-            partial(execute, Origin(0.0), INTERNAL[scripts.TRY], dry_run, shard)
+            partial(execute, Origin(0.0), INTERNAL[dry_run[0]], dry_run, shard)
         )
         self._check(packed)
         if command.is_write:
