@@ -11,7 +11,9 @@ import re
 import sys
 from collections.abc import Collection, Iterator, Mapping, Set
 from functools import cache
+from itertools import chain
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -168,6 +170,9 @@ KNOW_RESERVED_GROUP = (
     "backup/file.py",  # the manifest
     "monitor/health.py",  # /status
 )
+#: The base classes that may exist for one subclass beside them. `World` is the part of a simulated
+#: group that its faults and clients may use: `Cluster` creates those, so they cannot import it.
+SINGLE_BASES = {"ringleader.sim.world.World"}
 C_MAY_KNOW_PYTHON = re.compile(r"Python\.h|PyObject|numpy/")
 
 
@@ -255,6 +260,81 @@ def test_no_module_leads_back_to_itself() -> None:
     graph = {name: (imports(path) & modules.keys()) - {name} for name, path in modules.items()}
     found = [sorted(cycle) for cycle in cycles(graph)]
     assert not found, f"these modules import each other: {found}"
+
+
+def single_bases(trees: Mapping[str, ast.Module]) -> set[str]:
+    """The classes that have a constructor, but are only a half of one subclass in their folder.
+
+    A class that is called, passed on or returned is also used by itself. One that another folder
+    extends is an interface.
+    """
+    with_state: set[str] = set()
+    used: set[str] = set()
+    subclasses: dict[str, list[str]] = {}
+    for module, tree in trees.items():
+        nodes = list(ast.walk(tree))
+        names = {
+            alias.asname or alias.name: f"{node.module}.{alias.name}"
+            for node in nodes
+            if isinstance(node, ast.ImportFrom)
+            for alias in node.names
+        }
+
+        def named(node: ast.AST | None, module: str = module, names: Any = names) -> list[str]:
+            match node:
+                case ast.Name(name):
+                    return [names.get(name, f"{module}.{name}")]
+                case ast.Attribute(value, name):
+                    return [f"{each}.{name}" for each in named(value)]
+                case ast.Subscript(value):
+                    return named(value)
+                case ast.IfExp(_, one, other):
+                    return named(one) + named(other)
+            return []
+
+        for node in nodes:
+            if isinstance(node, ast.ClassDef):
+                if any(getattr(each, "name", "") == "__init__" for each in node.body):
+                    with_state.add(f"{module}.{node.name}")
+                for base in chain.from_iterable(map(named, node.bases)):
+                    subclasses.setdefault(base, []).append(module)
+            elif isinstance(node, ast.Call) and getattr(node.func, "id", "") != "isinstance":
+                used.update(*map(named, [node.func, *node.args]))
+            elif isinstance(node, ast.Assign | ast.AnnAssign | ast.keyword | ast.Return):
+                used.update(named(node.value))
+            elif isinstance(node, ast.arguments):
+                used.update(*map(named, [*node.defaults, *node.kw_defaults]))
+    return {
+        base
+        for base, (first, *others) in subclasses.items()
+        if base in with_state - used
+        and not others
+        and first.rpartition(".")[0] == base.rsplit(".", 2)[0]
+    }
+
+
+@pytest.mark.parametrize(
+    ("more", "found"),
+    [
+        ({}, {"p.a.A"}),
+        ({"p.c": "from p.a import A\ndef f(x: A): return isinstance(x, A)"}, {"p.a.A"}),
+        ({"p.c": "from p import a\nclass C(a.A): ..."}, set()),
+        ({"p.c": "from p.a import A\nmade = A()"}, set()),
+        ({"p.c": "from p.a import A\nmake = partial(A, 1)"}, set()),
+        ({"p.c": "from p.a import A\ndef f(make=A): ..."}, set()),
+        ({"p.b": "", "q.b": "from p.a import A\nclass B(A): ..."}, set()),
+    ],
+)
+def test_single_bases_are_found(more: dict[str, str], found: set[str]) -> None:
+    base, subclass = "class A:\n def __init__(self): ...", "from p.a import A\nclass B(A): ..."
+    sources = {"p.a": base, "p.b": subclass} | more
+    assert single_bases({name: ast.parse(text) for name, text in sources.items()}) == found
+
+
+def test_no_class_is_cut_into_a_chain_of_base_classes() -> None:
+    trees = {module_of(path): parsed(path) for path in SOURCES if path.suffix == ".py"}
+    found = single_bases(trees)
+    assert found == SINGLE_BASES, "merge each with its subclass, or let the subclass own it"
 
 
 def looks_into_cores(tree: ast.AST) -> Iterator[int]:
