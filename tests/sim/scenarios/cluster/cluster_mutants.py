@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 from support.injection import Changes, patched
 from support.mutants import Outcome, Story, Table, main
@@ -49,7 +50,7 @@ from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.faults import FAILED_US, fail_replica, repeat
 from ringleader.sim.scenarios.cluster.operator import SHARDS
 from ringleader.sim.scenarios.cluster.process import Process
-from ringleader.sim.scenarios.cluster.scenario import ClusterScenario, HungDisk
+from ringleader.sim.scenarios.cluster.scenario import ClusterScenario, HungDisk, OperatedCluster
 
 
 def settings(seed: int, **more: Any) -> Settings:
@@ -65,11 +66,18 @@ def with_databases(seed: int, faults: str = "all,databases") -> Settings:
 
 
 def _run(changes: Changes, setting: Story, seed: int) -> Outcome:
-    """Run one seed with `changes` made. The story of a mutant is a scenario."""
-    with patched(changes):
-        make = with_databases if "databases" in setting.faults else settings
-        chosen = make(seed, faults=setting.faults)
-        failure = run(chosen, scenario=setting.story or ClusterScenario).failure
+    """Run one seed with `changes` made. The story of a mutant is a scenario.
+
+    Three simulated minutes of waiting would take long.  So a cluster counts as stuck sooner, but
+    only if the same run without the changes ends in that time.
+    """
+    make = with_databases if "databases" in setting.faults else settings
+    chosen, scenario = make(seed, faults=setting.faults), setting.story or ClusterScenario
+    with patch.object(OperatedCluster, "timeout_us", 25 * SECOND):
+        with patched(changes):
+            failure = run(chosen, scenario=scenario).failure
+        if failure and failure.number == 12 and run(chosen, scenario=scenario).failure:
+            failure = None
     return (
         Outcome(seed, frozenset({str(failure.number)}), failure.text) if failure else Outcome(seed)
     )

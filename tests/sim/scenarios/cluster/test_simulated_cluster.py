@@ -173,13 +173,7 @@ def test_a_map_without_a_majority_stops_no_command(step: str, seed: int) -> None
     assert all(call.is_ok and call.returned_us < call.invoked_us + SECOND for call in calls)
 
 
-#: These show only when the wait after the healing runs out, which takes seconds.
-SLOW = [name for name, it in MUTANTS.items() if "database" in name and it.caught_by == {"12"}]
-
-
-@pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[pytest.mark.soak] * (name in SLOW)) for name in MUTANTS]
-)
+@pytest.mark.parametrize("name", MUTANTS)
 def test_a_mistake_is_found(name: str) -> None:
     assert not TABLE.check(name)
 

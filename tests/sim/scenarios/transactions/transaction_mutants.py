@@ -18,7 +18,7 @@ from ringleader.runtime.groups.stale_reads import StaleReads
 from ringleader.services.store.machine import participant
 from ringleader.services.store.machine.holds import SlotHolds
 from ringleader.services.store.machine.store import Store
-from ringleader.services.store.redis.commands import atomic, spanning_scripts
+from ringleader.services.store.redis.commands import spanning_scripts
 from ringleader.services.store.transactions import recovery
 from ringleader.services.store.transactions.attempt import Attempt, _Branch
 from ringleader.sim.runner import SECOND, Settings, run
@@ -40,11 +40,6 @@ LOST_REPLIES = (
 CROWDS = ((BurstNemesis._load, "BURST_CLIENTS, self._burst_us", "30, 0"),)
 #: This change makes all transactions and scripts use timers.
 ONLY_TIMERS = ((TransactionClients.plan, "random.random() < TIMER_RATE", "True"),)
-#: With these changes, transactions run as they do at feature level 5, and no client uses timers.
-LEVEL_5 = (
-    (atomic.has_one_time, ">= level.ONE_TIME", "< 0"),
-    (TransactionClients.plan, "random.random() < TIMER_RATE", "False"),
-)
 #: A split that waits for a lock would fail the run only after three simulated minutes.
 NO_SPLITS = ((Operator.ask, "self.open[id] = request", "pass"),)
 
@@ -142,17 +137,6 @@ MUTANTS = {
         found_by="6 18"),
 }
 # fmt: on
-#: These mistakes are looked for at the newest level. The others have seeds that need level 5.
-AT_NEWEST_LEVEL = {
-    "rule-1-coordinator-commits-before-the-last-prepare",
-    "rule-1-recovery-commits-without-an-answer",
-    "rule-4-commit-waits-behind-held-commands",
-    "each-shard-uses-its-own-time",
-    "key-with-an-expiry-needs-no-common-time",
-    "waiting-shard-counts-as-prepared",
-}
-for name in MUTANTS.keys() - AT_NEWEST_LEVEL:
-    MUTANTS[name] = replace(MUTANTS[name], baseline=MUTANTS[name].baseline + LEVEL_5)
 TABLE = Table(MUTANTS, _run, 150, Path(__file__).with_suffix(".json"))
 
 

@@ -33,6 +33,8 @@ class OperatedCluster:
         count: the number of nodes at the bootstrap.
     """
 
+    timeout_us = TIMEOUT_US
+
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         profile, faults = profiles.profile(settings.profile), profiles.faults(settings.faults)
@@ -53,8 +55,9 @@ class OperatedCluster:
         """Bootstrap the cluster, use it, and check it."""
         raise NotImplementedError
 
-    def wait(self, reasons: Callable[[], Iterator[str]], timeout_us: int = TIMEOUT_US) -> None:
+    def wait(self, reasons: Callable[[], Iterator[str]], timeout_us: int = 0) -> None:
         """Run the simulation until `reasons` yields nothing. Fail the run after `timeout_us`."""
+        timeout_us = timeout_us or self.timeout_us
         due_us = self.clock.now_us + timeout_us
         while why := next(reasons(), ""):
             if self.clock.now_us > due_us:
