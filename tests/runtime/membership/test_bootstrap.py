@@ -21,6 +21,7 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.datadir.about import About
+from ringleader.runtime.host import SYSTEM
 from ringleader.runtime.membership.map import bootstrap, map_file
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.map.effective import config_at_start, effective, ignored_settings
@@ -149,6 +150,7 @@ def test_a_removed_node_stays_out_when_its_name_is_used_again(tmp_path: Path) ->
         ServiceSet([StoreService()]),
         refetch=False,
         is_new=False,
+        host=SYSTEM,
     )
     peer.use(map, effective(config, map))
     peer.disks.on_report = Mock()
