@@ -136,3 +136,12 @@ def test_an_old_numpy_says_what_to_do() -> None:
         "from ringleader import HashRing",
     )
     assert said.endswith('needs numpy ≥ 2, but 1.26.4 is installed: pip install "numpy>=2"')
+
+
+def test_the_annotations_of_the_constructor_can_be_evaluated() -> None:
+    said = output_of(
+        "from ringleader import HashRing",
+        "from typing import get_type_hints",
+        "print(get_type_hints(HashRing), get_type_hints(HashRing.__init__)['replicas'])",
+    )
+    assert said == "{} ringleader.placement.topology.Replicas | None"

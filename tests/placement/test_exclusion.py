@@ -128,7 +128,7 @@ def test_errors(kind: Kind) -> None:
             locator.lookup(["k"], exclude=form(NAMES))
         down = form(NAMES[:7])
         for _ in range(2):
-            with pytest.raises(errors.TooFewNodes, match="excluded"):
+            with pytest.raises(errors.TooFewNodes, match=r"only [12] can .* are not excluded"):
                 locator.get_nodes("k", 3, exclude=down)
             with pytest.raises(errors.PolicyError, match="excluded"):
                 locator.lookup_replicas(["k"], POLICY, exclude=down)

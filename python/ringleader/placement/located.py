@@ -98,10 +98,13 @@ class Located(TableLocator):
     _skips_excluded = True
     #: Whether that order is the one of `rl_placer_rehash_replicas`.
     _rehashes = False
+    if TYPE_CHECKING:  # `get_type_hints` of the class would not find `Any`
+        _drain: Any
+        _tables_without: Any
     #: None, or a method for a copy that nobody else sees. It takes a frozenset of positions, and
     #: returns the table in which these nodes have the weight 0.
-    _drain: Any = None
-    _tables_without: Any = None
+    _drain = None
+    _tables_without = None
 
     @property
     def nodes(self) -> tuple[Node, ...]:
@@ -272,7 +275,14 @@ class Located(TableLocator):
         except (TooFewNodes, PolicyError) as error:
             if exclude is None:
                 raise
-            raise type(error)(f"{error}; excluded nodes count as nodes of weight 0") from None
+            if isinstance(n, topology.Replicas):
+                raise type(error)(f"{error}; excluded nodes count as nodes of weight 0") from None
+            if n < 1:
+                raise
+            raise TooFewNodes(
+                f"n={n} distinct nodes were asked for, but only {table.live_count} can own keys "
+                "and are not excluded; exclude fewer, or pass allow_fewer=True"
+            ) from None
         return n
 
     def _keyed(self, kernel: Kernel) -> Kernel:

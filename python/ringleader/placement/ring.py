@@ -53,6 +53,9 @@ if TYPE_CHECKING:
 
     Self = TypeVar("Self", bound="HashRing")
 else:
+    # Libraries that build objects from settings evaluate the annotations of the constructor.
+    from _collections_abc import Iterable, Mapping  # `collections` is slow to import
+
     np = LazyModule("numpy")
     balanced = LazyModule("ringleader.placement.balanced")
     ranges = LazyModule("ringleader.placement.ranges")
@@ -169,7 +172,8 @@ class HashRing(PointRing):
         LimitError: the ring would have more points or nodes than `ringleader.limits` allows.
     """
 
-    __hash__: ClassVar[None]  # type: ignore[assignment]
+    if TYPE_CHECKING:
+        __hash__: ClassVar[None]  # type: ignore[assignment]
 
     def __init__(
         self,
@@ -179,7 +183,7 @@ class HashRing(PointRing):
         hash: str = "xxh3",
         seed: int = 0,
         placement: str = "hashed",
-        replicas: Replicas | None = None,
+        replicas: topology.Replicas | None = None,
     ) -> None:
         vnodes = checked_int("vnodes", vnodes)
         if not 1 <= vnodes <= limits.VNODES_MAX:
