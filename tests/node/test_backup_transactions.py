@@ -55,13 +55,21 @@ def test_prepared_shards_decide_alike_and_by_the_first_rule(first: str) -> None:
         assert commits or keys[0] in abort_warning(settlement.aborted)
 
 
-def test_a_transaction_that_waits_for_its_time_is_left_out() -> None:
-    def waiting(shard: int) -> Store:
-        part = two_phase.encode_part([], [[b"SETEX", key(shard), b"9", b"1"]], agrees_on_time=True)
-        prepare = two_phase.prepare_args(ID, b"age", PARTICIPANTS, two_phase.before_time(part))
-        (store := new_store()).apply([(1, store.encode(1, [[OPEN, NONCE.pack(7)], prepare]))])
-        return store
+def waiting(shard: int) -> Store:
+    part = two_phase.encode_part([], [[b"SETEX", key(shard), b"9", b"1"]], agrees_on_time=True)
+    prepare = two_phase.prepare_args(ID, b"age", PARTICIPANTS, two_phase.before_time(part))
+    (store := new_store()).apply([(1, store.encode(1, [[OPEN, NONCE.pack(7)], prepare]))])
+    return store
 
+
+def test_a_lagging_replica_that_waits_for_a_committed_transaction_is_saved_with_a_warning() -> None:
+    settlement = Settlement(lambda shard: shard_in("committed", shard) if shard else waiting(0))
+    settlement.settle(store := waiting(0))
+    assert (store.locked, store.count) == ({}, 0)
+    assert settlement.aborted == [AbortedTransaction([0, 1, 2])]
+
+
+def test_a_transaction_that_waits_for_its_time_is_left_out() -> None:
     settlement = Settlement(lambda shard: shard_in("prepared", shard) if shard else waiting(0))
     for store in (waiting(0), shard_in("prepared", 1)):
         assert store is not None

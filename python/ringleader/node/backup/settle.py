@@ -55,7 +55,8 @@ class Settlement:
             participants = two_phase.unpack_participants(prepared.participants)
             states = {self._state(shard, id) for shard, id in participants}
             # A commit on one shard proves that all had prepared, even those that are lost.
-            commits = COMMITTED in states or states == {PREPARED}
+            # A replica that still waits lags behind that prepare, and lacks the commands.
+            commits = not prepared.is_waiting and (COMMITTED in states or states == {PREPARED})
             if not commits:
                 new = AbortedTransaction(sorted(shard for shard, _ in participants))
                 self._aborted.setdefault(prepared.participants, new).keys += _some_keys(prepared)
